@@ -79,7 +79,7 @@ spec:
               install -m 600 "/mnt/config/$POD.toml" /etc/gitquorum/node.toml
               cd /mnt/keys
               install -m 600 "$POD.pem" /etc/gitquorum/key.pem
-              install -m 600 hook.key ssh.key ca.pem cert.pem tls.pem /etc/gitquorum/
+              install -m 600 hook.key* ssh.key ca.pem cert.pem tls.pem /etc/gitquorum/
           env:
             - {name: POD, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
           volumeMounts:

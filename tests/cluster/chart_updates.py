@@ -50,7 +50,8 @@ class Release:
             template.write_text(template.read_text().replace("minReadySeconds: 10", f"minReadySeconds: {MIN_READY_S}"))
             command = ("helm", "upgrade", "--install", "git", template.parents[1], *options)
             if (ran := self.plane.run(*command, ok=False)).code:
-                assert (advice := re.search("kubectl .*", ran.err)), ran.err
+                advice = re.search("kubectl .*", ran.err)
+                assert advice, ran.err
                 sys.stdout.write(f"the chart asks for: {advice[0]}\n")
                 self.plane.run(*shlex.split(advice[0]))
                 self.plane.run(*command)
