@@ -1,8 +1,10 @@
 """``gitquorum init --url``: each folder is a whole node, and nothing is overwritten."""
 
+import errno
 import os
 import stat
 import subprocess
+from collections.abc import Callable
 from pathlib import Path
 
 import pytest
@@ -75,6 +77,17 @@ def test_a_joining_user_who_cannot_write_the_folder_is_told_how_to_create_it(
     monkeypatch.setattr(os, "geteuid", lambda: tmp_path.stat().st_uid + 1)
     machines.make_node_folder(tmp_path, Output(False))
     assert "chown -R" in capsys.readouterr().err
+
+
+def test_a_command_starts_in_a_directory_that_its_user_cannot_enter(monkeypatch: pytest.MonkeyPatch) -> None:
+    def refuse(path: Path, real: Callable[..., os.stat_result] = os.stat, **options: object) -> os.stat_result:
+        if ".gitquorum" in str(path):
+            raise PermissionError(errno.EACCES, "Permission denied")
+        return real(path, **options)
+
+    monkeypatch.delenv("GITQUORUM_HOME", raising=False)
+    monkeypatch.setattr(os, "stat", refuse)
+    assert command.main(["node", "join", "gqi_invalid"]) == Exit.USAGE
 
 
 def test_doctor_finds_a_unit_that_the_services_user_can_change(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
