@@ -137,6 +137,10 @@ def init(
         str | None,
         typer.Option(metavar="NAMESPACE/RELEASE", help="Write keys and values for the Helm chart. --url is then for clients."),
     ] = None,
+    removed: Annotated[
+        list[str] | None,
+        typer.Option(metavar="NODE", help="With --helm: a node that you have removed. Its pod gets a new node name and key."),
+    ] = None,
     observability: Annotated[
         bool,
         typer.Option(
@@ -170,12 +174,14 @@ def init(
     receiver = receiver_of(alert_to, smtp, smtp_password)
     if receiver and not observability:
         raise CommandError("--alert-to needs --observability", Exit.USAGE)
+    if removed and helm is None:
+        raise CommandError("--removed needs --helm", Exit.USAGE)
     if helm is not None:
         if compose or force or observability or broker_cluster:
-            raise CommandError("--helm takes only --nodes, --url and --cluster", Exit.USAGE)
+            raise CommandError("--helm takes only --nodes, --url, --cluster and --removed", Exit.USAGE)
         from node.command.local.helm import init_helm
 
-        output.result(init_helm(Path.cwd(), helm, nodes, url or [], cluster, output))
+        output.result(init_helm(Path.cwd(), helm, nodes, url or [], cluster, output, removed or []))
         return
     if compose:
         if force:

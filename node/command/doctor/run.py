@@ -29,6 +29,7 @@ from node.command.doctor import (
     running,
     settings,
     ssh,
+    unit,
     versions,
     webhooks,
 )
@@ -98,6 +99,7 @@ def doctor(home: Home, output: Output) -> list[Check]:
     elif home.config.is_file():
         cluster = home.load()
         findings += [settings.node_configuration(node) for node in cluster.nodes if node.folder == home.folder]
+        findings += unit.installed_unit(home.folder)
     elif (project := home.folder.with_name(compose.FOLDER)).is_dir():
         findings += [Check("nodes", "note", "they run in containers", "docker compose exec node-1 gitquorum doctor")]
         findings += [alerts.alert_receiver(project / containers.FOLDER / containers.ALERTMANAGER, "--compose --observability")]

@@ -207,7 +207,7 @@ class Home:
         Raises:
             CommandError: it is not certain that this folder is the user's own.
         """
-        if not self.folder.is_dir():
+        if not os.path.isdir(self.folder):  # also if this user cannot enter the current directory, as after sudo -u
             return
         if self.folder.stat().st_mode & 0o077:
             raise CommandError(

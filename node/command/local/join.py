@@ -21,7 +21,7 @@ from node.command.client import answer_of, refuse, silence
 from node.command.local import authority, processes
 from node.command.local.home import NodePlace, write_private_text
 from node.command.local.init import settings_toml
-from node.command.local.machines import PROGRAM, UNIT, listen_host
+from node.command.local.machines import PROGRAM, UNIT, UNIT_FILE, listen_host, make_node_folder, start_commands
 from node.command.output import CommandError, Exit, Output
 from node.crypto.invitations import InvitationText, JoinRequest
 from node.crypto.keys import KeyRefused, public_text, read_private, write_private
@@ -37,10 +37,10 @@ def join(text: str, folder: Path, output: Output, *, serve: bool = False) -> Non
         invitation = InvitationText.parse(text)
     except KeyRefused as error:
         raise CommandError(str(error), Exit.USAGE) from error
+    make_node_folder(folder, output)
     place = NodePlace(invitation.node_id, 0, folder)
     if place.config.exists() or (place.data / ".journal").exists():
         raise CommandError(f"{folder} already holds a node; name another folder with --folder")
-    folder.mkdir(mode=0o700, parents=True, exist_ok=True)
     if not place.key.exists():
         write_private(place.key)
     try:
@@ -53,7 +53,7 @@ def join(text: str, folder: Path, output: Output, *, serve: bool = False) -> Non
     for name, content in welcome.files.items():
         write_private_text(folder / Path(name).name, content)
     url = _configure(place, welcome.settings, output)
-    start = f"start it with: sudo systemctl enable --now {folder}/gitquorum.service"
+    start = "\n  ".join(["start it as root with:", *start_commands(folder)])
     output.result(
         {"node_id": place.id, "url": url, "config": str(place.config)}, None if serve else f"{place.id} is set up; {start}"
     )
@@ -87,7 +87,7 @@ def _configure(place: NodePlace, shared: dict[str, Any], output: Output) -> str:
         output.warning(
             f"messages go over HTTP until you run, on the broker: rabbitmqctl import_definitions {folder}/broker-user.json"
         )
-    write_private_text(folder / "gitquorum.service", UNIT.format(url=url, place=folder, program=PROGRAM))
+    write_private_text(folder / UNIT_FILE, UNIT.format(url=url, place=folder, program=PROGRAM))
     write_private_text(place.config, settings_toml(settings, "gitquorum node join"))
     return url
 
