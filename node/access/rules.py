@@ -16,7 +16,8 @@ from node.access.hooks import OPERATOR, PREFIX
 from node.access.lists import asked_of
 from node.access.records import REGISTER, RESERVED, SYSTEM, Name, keys_of, tokens_of
 from node.access.snapshot import Snapshot
-from node.access.tokens import sha256_of
+from node.access.ssh_keys import Key
+from node.access.tokens import Token, sha256_of
 from node.protocol.ids import NodeId, OwnerId, RepoId
 from node.protocol.names import RepositoryName
 
@@ -121,6 +122,8 @@ class Credential:
     """No client can show this: a webhook reads in its maker's name."""
     actor: str = ""
     """Nor this: the ``Who.name`` that an outpost has recorded for a push (H6)."""
+    expired: Token | Key | None = None
+    """With ``actor``: the token or key of that push, if it has expired and was removed or replaced afterwards."""
     key: str = ""
     """The fingerprint of an SSH key whose signature was verified (S1). Over HTTP only a ticket leads to one."""
     only: tuple[RepoId, Right] | None = None
@@ -177,7 +180,7 @@ def identify(access: Snapshot, credential: Credential, now: datetime, on: Name =
     if credential.key:
         return _holder_of_key(access, credential.key, now)
     if credential.actor:
-        return _actor(access, credential.actor)
+        return _actor(access, credential.actor, credential.expired)
     if not credential.sha256:
         return _hook_of(access, credential.maker) if credential.maker else ANONYMOUS
     held = access.tokens.get(credential.sha256)
@@ -208,8 +211,8 @@ def _holder_of_key(access: Snapshot, fingerprint: str, now: datetime) -> Who:
     return Who(f"{holder}/{name}", Right.NONE if problem else RIGHTS[key.may], holder, key.ends, problem, "key", key.refs)
 
 
-def _actor(access: Snapshot, actor: str) -> Who:
-    """The credential must still exist. Its end does not count: the outpost has checked that at the time of the push."""
+def _actor(access: Snapshot, actor: str, expired: Token | Key | None) -> Who:
+    """The credential must still exist, or have expired: the outpost has checked its end at the time of the push."""
     holder, _, name = actor.rpartition("/")
     if holder == "operator":
         return Who(actor, Right.OPERATOR, CLUSTER)
@@ -218,6 +221,8 @@ def _actor(access: Snapshot, actor: str) -> Who:
     record, user = access.records.get(holder), access.user(holder)
     if problem := _disabled(access, holder):
         return Who(actor, Right.NONE, holder, problem=problem)
+    if expired and (user or "/" in holder):
+        return Who(actor, RIGHTS[expired.may], holder, refs=expired.refs)
     if found := tokens_of(record).get(name) or keys_of(record).get(name):
         return Who(actor, RIGHTS[found.may], holder, refs=found.refs)
     if job := access.named(holder).jobs.get(name):

@@ -152,6 +152,8 @@ class Request:
     """In the changes that make a fork: the register that it is made from."""
     handover: Handover | Unset = UNSET
     label: Label | Unset = UNSET
+    access_version: int | Unset = UNSET
+    """H6: in a push to an outpost, from level 3: the version of the access records in which ``actor`` names its credential."""
 
     def __post_init__(self) -> None:
         check_txn_id(self.txn)
@@ -301,6 +303,8 @@ class Change(_Remembered):
                 lines.append(f"handover {request.handover.old.digest} {request.handover.new.digest}")
             if request.label:
                 lines.append(f"label {json.dumps([request.label.version, request.label.text])}")
+            if request.access_version is not UNSET:
+                lines.append(f"access {request.access_version}")
         if self.value:
             lines.append(f"value {self.value}")
         return digest_of(*lines)

@@ -20,6 +20,7 @@ from collections.abc import AsyncIterator, Callable, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
 
+from node.access.lists import Resolved
 from node.access.records import REGISTER
 from node.access.rules import Credential
 from node.maintenance.gc_roots import STORED_PREFIX
@@ -36,6 +37,7 @@ from node.protocol.names import RepositoryName
 from node.protocol.outcome import Outcome, OutcomeKind
 from node.protocol.register import MARKED_MEANWHILE, Register
 from node.protocol.repack import size_of
+from node.protocol.unset import UNSET, Unset
 from node.replica.context import Context
 from node.replica.distribute import Distributor
 from node.replica.host import ReplicaHost
@@ -54,6 +56,8 @@ from node.service.write import Writes
 
 MARKS_MAX = 3
 """How often a push is submitted if sweeps keep beginning before its turn."""
+ACCESS_VERSION_LEVEL = 3
+"""From this cluster level, a push to an outpost records ``Request.access_version``."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -69,6 +73,8 @@ class PushRequest:
     progress: Callable[[str], None] = lambda line: None
     key: str | None = None
     stores: Oid | None = None
+    access_version: int | Unset = UNSET
+    """See ``Request.access_version``."""
 
 
 @dataclass(slots=True)
@@ -147,10 +153,14 @@ class Pushes:
         """See ``ports.Service``."""
         pusher = ClientPusher(self._access, self.protector, name, by, say)
         await pusher.admit()
+        version: int | Unset = UNSET
+        if isinstance(name, Resolved) and name.outpost and self._context.journal.levels.current.active >= ACCESS_VERSION_LEVEL:
+            version = self._context.catalog.version  # no await lies between the decision and this line
         txn = None
         if (routed := current()) is not None:
             txn, routed.txn = routed.txn, None
-        return await self.take(PushRequest(name, commands, pack, atomic, shallow, options, progress, key, stores), pusher, txn)
+        request = PushRequest(name, commands, pack, atomic, shallow, options, progress, key, stores, version)
+        return await self.take(request, pusher, txn)
 
     async def take(self, request: PushRequest, pusher: Pusher, txn: TxnId | None = None) -> Outcome:
         """Runs a push whose ``pusher`` has been admitted once."""
@@ -296,6 +306,7 @@ class Pushes:
             key=key,
             marked=push.marked,
             dropped=push.dropped,
+            access_version=push.request.access_version,
         )
         watch.enter("stage", self._context.clock.now())
         small = {pack.sha256: pack for pack in quarantine.inline}

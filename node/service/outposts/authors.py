@@ -1,14 +1,16 @@
 """H6: what home allows the accounts that have moved refs at an outpost, by the rights and rules that hold now."""
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 
-from node.access.rules import Credential, Right, Ruling, Who
+from node.access.rules import Decision, Right, Ruling, Who
 from node.ports.errors import AccessRefused
 from node.ports.objects import Quarantine
 from node.protocol.change import RefUpdate
 from node.protocol.ids import RefName
 from node.protocol.names import NODE_PREFIXES, RepositoryName
 from node.service.access import Access
+from node.service.outposts.credentials import Credentials
+from node.service.outposts.moves import Admission, Move
 from node.service.protection import REWINDS_MAX, ProtectionVerdict, Protector, Refusals
 from node.service.revalidation import Revalidation
 
@@ -16,27 +18,40 @@ from node.service.revalidation import Revalidation
 class Authors:
     """Each of them must be allowed the whole move, from home's value to the outpost's."""
 
-    def __init__(self, access: Access, protector: Protector, home: RepositoryName, actors: Sequence[str]) -> None:
+    def __init__(self, access: Access, protector: Protector, home: RepositoryName, credentials: Credentials) -> None:
         self.refusals: Refusals = {}
         self._access = access
         self._protector = protector
         self._home = home
-        self._actors = actors
-        self._who: list[Who] = []
+        self._credentials = credentials
+        self._moved_by: dict[Who, set[RefName]] = {}
         self._allowed: set[RefUpdate] = set()
 
-    async def admit(self, refs: Sequence[RefName]) -> None:
-        """Refuses all of ``refs`` if one of the authors may not write. Raises ``AccessRefused`` if this node cannot tell."""
+    async def admit(self, moves: Mapping[RefName, Move]) -> None:
+        """Refuses each ref that has an author who may not write. Raises ``AccessRefused`` if this node cannot tell."""
         if not self._access.snapshot.lists.is_live(self._home.key):  # its grants and protection are not in force
-            self.refusals |= dict.fromkeys(refs, "the repository is in the trash")
+            self.refusals |= dict.fromkeys(moves, "the repository is in the trash")
             return
-        for actor in self._actors:
-            decision = await self._access.decide(Credential(actor=actor), Right.WRITE, self._home.key)
+        admitted: dict[Admission, list[RefName]] = {}
+        for ref, move in moves.items():
+            for admission in move.admissions:
+                admitted.setdefault(admission, []).append(ref)
+        for admission, refs in admitted.items():
+            decision = await self._decide(admission)
             if decision.answer is Ruling.UNKNOWN:
                 raise AccessRefused(decision)
             if decision.answer is not Ruling.ALLOWED:
                 self.refusals |= dict.fromkeys(refs, decision.reason)
-            self._who.append(decision.who)
+            else:
+                self._moved_by.setdefault(decision.who, set()).update(refs)
+
+    async def _decide(self, admission: Admission) -> Decision:
+        """A refusal makes the node read newer records. If those have just removed an expired token, it must look again."""
+        credential = await self._credentials.of(admission)
+        decision = await self._access.decide(credential, Right.WRITE, self._home.key)
+        if decision.answer is Ruling.UNIDENTIFIED and not credential.flaw:
+            return await self._access.decide(await self._credentials.of(admission), Right.WRITE, self._home.key)
+        return decision
 
     async def check(
         self, updates: Sequence[RefUpdate], quarantine: Quarantine, revalidation: Revalidation
@@ -46,8 +61,9 @@ class Authors:
         moves = [
             each for each in updates if each not in self._allowed and (each.deletes or not each.ref.startswith(NODE_PREFIXES))
         ]
-        for who in self._who:
-            batches = [moves[first : first + REWINDS_MAX] for first in range(0, len(moves), REWINDS_MAX)]
+        for who, refs in self._moved_by.items():
+            own = [each for each in moves if each.ref in refs]
+            batches = [own[first : first + REWINDS_MAX] for first in range(0, len(own), REWINDS_MAX)]
             while batches:
                 batch = [each for each in batches.pop() if each.ref not in refusals]
                 if not batch:

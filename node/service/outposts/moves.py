@@ -19,6 +19,16 @@ PAGE_MIN, PAGE_MAX = 4, 128
 ASK_TIMEOUT_S = 10.0
 
 
+class Admission(NamedTuple):
+    """What history records of the credential that an outpost has accepted for a push."""
+
+    actor: str
+    access_version: int
+    """The version of the access records that allowed it. It is 0 below level 3."""
+    at_ms: int
+    """The time of the push if that version is unknown, else 0."""
+
+
 class Move(NamedTuple):
     """How a ref has got from its common value to the one that it has at the outpost."""
 
@@ -27,6 +37,8 @@ class Move(NamedTuple):
     """The last one first."""
     first_ms: int
     last_ms: int
+    admissions: tuple[Admission, ...]
+    """The last and the first one of each actor, whose name may have passed to another credential in between."""
 
 
 class Moves:
@@ -60,7 +72,9 @@ class Moves:
             async for request in requests:
                 for update in request.updates if request.actor != SYSTEM else ():
                     if (common := wanted.get(update.ref)) is not None:
-                        step = Move(common, (request.actor,), request.at_ms, request.at_ms)
+                        version = request.access_version or 0
+                        admission = Admission(request.actor, version, 0 if version else request.at_ms)
+                        step = Move(common, (request.actor,), request.at_ms, request.at_ms, (admission,))
                         moves[update.ref] = _joined(moves.get(update.ref), step)
                         if update.old == common:
                             del wanted[update.ref]
@@ -71,7 +85,13 @@ class Moves:
 def _joined(later: Move | None, earlier: Move) -> Move:
     if later is None:
         return earlier
-    return later._replace(actors=tuple(dict.fromkeys((*later.actors, *earlier.actors))), first_ms=earlier.first_ms)
+    both = (*later.admissions, *earlier.admissions)
+    ends = {*{each.actor: each for each in both}.values(), *{each.actor: each for each in reversed(both)}.values()}
+    return later._replace(
+        actors=tuple(dict.fromkeys((*later.actors, *earlier.actors))),
+        first_ms=earlier.first_ms,
+        admissions=tuple(dict.fromkeys(each for each in both if each in ends)),
+    )
 
 
 async def last_pushes(context: Context, home: Register, refs: Collection[RefName]) -> Mapping[RefName, tuple[int, Oid | None]]:
@@ -95,7 +115,7 @@ async def requests_of(context: Context, register: Register, last: int, since: in
     while last > since:
         first, entries = max(since, last - size), list[HistoryEntry]()
         while first + len(entries) < last:
-            entries += await _page(context, register, first + len(entries), last - first - len(entries))
+            entries += await history_page(context, register, first + len(entries), last - first - len(entries))
         for entry in reversed(entries):
             for request in reversed(entry.change.requests):
                 yield request
@@ -103,7 +123,7 @@ async def requests_of(context: Context, register: Register, last: int, since: in
         await asyncio.sleep(0)
 
 
-async def _page(context: Context, register: Register, since: int, limit: int) -> tuple[HistoryEntry, ...]:
+async def history_page(context: Context, register: Register, since: int, limit: int) -> tuple[HistoryEntry, ...]:
     """At least one change. After a snapshot this node may lack it, and asks a voter."""
     with suppress(HistorySkipped):
         if entries := await context.journal.history(register.repository, since, limit):

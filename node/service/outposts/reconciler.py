@@ -33,6 +33,7 @@ from node.service.access import Access
 from node.service.outpost_salvage import Salvage, home_was_recovered
 from node.service.outposts.authors import Authors
 from node.service.outposts.carrier import Carrier
+from node.service.outposts.credentials import Credentials
 from node.service.outposts.differing import Differing
 from node.service.outposts.files import FileSync
 from node.service.outposts.moves import Move, Moves, last_pushes
@@ -90,6 +91,7 @@ class Reconciler:
         """The last one that was read or written."""
         self._unsent, self._unequal = Differing(1), Differing(2)
         self._moves = Moves(context)
+        self._credentials = Credentials(context, parts.registry, parts.access, self._home.key)
         self._files = FileSync(context, parts.carrier)
         self._verdicts = Verdicts(context, parts.carrier)
         self._page = PAGE
@@ -229,10 +231,10 @@ class Reconciler:
         """Returns both ends as they are afterwards."""
         actors = next(iter(moves.values())).actors
         self._failed.add(actors)
-        authors = Authors(self._parts.access, self._parts.protector, self._home, actors)
+        authors = Authors(self._parts.access, self._parts.protector, self._home, self._credentials)
         if not self._parts.access.open:
             await self._parts.access.refresh()
-        await authors.admit(list(moves))
+        await authors.admit(moves)
         pushed_ms, home_ms = {ref: move.last_ms for ref, move in moves.items()}, await self._home_times(ends, moves)
         refused = -1
         while refused != (refused := len(authors.refusals)):

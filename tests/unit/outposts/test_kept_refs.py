@@ -82,6 +82,7 @@ async def test_mirror_pushes_and_imports_keep_conflicts_and_a_named_deletion_wor
 
 
 @pytest.mark.slow
+@pytest.mark.long
 async def test_a_mirror_push_over_ssh_keeps_conflicts(tmp_path):
     need("ssh")
     async with world(tmp_path, ssh_port=free_port_range(1), ssh_host_keys=tmp_path / "ssh.key") as w:

@@ -1,0 +1,73 @@
+"""H6: follows one credential through the changes of its holder's record, to tell an expiry from a revocation.
+
+History names only a credential's label. A label may pass to another credential, and a rotated token gets a new label.
+"""
+
+from datetime import datetime, timedelta
+from typing import NamedTuple
+
+from node.access.logins import CLOCKS_S
+from node.access.records import Job, Record, RepositoryRecord, User, keys_of, tokens_of
+from node.access.ssh_keys import Key
+from node.access.tokens import Token
+
+
+class Held(NamedTuple):
+    """A credential in a record."""
+
+    label: str
+    value: Token | Key | Job | str
+    """A string is the subject of a company login."""
+
+    @property
+    def identity(self) -> tuple[str, ...]:
+        """What a client must show. It stays when the credential is renamed or its limits are edited."""
+        match self.value:
+            case Token(sha256=sha256):
+                return "token", sha256
+            case Key() as key:
+                return "key", key.fingerprint
+            case Job(issuer=issuer, sub=subject):
+                return "login", issuer, subject
+            case subject:
+                return "login", self.label, subject
+
+    def within(self, record: Record | None) -> "Held | None":
+        """This credential in another version of the record. Jobs may share an identity, so a job must keep its label."""
+        if isinstance(self.value, Job):
+            found = held(record, self.label)
+            return found if found and found.identity == self.identity else None
+        return next((each for each in _all(record) if each.identity == self.identity), None)
+
+
+def held(record: Record | None, label: str) -> Held | None:
+    return next((each for each in _all(record) if each.label == label), None)
+
+
+def expired(credential: Held, before: Record | None, after: Record | None, at: datetime) -> Token | Key | None:
+    """The token or key, if this change removes it after it has expired. That is no revocation, whoever does it.
+
+    The creation of a token removes expired ones by the cluster's clock, but history has the time of one node's."""
+    value = credential.value
+    if not isinstance(value, Token | Key) or credential.within(after):
+        return None
+    secrets = {token.sha256 for token in tokens_of(before).values()}
+    if any(token.sha256 not in secrets for token in tokens_of(after).values()):
+        at += timedelta(seconds=CLOCKS_S)
+    return value if value.ended(at) else None
+
+
+def successor(credential: Held, before: Record | None, after: Record | None) -> Held | None:
+    """What stands for the credential after a change. ``None``: the change has revoked it.
+
+    A second rotation replaces ``laptop~``. That is no revocation, so the token that takes its place stands for it."""
+    if found := credential.within(after):
+        return found
+    rotated = held(before, credential.label.removesuffix("~")) if credential.label.endswith("~") else None
+    found = rotated.within(after) if rotated else None
+    return found if found and found.label == credential.label else None
+
+
+def _all(record: Record | None) -> list[Held]:
+    logins = record.links if isinstance(record, User) else record.jobs if isinstance(record, RepositoryRecord) else {}
+    return [Held(label, value) for each in (tokens_of(record), keys_of(record), logins) for label, value in each.items()]

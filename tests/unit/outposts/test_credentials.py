@@ -1,0 +1,123 @@
+"""H6: a push reaches its branch if its credential has expired since, and becomes a conflict if it was revoked."""
+
+from unittest.mock import patch
+
+import pytest
+from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
+from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
+
+from node.access.rules import Credential, Login
+from node.access.ssh_keys import fingerprint_of_line
+from node.ports.objects import EMPTY_PACK
+from node.ports.service import Command, TokenRequest
+from node.protocol.ids import ZERO_OID
+from node.protocol.names import RepositoryName
+from node.protocol.outcome import OutcomeKind
+from node.protocol.outpost_refs import conflict_of
+from node.service import access_edits, push
+from tests.kit.outposts import WEB, world
+from tests.kit.runtime import A, stream
+from tests.kit.site import OPERATOR
+from tests.unit.outposts.test_reconciler import resolved
+
+
+async def token(w, name, holder=WEB, *, may="write", days=None, rotate=False, **limits):
+    made = await w.site.service.create_token(OPERATOR, TokenRequest(holder, name, may, days, rotate, **limits))
+    return Credential.of(made.secret)
+
+
+async def key(w, name, **fields):
+    line = Ed25519PrivateKey.generate().public_key().public_bytes(Encoding.OpenSSH, PublicFormat.OpenSSH).decode()
+    await w.site.edit({"bob": {"keys": {name: {"key": line, **fields}}}})
+    return Credential(key=fingerprint_of_line(line))
+
+
+async def push_branches(w, credentials):
+    """Creates a branch at the outpost with each credential."""
+    service = w.cluster[w.leader()].service
+    name = service.access.nearest(await resolved(w, w.leader()))
+    assert name.outpost
+    for branch, by in credentials.items():
+        outcome = await service.push(name, [Command(f"refs/heads/{branch}", ZERO_OID, w.first)], stream(EMPTY_PACK), by=by)
+        assert outcome.kind is OutcomeKind.COMMITTED, outcome
+    return outcome.change.requests[0]
+
+
+async def arrived(w):
+    """Returns the new branches at home, and the branches that have become conflicts."""
+    refs = (await w.equal()).keys() - {"refs/heads/main"}
+    conflicts = {ref for ref in refs if ref.startswith("refs/conflicts/")}
+    names = refs - conflicts, (conflict_of(ref)[1] for ref in conflicts)
+    return tuple({ref.removeprefix("refs/heads/") for ref in each} for each in names)
+
+
+@pytest.mark.parametrize(
+    "stamped", [pytest.param(True, id="level 3"), pytest.param(False, id="level 2", marks=[pytest.mark.slow, pytest.mark.long])]
+)
+async def test_the_removal_of_an_expired_credential_is_no_revocation(tmp_path, stamped):
+    async with world(tmp_path) as w:
+        await w.add_outpost()
+        await w.site.edit({"eve": {"kind": "user"}, "acme": {"members": {"eve": "write"}}})
+        access = w.site.service.access
+        today = access.now.date().isoformat()
+        good = {
+            "cleaned": await token(w, "cleaned", minutes=1),
+            "ci/reused": await token(w, "reused", minutes=1, refs=("refs/heads/ci/*",)),
+            "revoked-late": await token(w, "late", "bob", days=1),
+            "key": await key(w, "old-key", ends=today),
+            "rotated": await token(w, "rotated", "bob"),
+        }
+        bad = {
+            "revoked": await token(w, "revoked", minutes=1),
+            "revoked-after-rotation": await token(w, "leaked", "bob"),
+            "removed-key": await key(w, "stolen", ends=today),
+            "removed-account": await token(w, "job", "eve", minutes=1),
+            "protected": await token(w, "protected", minutes=1),
+        }
+        with w.paused():
+            with patch.object(push, "ACCESS_VERSION_LEVEL", 3 if stamped else 99):
+                assert bool((await push_branches(w, good | bad)).access_version) == stamped
+            for name in ("rotated", "rotated", "leaked"):
+                await token(w, name, "bob", rotate=True)
+            await w.site.edit({WEB: {"tokens": {"revoked": None}, "protect": {"refs/heads/protected": {"push": ["bob"]}}}})
+            await w.site.edit({"bob": {"tokens": {"leaked~": None}, "keys": {"stolen": None}}})
+            await w.site.service.names.rename(await resolved(w), RepositoryName.parse("acme/shop"), by=OPERATOR)
+
+            for node in w.regions:
+                w.cluster[node].clock.ahead_ms += 3 * 86_400_000
+            await w.until(lambda: access.snapshot.tokens[good["revoked-late"].sha256].token.ended(access.now))
+            await token(w, "reused", may="read")
+            await token(w, "revoked")
+            await token(w, "next", "eve")
+            await w.site.edit({"bob": {"tokens": {"late": None}, "keys": {"old-key": None}}, "eve": None})
+            assert not access.snapshot.tokens.keys() & {each.sha256 for each in (good | bad).values()}
+        assert await arrived(w) == (set(good), set(bad))
+
+
+async def test_a_revoked_credential_cannot_write_under_the_name_of_its_successor(tmp_path):
+    """The outpost is cut off, so it accepts the old credentials even after their names have passed to new ones."""
+    async with world(tmp_path) as w:
+        await w.add_outpost()
+
+        async def logins(subject):
+            job = {"issuer": "sso", "sub": f"job-{subject}"}
+            with patch.object(access_edits, "check_issuers"):
+                await w.site.edit({WEB: {"jobs": {"job": job}}, "bob": {"links": {"sso": subject}}})
+            return [Credential(login=Login("sso", each, frozenset())) for each in (job["sub"], subject)]
+
+        async def issue(age):
+            made = (await token(w, "ci"), await key(w, "laptop"), *await logins(age))
+            return dict(zip((f"{age}-{kind}" for kind in ("token", "key", "job", "login")), made, strict=True))
+
+        old, near = await issue("old"), w.cluster[w.leader()].service
+        await near.access.refresh()
+        with w.paused():
+            await w.cut()
+            await w.site.edit({WEB: {"tokens": {"ci": None}}})
+            new = await issue("new")
+            await push_branches(w, old)
+            w.heal()
+            await w.until(lambda: near.access.snapshot.tokens.keys() == w.cluster[A].service.access.snapshot.tokens.keys())
+            await push_branches(w, new)
+            await token(w, "unrelated")
+        assert await arrived(w) == (set(new), set(old))
