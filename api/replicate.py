@@ -14,7 +14,7 @@ from api.problems import problem
 from api.rest.bodies import read_body
 from api.streams import ByteStream
 from node.config import Config
-from node.ports.transport import VOUCHER, DirectEndpoint
+from node.ports.transport import VOUCHER, VOUCHER_BYTES_MAX, DirectEndpoint
 
 PATH = "/replicate/"
 
@@ -48,7 +48,9 @@ class Replicate:
         await answer(scope, receive, send)
 
     async def _replicate(self, kind: str, request: Request) -> Response:
-        answered = await self._direct.serve(kind, await self._envelope(request))
+        answered = await self._direct.serve(
+            kind, await self._envelope(request, VOUCHER_BYTES_MAX if kind == VOUCHER else ENVELOPE_BYTES_MAX)
+        )
         if answered.content_type == "application/problem+json" and isinstance(answered.body, bytes):
             about = {"instance": request.url.path, "request_id": request.state.request_id}
             said = json.dumps({**json.loads(answered.body), **about})
@@ -58,7 +60,7 @@ class Replicate:
             return Response(answered.body, status_code=answered.status, media_type=answered.content_type)
         return ByteStream(answered.body, answered.status, answered.content_type)
 
-    async def _envelope(self, request: Request) -> bytes:
+    async def _envelope(self, request: Request, bytes_max: int) -> bytes:
         size = 0
 
         def arrived(count: int) -> None:
@@ -70,7 +72,7 @@ class Replicate:
 
         try:
             timeout_s = self._config.body_timeout_s
-            return await read_body(request, bytes_max=ENVELOPE_BYTES_MAX, timeout_s=timeout_s, arrived=arrived)
+            return await read_body(request, bytes_max=bytes_max, timeout_s=timeout_s, arrived=arrived)
         finally:
             self._reading_bytes -= size
 

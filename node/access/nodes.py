@@ -82,7 +82,11 @@ class NodeList(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_def
 
     def has_admitted_more(self, other: "NodeList") -> bool:
         """Whether it has a node that the other list lacks. Only a node that is still joining can leave a list."""
-        return any(record.state != "joining" and node not in other.nodes for node, record in self.nodes.items())
+        return not self.admitted <= other.nodes.keys()
+
+    @property
+    def admitted(self) -> frozenset[NodeId]:
+        return frozenset(node for node, record in self.nodes.items() if record.state != "joining")
 
     def having(self, *states: NodeStanding) -> tuple[NodeId, ...]:
         """The nodes in these states, sorted."""

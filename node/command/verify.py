@@ -39,6 +39,7 @@ def verify(home: Home, name: str | None, output: Output, *, by_id: bool = False)
     if not alive:
         first_alive((node["url"] for node in nodes), local=home.exists)  # raises if none is reachable
         raise CommandError("; ".join(f"{node['id']}: {node['problem']}" for node in nodes), Exit.UNAVAILABLE)
+    _check_one_cluster(alive)
     replicas = _compare(alive[0]["url"], name, {node["id"] for node in alive}, by_id=by_id)
     _add_references(alive[0]["url"], [report for node in nodes for report in node["reports"]])
     found = sum(len(node["reports"]) for node in nodes)
@@ -56,6 +57,14 @@ def parse(name: str) -> RepositoryName:
         return RepositoryName.parse(name)
     except BadRepositoryName as error:
         raise CommandError(f"{name!r}: {error}", Exit.USAGE) from error
+
+
+def _check_one_cluster(nodes: list[dict[str, Any]]) -> None:
+    """Each node compares its replicas only with those of its own cluster."""
+    for node in nodes:
+        with suppress(NodeSilent):
+            if others := get(node["url"], "/health").body.get("other_clusters"):
+                raise CommandError(f"{node['id']} and {', '.join(others)} belong to different clusters; run: gitquorum doctor")
 
 
 def _scrub(node: NodePlace, path: str, output: Output) -> dict[str, Any]:

@@ -441,6 +441,8 @@ class Membership:
                 break
         self._rejoined, self._restorer.sources = not joining, sources
         self._rejoining = self._task = None
+        if self._context.nodes.current.grown:  # the earlier record may be about a journal that is lost
+            self._tasks.spawn(self._identity.record_growth())
         if joining:
             log.info("joined the cluster")
         else:

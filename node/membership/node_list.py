@@ -59,10 +59,10 @@ class NodeListKeeper:
         def write(lists: Lists) -> Mapping[str, bytes]:
             # Peers may remember a later list than the repository has, if an operator has accepted a loss of its history.
             stored = decode_nodes(lists.cluster.get(NODES_KEY, b""))
-            before = max(stored, self._nodes.current, key=lambda each: each.version)
+            before = self._nodes.current if self._nodes.current.supersedes(stored) else stored
             if (after := edit(before)) == stored:
                 return {}
-            if len(blob := encode_nodes(replace(after, version=before.version + 1))) > LIST_BYTES_MAX:
+            if len(blob := encode_nodes(replace(after, version=max(before.version, stored.version) + 1))) > LIST_BYTES_MAX:
                 raise NodeChangeRefused("the list of nodes is full")
             return {NODES_KEY: blob}
 

@@ -5,7 +5,6 @@ another volume, so the files beside it show what the data directory has forgotte
 """
 
 from contextlib import suppress
-from functools import partial
 
 import structlog
 
@@ -15,7 +14,7 @@ from node.peers.identity import ClusterIdentity
 from node.peers.nodes import Nodes
 from node.ports.epochs import Epochs
 from node.ports.identity import FoundingRecord, NodeFolder
-from node.protocol.epochs import MemberState
+from node.protocol.epochs import JournalEpoch, MemberState
 from node.protocol.founding import EMPTIED, RESET, cluster_id, foreign
 
 log = structlog.get_logger()
@@ -37,32 +36,50 @@ async def recall(
         key_record = key_nodes = None
         await _drop_list(key)
     founders = own or (key_record.founders if key_record else ())
-    state = epochs.member_record.state
+    known, state = _merged(record, key_record), epochs.member_record.state
     if state is MemberState.NEW and not epochs.member_record.founders and (record or key_record):
         await epochs.mark_rejoining(f"{EMPTIED} {cluster_id(founders)}" if founders else RESET, now_ms)
-    elif state is MemberState.MEMBER and key_nodes and _lacks_growth(config, nodes, key_nodes):
+    elif state is MemberState.MEMBER and _lacks_growth(config, epochs.epoch, known.grown_at, nodes, key_nodes):
         log.error("this node must rejoin", reason=OLDER_THAN_GROWTH)
         await epochs.mark_rejoining(OLDER_THAN_GROWTH, now_ms)
     if founders and not epochs.member_record.founders:
         await epochs.add_founders(founders)
 
+    identity = ClusterIdentity(epochs, [(data, record), *[(key, key_record)] * key.writable], known)
     newest = key_nodes if key_nodes and (nodes is None or key_nodes.supersedes(nodes)) else nodes
-    save = partial(_save_nodes, data, key)
     if newest and newest.grown and not nodes == key_nodes == newest:
         with suppress(OSError):  # a node with a full disk must still start
-            await save(newest)
+            await _save_nodes(data, key, newest)
+
+    async def save(later: NodeList) -> None:
+        if later.grown and later.admitted - view.current.admitted:
+            await identity.record_growth()
+        await _save_nodes(data, key, later)
+
     view = Nodes(config, newest, save)
     view.outlasts_data = key.writable
-    vouchers = {**(record or FoundingRecord()).vouchers, **(key_record or FoundingRecord()).vouchers}
-    return view, ClusterIdentity(epochs, [(data, record), *[(key, key_record)] * key.writable], vouchers)
+    return view, identity
 
 
-def _lacks_growth(config: Config, nodes: NodeList | None, key_nodes: NodeList) -> bool:
-    """The copy beside the key is written second, so it names more nodes only if the data directory was rolled back."""
-    if nodes is None:
-        founders = set(key_nodes.founders)
-        return config.me in founders and not key_nodes.nodes.keys() <= founders.union(key_nodes.having("joining"))
-    return key_nodes.has_admitted_more(nodes)
+def _merged(record: FoundingRecord | None, key_record: FoundingRecord | None) -> FoundingRecord:
+    """The record beside the key is the later one if they differ, unless that folder has become read-only."""
+    first, second = record or FoundingRecord(), key_record or FoundingRecord()
+    grown_at = second.grown_at.later(first.grown_at) if second.grown_at else first.grown_at
+    return FoundingRecord((), {**first.vouchers, **second.vouchers}, grown_at, first.wanted_id)
+
+
+def _lacks_growth(
+    config: Config, epoch: JournalEpoch, grown_at: JournalEpoch | None, nodes: NodeList | None, key_nodes: NodeList | None
+) -> bool:
+    """Whether the journal is from before a growth. Earlier releases did not record ``grown_at``, so the lists count too: the
+    one beside the key is written second, and has admitted more nodes only if the data directory was rolled back."""
+    if grown_at and epoch.behind(grown_at):
+        return True
+    if key_nodes and nodes:
+        return key_nodes.has_admitted_more(nodes)
+    if key_nodes and not grown_at:
+        return config.me in key_nodes.founders and not key_nodes.admitted <= set(key_nodes.founders)
+    return False
 
 
 async def _save_nodes(data: NodeFolder, key: NodeFolder, nodes: NodeList) -> None:

@@ -117,6 +117,11 @@ class Restoring:
                         self._deleted_at_version = max(self._deleted_at_version, part.deleted_at_version)
                         await self._learn(part.steps)
             except TakeSnapshot:
+                if version and not self._register.voters.number and self._has_replaced_voters:
+                    # A snapshot would overwrite the refs before anything shows whether these voters went on alone.
+                    raise HistoryRefused(
+                        "it is from before its first handover, and too old to compare", divergent=True
+                    ) from None
                 await self._skip(holders)
             if self._register.position.version == version:
                 raise CatchUpFailed(f"no history after version {version}")

@@ -69,10 +69,12 @@ class Vouchers:
         return self._seal(Voucher(self._identity.founders, me))
 
     async def run(self) -> None:
-        """Shows each voucher to its issuer while that does not answer heartbeats. Runs until cancelled."""
+        """Shows each voucher to its issuer while that does not answer heartbeats, and retries a save that has failed."""
         context = self._context
         while self._show is not None:
             await asyncio.sleep(context.config.heartbeat_s)
+            if self._identity.problem:
+                await self._identity.save()
             if self._identity.vouchers:
                 unheard = context.peers.others.difference(context.peers.heartbeats.heard)
                 await asyncio.gather(*map(self._remind, sorted(unheard.intersection(self._identity.vouchers))))

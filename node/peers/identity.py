@@ -4,12 +4,13 @@ Every heartbeat names its sender's cluster. A journal that has none joins the fi
 """
 
 import asyncio
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 
 import structlog
 
 from node.ports.epochs import Epochs
 from node.ports.identity import FoundingRecord, NodeFolder
+from node.protocol.epochs import MemberState
 from node.protocol.founding import Founders, cluster_id, foreign
 from node.protocol.ids import NodeId
 
@@ -26,9 +27,14 @@ class ClusterIdentity:
         self,
         epochs: Epochs,
         folders: Sequence[tuple[NodeFolder, FoundingRecord | None]] = (),
-        vouchers: Mapping[NodeId, bytes] | None = None,
+        known: FoundingRecord | None = None,
     ) -> None:
-        self.vouchers = dict(vouchers or {})
+        known = known or FoundingRecord()
+        self.vouchers = dict(known.vouchers)
+        self.problem = ""
+        """Why a copy is not up to date."""
+        self._grown_at = known.grown_at
+        self._wanted_id = known.wanted_id
         self._epochs = epochs
         self._saved = dict(folders)
         self._conflicts: dict[NodeId, tuple[str, float]] = {}
@@ -41,7 +47,7 @@ class ClusterIdentity:
 
     @property
     def id(self) -> str:
-        return cluster_id(self.founders)
+        return cluster_id(self.founders) or self._wanted_id
 
     def conflicts(self, now: float) -> dict[NodeId, str]:
         """The peers that belong to another cluster, with that cluster's ID."""
@@ -49,15 +55,20 @@ class ClusterIdentity:
 
     async def compare(self, peer: NodeId, founders: Founders, now: float) -> bool:
         """Learns which cluster a peer belongs to, and returns false if it is another one. Raises ``StorageError``."""
-        if not foreign(self.founders, founders) and not set(founders) <= set(self.founders):
+        if not self._is_other(founders) and not set(founders) <= set(self.founders):
             await self.join(founders)
-        if not foreign(self.founders, founders):
+        if not self._is_other(founders):
             self._conflicts.pop(peer, None)
             return True
         if self.conflicts(now).get(peer) != (other := cluster_id(founders)):
             log.error("peer belongs to another cluster", peer=peer, peer_cluster_id=other, cluster_id=self.id)
         self._conflicts[peer] = other, now
         return False
+
+    def _is_other(self, founders: Founders) -> bool:
+        if founders and self._wanted_id and not self.founders:
+            return cluster_id(founders) != self._wanted_id
+        return foreign(self.founders, founders)
 
     async def join(self, founders: Founders) -> None:
         """Does nothing if this node belongs to another cluster. Raises ``StorageError``."""
@@ -66,20 +77,29 @@ class ClusterIdentity:
                 await self._epochs.add_founders(founders)
         await self.save()
 
+    async def record_growth(self) -> None:
+        """Records the journal's epoch outside it, so that a copy from before the growth is recognized (I5)."""
+        if self._epochs.member_record.state is MemberState.MEMBER:
+            self._grown_at = self._epochs.epoch
+            await self.save()
+
     async def keep_voucher(self, peer: NodeId, voucher: bytes) -> None:
         if self.vouchers.get(peer) != voucher:
             self.vouchers[peer] = voucher
             await self.save()
 
     async def save(self) -> None:
-        """Brings the copies up to date. A failure is only logged, because the journal still has the identity."""
+        """Brings the copies up to date. The node goes on after a failure, because a full disk must not stop its reads."""
         async with self._saving:
-            record = FoundingRecord(self.founders, dict(self.vouchers))
+            record, problem = FoundingRecord(self.founders, dict(self.vouchers), self._grown_at), ""
             for folder, saved in self._saved.items():
                 if record.founders and record != saved:
                     try:
                         await folder.save_founding(record)
                     except OSError as error:
-                        log.error("cluster ID not saved", error=str(error))
+                        problem = f"the cluster ID cannot be saved: {error}"
                     else:
                         self._saved[folder] = record
+            if problem and not self.problem:
+                log.error("cluster ID not saved", reason=problem)
+            self.problem = problem

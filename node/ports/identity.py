@@ -6,6 +6,7 @@ from typing import Protocol
 import msgspec
 
 from node.access.nodes import NodeList
+from node.protocol.epochs import JournalEpoch
 from node.protocol.founding import Founders
 from node.protocol.ids import NodeId
 
@@ -17,6 +18,10 @@ class FoundingRecord(msgspec.Struct, frozen=True):
     """Empty after ``gitquorum node reset``: the node then joins the cluster of its peers."""
     vouchers: Mapping[NodeId, bytes] = {}
     """The vouchers that peers have signed for this node (I6)."""
+    grown_at: JournalEpoch | None = None
+    """Where the journal stood when the node last learned that another one was admitted (I5)."""
+    wanted_id: str = ""
+    """After a reset, the only cluster that the node may join."""
 
 
 class NodeFolder(Protocol):

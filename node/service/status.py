@@ -112,7 +112,7 @@ class NodeStatus:
             peers.transport.detail,
             self.ready("read"),
             write_ready,
-            "; ".join(filter(None, (self._problem(write_ready), self._conflict(), self._supervisor.problem))),
+            "; ".join(filter(None, (self._problem(write_ready), self._identity_problem(), self._supervisor.problem))),
             bool(disk.failed),
             view.standing,
             view.reason,
@@ -143,11 +143,11 @@ class NodeStatus:
             stopping=self.stopping,
         )
 
-    def _conflict(self) -> str:
+    def _identity_problem(self) -> str:
         identity = self._context.peers.identity
         conflicts = identity.conflicts(self._context.clock.now())
         others = ", ".join(f"{peer} to {other}" for peer, other in conflicts.items())
-        return others and f"two clusters were founded: this node belongs to {identity.id}, but {others}"
+        return f"two clusters were founded: this node belongs to {identity.id}, but {others}" if others else identity.problem
 
     def _problem(self, write_ready: bool) -> str:
         """The worst one; the others follow from it, or can wait."""

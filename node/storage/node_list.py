@@ -31,7 +31,7 @@ def load_nodes(data_dir: Path, private_key: Path | None = None) -> NodeList | No
     other, copy = DiskFolder.of_key(private_key).read() if private_key else (None, None)
     if copy is None or (own and other and foreign(own.founders, other.founders)):
         return nodes
-    return nodes if nodes and nodes.version >= copy.version else copy
+    return copy if nodes is None or copy.supersedes(nodes) else nodes
 
 
 class DiskFolder:

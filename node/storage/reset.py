@@ -23,16 +23,17 @@ _STAYS = (FORMER, REQUEST, LOCK_NAME, "lost+found")
 class _Request(msgspec.Struct):
     folder: str
     may_found: bool
+    wanted_id: str
 
 
-def request_reset(data_dir: Path, *, may_found: bool) -> Path:
+def request_reset(data_dir: Path, *, may_found: bool, wanted_id: str = "") -> Path:
     """Returns the folder that will hold the data. Raises ``OSError``."""
     earlier = _read(data_dir)
     folder = earlier.folder if earlier else time.strftime("%Y%m%d-%H%M%S", time.gmtime())
     while not earlier and (data_dir / FORMER / folder).exists():
         folder += "a"
     data_dir.mkdir(mode=0o700, exist_ok=True)
-    rewrite_all(data_dir / REQUEST, data_dir / f"{REQUEST}.new", msgspec.json.encode(_Request(folder, may_found)))
+    rewrite_all(data_dir / REQUEST, data_dir / f"{REQUEST}.new", msgspec.json.encode(_Request(folder, may_found, wanted_id)))
     fsync(data_dir / REQUEST)
     fsync(data_dir)
     return data_dir / FORMER / folder
@@ -52,7 +53,7 @@ def reset_if_requested(data_dir: Path, private_key: Path) -> Path | None:
         elif key.read() != (None, None):
             raise StorageError(f"the reset cannot finish: delete {key.founding_file} and {key.nodes_file}")
         if not request.may_found:
-            DiskFolder.of_data(data_dir).write_founding(FoundingRecord())
+            DiskFolder.of_data(data_dir).write_founding(FoundingRecord(wanted_id=request.wanted_id))
         remove(data_dir / REQUEST)
     finally:
         lock.release()

@@ -7,6 +7,7 @@ from typing import Any
 
 from node.command.doctor.check import Check, Statuses
 from node.command.local.home import Cluster
+from node.command.repos import counted
 from node.protocol.founding import EMPTIED, RESET
 from node.storage.reset import former_data
 
@@ -40,22 +41,27 @@ def data_kept_aside(cluster: Cluster) -> list[Check]:
 
 
 def _conflict(clusters: Mapping[str, list[str]], reports: _Reports) -> Check:
-    def standing(cluster: str) -> tuple[bool, int, bool, float]:
-        """Prefers a cluster that has repositories, then one that has grown, then one that works, and then the older one."""
+    def rank(cluster: str) -> tuple[int, float]:
+        """Prefers the cluster that has grown, and then the older one: a founding by accident is small and recent."""
         known = [reports[node] for node in clusters[cluster] if node in reports]
         size = max((1 + report["peer_count"] for report in known), default=len(clusters[cluster]))
-        since = min((report["standing_since"] for report in known if report["standing_since"]), default="")
-        empty = all(report.get("repositories") == 0 == report.get("read_replicas") for report in known) and bool(known)
-        return not empty, size, any(report["write_ready"] for report in known), -_seconds(since)
+        since = [report["standing_since"] for report in known if report["standing"] == "member" and report["standing_since"]]
+        return size, -min((datetime.fromisoformat(each).timestamp() for each in since), default=math.inf)
 
-    kept = max(clusters, key=standing)
-    found = "; ".join(f"{each} on {', '.join(nodes)}" for each, nodes in clusters.items())
+    def described(node: str) -> str:
+        count = reports.get(node, {}).get("repositories")
+        return node if count is None else f"{node} ({counted(count, 'repository', 'repositories')})"
+
+    kept = max(clusters, key=rank)
+    found = "; ".join(f"{each} on {', '.join(map(described, nodes))}" for each, nodes in clusters.items())
     others = [node for each, nodes in clusters.items() if each != kept for node in nodes]
     fix = (
         f"if a node runs on the wrong volume, mount the right one and restart it. Otherwise keep cluster {kept}: reset "
         f"{', '.join(others)}, which keeps the other data aside ({MANUAL}, Two clusters were founded)"
     )
-    return Check("cluster", "problem", f"the nodes belong to different clusters: {found}", fix, _resets(others))
+    return Check(
+        "cluster", "problem", f"the nodes belong to different clusters: {found}", fix, _resets(others, f"--join {kept}")
+    )
 
 
 def _all_empty(nodes: Iterable[str], *, local: bool) -> Check:
@@ -63,9 +69,7 @@ def _all_empty(nodes: Iterable[str], *, local: bool) -> Check:
         "mount or put back their data, and restart them. If all of it is lost, found a new cluster and restore a backup "
         f"({MANUAL}, All data is lost)"
     )
-    commands = (
-        (f"gitquorum node reset {' '.join(nodes)} --found --yes", "gitquorum up") if local else _resets(nodes, " --found")
-    )
+    commands = (f"gitquorum node reset {' '.join(nodes)} --found --yes", "gitquorum up") if local else _resets(nodes, "--found")
     return Check("cluster", "problem", "the data directories of all nodes are empty, but they had a cluster", fix, commands)
 
 
@@ -73,9 +77,5 @@ def _is_empty(report: Mapping[str, Any]) -> bool:
     return report["standing"] in ("new", "rejoining") and report["standing_reason"].startswith((EMPTIED, RESET))
 
 
-def _resets(nodes: Iterable[str], options: str = "") -> tuple[str, ...]:
-    return tuple(f"gitquorum node reset {node}{options} --yes" for node in nodes)
-
-
-def _seconds(timestamp: str) -> float:
-    return datetime.fromisoformat(timestamp).timestamp() if timestamp else math.inf
+def _resets(nodes: Iterable[str], option: str) -> tuple[str, ...]:
+    return tuple(f"gitquorum node reset {node} {option} --yes" for node in nodes)

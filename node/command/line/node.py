@@ -192,6 +192,7 @@ def home(
 def reset(
     context: typer.Context,
     names: Annotated[list[str], typer.Argument(metavar="NODE...", help="Nodes whose files are on this machine.")],
+    join: Annotated[str, typer.Option(metavar="ID", help="Rejoin only the cluster with this ID.")] = "",
     found: Annotated[bool, typer.Option("--found", help="Found a new, empty cluster. Reset all nodes this way.")] = False,
     yes: Annotated[bool, typer.Option("--yes", help="Do it. Without this, only show what would happen.")] = False,
     as_json: Json = False,
@@ -199,7 +200,7 @@ def reset(
     """Move a node's data aside, so that it rejoins the cluster of the other nodes."""
     from node.command.local import reset as resetting
 
-    resetting.reset(home_of(context), names, Output(as_json), found=found, yes=yes)
+    resetting.reset(home_of(context), names, Output(as_json), found=found, join=join, yes=yes)
 
 
 def _url_besides(context: typer.Context, node: str | None, name: str) -> str:

@@ -13,6 +13,7 @@ from node.command.local.home import Cluster, Home
 from node.command.observability import programs
 from node.command.output import Output
 from node.command.repos import counted
+from node.storage.reset import former_data
 
 STOP_TIMEOUT_S = 30.0
 NAMES_MAX = 10
@@ -43,10 +44,12 @@ def purge_question(home: Home) -> str:
     if not (folders := home.node_folders):
         return ""
     found = {f"{path.parent.name}/{path.stem}" for folder in folders for path in folder.glob("data/[!.]*/*.git")}
+    aside = any(former_data(folder / "data") or any(folder.glob("data/.rescued/*.git-*")) for folder in folders)
     names = sorted(found - {str(REGISTER)})
     listed = f" ({', '.join(names[:NAMES_MAX])}{', …' * (len(names) > NAMES_MAX)})" if names else ""
     return (
         f"This permanently deletes the cluster in {home.folder}: {counted(len(names), 'repository', 'repositories')}{listed}, "
+        f"{'the repositories in .former and .rescued, ' * aside}"
         f"all accounts, and the keys and configuration of {counted(len(folders), 'node')}.\nDelete it?"
     )
 

@@ -1,5 +1,7 @@
 """``gitquorum node reset``: takes nodes out of the cluster that their data belongs to. No data is deleted."""
 
+import os
+import re
 from collections.abc import Sequence
 from contextlib import nullcontext
 from pathlib import Path
@@ -13,18 +15,21 @@ from node.storage.reset import FORMER, request_reset
 from node.text.files import read_toml
 
 
-def reset(home: Home, names: Sequence[str], output: Output, *, found: bool, yes: bool) -> dict[str, Any]:
+def reset(home: Home, names: Sequence[str], output: Output, *, found: bool, join: str, yes: bool) -> dict[str, Any]:
     """This is a dry run unless ``yes`` is given. Nodes of a local cluster are restarted."""
     cluster = home.load()
     nodes = list(dict.fromkeys(map(cluster.node, names)))
     if elsewhere := [node.id for node in nodes if not node.config.is_file()]:
         raise CommandError(f"the files of {', '.join(elsewhere)} are not here; run this on that node's machine", Exit.USAGE)
+    if join and (found or not re.fullmatch("[0-9a-f]{16}", join)):
+        raise CommandError("--join takes a cluster ID as gitquorum doctor prints it, and excludes --found", Exit.USAGE)
     if found and home.exists and len(nodes) < len(cluster.nodes):
         everyone = " ".join(node.id for node in cluster.nodes)
         raise CommandError(f"a new cluster needs all nodes: gitquorum node reset {everyone} --found", Exit.USAGE)
-    then = "founds a new, empty cluster with the other members" if found else "rejoins the cluster of the other nodes"
+    target = f"cluster {join}" if join else "the cluster of the other nodes"
+    then = "founds a new, empty cluster with the other members" if found else f"rejoins {target}"
     if yes:
-        kept = _request(home, nodes, found)
+        kept = _request(home, nodes, found, join)
         restarted = "gitquorum up" if found else "gitquorum status"
         told = f"restarted; continue with: {restarted}" if home.exists else "restart the node now to do it"
     else:
@@ -35,12 +40,12 @@ def reset(home: Home, names: Sequence[str], output: Output, *, found: bool, yes:
     return result
 
 
-def _request(home: Home, nodes: list[NodePlace], found: bool) -> dict[str, Path]:
+def _request(home: Home, nodes: list[NodePlace], found: bool, join: str) -> dict[str, Path]:
     with home.locked() if home.exists else nullcontext():
         if home.exists:
             processes.stop(nodes, STOP_TIMEOUT_S)
         try:
-            kept = {node.id: request_reset(_data_dir(node), may_found=found) for node in nodes}
+            kept = {node.id: request_reset(_data_dir(node), may_found=found, wanted_id=join) for node in nodes}
         except OSError as error:
             raise CommandError(f"{error.filename} cannot be written: {error.strerror}") from error
         for node in nodes if home.exists else ():
@@ -49,4 +54,6 @@ def _request(home: Home, nodes: list[NodePlace], found: bool) -> dict[str, Path]
 
 
 def _data_dir(node: NodePlace) -> Path:
-    return node.folder / str(read_toml(node.config).get("data_dir", node.data.name))
+    """On a node's own machine, the environment overrides the setting, as it does for the node."""
+    overridden = node.address and os.environ.get("GITQUORUM_DATA_DIR")
+    return node.folder / str(overridden or read_toml(node.config).get("data_dir", node.data.name))

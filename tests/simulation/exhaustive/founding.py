@@ -98,6 +98,8 @@ class Broken(Exception):
 
 
 class _Journal:
+    epoch = None
+
     def __init__(self, record):
         self.member_record = record
 

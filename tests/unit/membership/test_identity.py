@@ -9,6 +9,7 @@ import pytest
 from node.membership.recall import OLDER_THAN_GROWTH
 from node.membership.vouchers import FORGOTTEN
 from node.ports.errors import NodeError, RejoinRefused
+from node.ports.identity import FoundingRecord
 from node.ports.nodes import PlacementUpdate
 from node.protocol.founding import cluster_id
 from node.protocol.levels import UNAWARE
@@ -150,6 +151,47 @@ async def test_a_founder_with_data_from_before_growth_is_fenced_by_the_list_besi
 
 
 @simulated
+async def test_a_founder_is_fenced_if_only_its_journal_is_old_but_not_if_only_its_list_is_missing():
+    async with Cluster((A,), replicas=3) as cluster:
+        (journal, store, _), _ = await grown(cluster)
+        await cluster[A].crash()
+        cluster[A].data.nodes = None
+        await cluster[A].start()
+        assert state(cluster[A]).standing == "member"
+        await restart(cluster[A], (journal, store, cluster[A].data), key=read_only())
+        assert state(cluster[A]).standing_reason == OLDER_THAN_GROWTH
+
+
+@simulated
+async def test_an_operator_can_continue_with_data_from_before_growth_if_the_other_nodes_are_lost():
+    async with Cluster((A,), replicas=3) as cluster:
+        old, _ = await grown(cluster)
+        await stopped(cluster)
+        await restart(cluster[A], old)
+        await cluster[A].runtime.membership.take(frozenset())
+        await until(lambda: state(cluster[A]).standing == "member" and not state(cluster[A]).unrestored, 60, 0.05)
+        await cluster[A].crash()
+        await cluster[A].start()
+        await cluster.settle(3)
+        assert await cluster.main(A) == 1
+
+
+@simulated
+async def test_a_node_that_was_reset_joins_only_the_cluster_that_it_was_told_to():
+    async with Cluster() as cluster:
+        await cluster[C].crash()
+        cluster[C].wipe()
+        cluster[C].key, cluster[C].data.founding = MemoryFolder(), FoundingRecord(wanted_id="0" * 16)
+        await cluster[C].start()
+        await cluster.settle(10)
+        assert (state(cluster[C]).standing, len(state(cluster[C]).other_clusters)) == ("rejoining", 2)
+        cluster[C].data.founding = FoundingRecord(wanted_id=state(cluster[A]).cluster_id)
+        await cluster[C].crash()
+        await cluster[C].start()
+        await rejoined(cluster[C])
+
+
+@simulated
 async def test_a_founder_whose_whole_machine_is_restored_is_fenced_by_a_voucher_before_it_serves():
     async with Cluster((A,), replicas=3) as cluster:
         old, key = await grown(cluster)
@@ -163,13 +205,16 @@ async def test_a_founder_whose_whole_machine_is_restored_is_fenced_by_a_voucher_
         assert await cluster.main(A) == 2
 
 
+@pytest.mark.parametrize("missed", [0, 300])
 @simulated
-async def test_a_founder_that_has_served_alone_keeps_what_it_accepted_aside_and_rejoins():
+async def test_a_founder_that_has_served_alone_keeps_what_it_accepted_aside_and_rejoins(missed):
     async with Cluster((A,), replicas=3) as cluster:
         old, key = await grown(cluster)
         cluster.network.cut = {frozenset((A, B)), frozenset((A, C))}
         await restart(cluster[A], old, key)
         await cluster.settle(3)
+        for value in range(missed):  # so many that it needs a snapshot
+            await cluster.push(B, value + 1, value, ref="refs/heads/busy")
         for value in range(11, 20):
             assert (await cluster.push(A, value, value - 1 if value > 11 else 1)).kind is OutcomeKind.COMMITTED
             await cluster[A].service.nodes.set_placement("operator", PlacementUpdate(replicas=3 + value % 2))
