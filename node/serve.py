@@ -83,6 +83,7 @@ SWITCH_INTERVAL_S = 0.0001
 default of 5 ms, a push beside a saturated loop took 41 s; with this value, 7 ms."""
 
 PROBE_S = 10.0
+LEARN_ACCESS_S = 3.0
 
 GRACE_HEARTBEATS = 3
 """How long a node waits for vouchers before it founds a cluster or serves alone."""
@@ -281,9 +282,19 @@ async def _run(runtime: Runtime, front: Callable[[], Awaitable[bool]], metrics: 
     try:
         async with metrics:
             await runtime.start()
+            await _learn_access(runtime)
             return await front()
     finally:
         await runtime.stop()
+
+
+async def _learn_access(runtime: Runtime) -> None:
+    """A load balancer may not have noticed a quick restart. So if the other nodes are up, the port opens only once this one
+    can decide who may do what."""
+    give_up_at = asyncio.get_running_loop().time() + LEARN_ACCESS_S
+    while runtime.status.ready("write") and asyncio.get_running_loop().time() < give_up_at:
+        if await runtime.service.access.ask():
+            return
 
 
 @asynccontextmanager

@@ -6,6 +6,7 @@ from contextlib import suppress
 from api.freshness import CONSISTENCY_HEADER, MIN_VERSION_HEADER, Freshness, freshness_of
 from api.git.exchange import GitExchange
 from node.ports.errors import ReadUnavailable, RepositoryAbsent, VersionNotReached
+from node.ports.routing import current
 from node.ports.service import Consistency, Service
 from node.protocol.names import RepositoryName
 from node.protocol.register import Register
@@ -37,16 +38,27 @@ async def look(service: Service, exchange: GitExchange, name: RepositoryName, fr
 async def to_push(service: Service, exchange: GitExchange, name: RepositoryName, fresh: Freshness) -> Register:
     """What a push is compared with. Without a reachable majority what this node knows will do: the coordinator looks at
     the old values again, and it is the one to say, ref by ref, which nodes a quorum lacks. Only a no is the others' to
-    say, however long they take: the repository may be new, and not known here yet."""
+    say, however long they take: the repository may be new, and not known here yet.
+
+    A node that is catching up, as after a restart, waits like any other read: its old refs would get the push refused."""
     try:
-        async with asyncio.timeout(READ_TO_PUSH_S):
-            return await read(service, exchange, name, fresh)
+        async with asyncio.timeout(None) as deadline:
+            timer = asyncio.get_running_loop().call_later(READ_TO_PUSH_S, _expire_unless_behind, deadline, name)
+            try:
+                return await read(service, exchange, name, fresh)
+            finally:
+                timer.cancel()
     except VersionNotReached:
         raise
     except (ReadUnavailable, TimeoutError):
         with suppress(RepositoryAbsent):
             return await read(service, exchange, name, Freshness(Consistency.LOCAL, fresh.at_least))
     return await read(service, exchange, name, fresh)
+
+
+def _expire_unless_behind(deadline: asyncio.Timeout, name: RepositoryName) -> None:
+    if (request := current()) is None or not request.routing.lags(name.key):
+        deadline.reschedule(0)
 
 
 async def find(service: Service, exchange: GitExchange, name: RepositoryName) -> None:

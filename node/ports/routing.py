@@ -34,6 +34,10 @@ class Routing(Protocol):
         """Whether this node reaches too few other nodes to serve a request for the repository."""
         ...
 
+    def lags(self, repository: RepoId) -> bool:
+        """Whether this node is still fetching committed changes of the repository, as after a restart."""
+        ...
+
     def defers(self, repository: RepoId) -> bool:
         """Whether this node votes on the repository, and another live voter is ranked before it."""
         ...

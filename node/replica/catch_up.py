@@ -126,6 +126,10 @@ class CatchingUp:
             self._tasks.spawn(self._run())
 
     @property
+    def running(self) -> bool:
+        return self._running
+
+    @property
     def _here(self) -> int:
         return self._replica.register.position.version
 

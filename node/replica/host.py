@@ -294,6 +294,11 @@ class ReplicaHost:
         if not self._closed and not (self._departure and self.departed_after(version)):
             self._catching_up.to(version, holders, known_committed)
 
+    @property
+    def lags(self) -> bool:
+        """Whether it knows of committed changes that reads do not show yet."""
+        return self._catching_up.running or self.applied < self.register.position.version
+
     def follow(self, later: Moved) -> None:
         """P1: learn the handovers that have led to this set."""
         self.catch_up(later.committed.version, later.voters.others(self._context.config.me), later.committed)

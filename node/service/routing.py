@@ -114,6 +114,9 @@ class NodeRouting:
             return True
         return bool(self._disk.failed)
 
+    def lags(self, repository: RepoId) -> bool:
+        return (replica := self._registry.peek(repository)) is not None and replica.lags
+
     def defers(self, repository: RepoId) -> bool:
         replica = self._registry.peek(repository)
         if not self._context.catalog.enabled or replica is None or not replica.votes:

@@ -11,11 +11,13 @@ from yarl import URL
 
 from api.forwarding import upstream
 from api.git.pkt import FLUSH_PKT, pkt
+from api.git.reads import READ_TO_PUSH_S
 from api.ssh.listener import SshListener
 from node.access import operators
 from node.command.drill.push import CAPABILITIES, ZERO, Fate, commit, meaning
 from node.crypto.host_keys import HostKeys, new_pair
 from node.ports.service import TokenRequest
+from node.protocol.messages import History
 from node.service import access, routing
 from tests.cluster.harness import free_port_range, git
 from tests.kit.asgi import ask
@@ -244,6 +246,25 @@ async def test_a_stopping_voter_finishes_its_push_and_passes_on_new_requests(sit
     assert b"ok refs/heads/slow" in await reader.read()
     writer.close()
     await site.servers[first]
+
+
+async def test_a_voter_that_is_catching_up_offers_a_push_the_newest_refs(site):
+    first, _, behind = site.voters
+    network = site.cluster.network
+    network.down.add(behind)
+    assert meaning((await push(site, push_body("missed"), node=first)).body)[0] is Fate.ACKNOWLEDGED
+    usual, slow = network.rule, []
+
+    def rule(sender, to, message):
+        if sender == behind and isinstance(message, History):
+            slow.append(message)
+            return 4 * READ_TO_PUSH_S
+        return usual(sender, to, message)
+
+    network.rule = rule
+    network.down.clear()
+    await until(lambda: slow, every_s=0.02)
+    assert b"refs/heads/missed" in (await call(site, "GET", f"/{WEB}.git/info/refs?service=git-receive-pack", node=behind)).body
 
 
 async def test_a_signature_is_good_for_one_request_to_one_node(site):
