@@ -14,11 +14,14 @@ OUTDATED_S = 10
 
 
 def add(url: str, name: str, output: Output, *, admin: bool) -> dict[str, Any]:
-    """A new account with its first token. Each step names the command that continues if the next one fails."""
+    """A new account with its first token. A run that ended before it made the token is finished by the next one."""
     account = owner_name(name)
-    if not change(url, {account: {"kind": "user"}}, f"{account} was not added", look=LOOK):
+    if not change(url, {account: {"kind": "user"}}, f"{account} was not added", look=LOOK) and not _is_blank(
+        url, account, admin
+    ):
+        advice = f"; to make it a cluster admin: gitquorum user edit {account} --admin" if admin else ""
         raise CommandError(
-            f"{account} exists already; for another token: gitquorum token create NAME --user {account} --may all"
+            f"{account} exists already; for another token: gitquorum token create NAME --user {account} --may all{advice}"
         )
     if admin:
         set_admin(url, account, True)
@@ -34,6 +37,15 @@ def add(url: str, name: str, output: Output, *, admin: bool) -> dict[str, Any]:
     result = {"account": account, "admin": admin, **token, "repositories": older}
     output.result(result, "\n".join(lines))
     return result
+
+
+def _is_blank(url: str, account: str, admin: bool) -> bool:
+    """Whether the account has nothing that a new one would lack. Then it is safe to treat it as new."""
+    everything = records(url)
+    if everything.pop(account, None) not in ({"kind": "user"}, {"kind": "user", "admin": admin}):
+        return False
+    named = any(account in each.get(field, ()) for each in everything.values() for field in ("members", "grants"))
+    return not named and not taken_over(url, account)
 
 
 def _taken_over(url: str, account: str) -> list[str]:

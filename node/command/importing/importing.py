@@ -6,7 +6,8 @@
 4. One push writes all refs, or none (``push.py``). A node takes 25,000 refs at once; if there are more, branches come last.
 5. Large files follow. They come last, so that one which the source has lost does not stop the push (L4).
 
-The new repository is deleted if a step fails. So nothing half-written looks whole.
+The new repository is deleted if a step fails. So nothing half-written looks whole. If the command is killed, the next run goes
+on with what is there (``resumption.py``), and deletes nothing.
 """
 
 import tempfile
@@ -17,6 +18,7 @@ from typing import Any
 from node.command.client import NodeSilent, get, request
 from node.command.importing.ref_batches import portions, written
 from node.command.importing.report import listed
+from node.command.importing.resumption import imported_refs
 from node.command.importing.selection import select
 from node.command.importing.source import branch_in, download, large_files, list_refs, shown
 from node.command.lfs import upload_all
@@ -38,9 +40,11 @@ def import_(
         head = None
     body = {"repo_id": str(repository), **({"head": head} if head else {})}
     answer = write(url, "POST", "/repos", body, look=f"gitquorum repo show {name}")
-    if answer.status == 409:
-        raise CommandError(f"{name} exists already; import into a new name")
-    version: int = settled(answer, f"{name} was not created")["version"]
+    resumed = answer.status == 409
+    done = imported_refs(url, repository, head, listing) if resumed else set()
+    if resumed:
+        output.progress(f"{name} exists, and has nothing that the source lacks: continuing an earlier import")
+    version: int = 0 if resumed else settled(answer, f"{name} was not created")["version"]
 
     def reached(newer: int) -> None:
         nonlocal version
@@ -57,17 +61,19 @@ def import_(
             _check_sizes({"the packed repository": pack} if pack else {}, "pack_bytes_max", limits)
             files = large_files(copy, head, left_out, missing=missing_files) if refs else {}
             _check_sizes({f"large file {sha256}": path for sha256, path in files.items()}, "lfs_file_bytes_max", limits)
-            for portion in portions(refs, head):
+            for portion in portions({ref: oid for ref, oid in refs.items() if ref not in done}, head):
                 for _ in written(url, name, portion, pack, output):
                     version, pack = version + 1, None
             upload_all(url, name, files, output, reached)
     except CommandError as error:
         if error.code is Exit.UNKNOWN:
             raise
-        left = "" if _remove(url, repository, version) else f"; {name} was left as it is, see: gitquorum repo show {name}"
+        removed = not resumed and _remove(url, repository, version)
+        left = "" if removed else f"; {name} was left as it is, see: gitquorum repo show {name}"
         raise CommandError(f"{name} was not imported: {error}{left}", error.code) from error
     except BaseException:  # Ctrl-C, or a full disk
-        _remove(url, repository, version)
+        if not resumed:
+            _remove(url, repository, version)
         raise
     counts = {what.split("/")[1]: sum(ref.startswith(what) for ref in refs) for what in STANDARD_NAMESPACES}
     counts["other_refs"] = len(refs) - sum(counts.values())

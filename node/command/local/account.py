@@ -39,8 +39,8 @@ def first(home: Home, cluster: Cluster, wanted: str | None) -> Cluster:
     failed = "the cluster runs, but you have no account yet; try again: gitquorum up"
     change(url, {name: {"kind": "user", "admin": True}}, failed, look="gitquorum user list")
     made = replace(cluster, account=name)
-    home.save(made)
-    renew(home)
+    _issue(home, made)
+    home.save(made)  # last, because the next run takes it to mean that nothing is left to do
     return made
 
 
@@ -58,10 +58,13 @@ def has_token(home: Home) -> bool:
 
 def renew(home: Home) -> None:
     """A new token for git, in the place of the one that is gone."""
-    cluster = home.load()
+    _issue(home, home.load())
+
+
+def _issue(home: Home, cluster: Cluster) -> None:
     url = first_alive(node.url for node in cluster.nodes)
     token = tokens.issue(url, cluster.account, tokens.FIRST, "all", tokens.ACCOUNT_DAYS, replace=True)
-    git_credentials.store(home, token["token"])
+    git_credentials.store(home, cluster, token["token"])
 
 
 def _own_name() -> str:

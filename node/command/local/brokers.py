@@ -125,6 +125,16 @@ def restart(broker: ClusterBroker, output: Output) -> bool:
     return True
 
 
+def stop_unrecorded(home: Home, cluster: Cluster) -> None:
+    """Stops a broker that an ``up`` has started, if that was killed before it recorded the choice."""
+    if cluster.broker.kind in ("local", "docker") or not home.broker_folder.is_dir():
+        return
+    if any(home.broker_folder.iterdir()):
+        PrivateRabbitmq(home.broker_folder).stop()
+    elif docker.engine():  # a container keeps no files in the folder
+        docker.Container(home.broker_folder).remove()
+
+
 def wait_connected(cluster: Cluster, output: Output) -> None:
     """Nodes are ready without their broker, so a wrong password or vhost would otherwise go unnoticed."""
     give_up_at = time.monotonic() + CONNECT_TIMEOUT_S

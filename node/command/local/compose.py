@@ -320,8 +320,9 @@ class _Project:
             return
         if not self._env.exists():
             head = "# Made by gitquorum init --compose, which only adds what is missing; see docs/containers.md."
-            write_private_text(self._env, "\n".join([head, *lines]) + "\n")
-            self._env.chmod(0o644)  # it contains no secret, and everyone who may use the engine needs it
+            write_private_text(
+                self._env, "\n".join([head, *lines]) + "\n", 0o644
+            )  # no secret is in it, and Docker's users need it
         else:
             text = read_text(self._env)
             text += "" if text.endswith("\n") or not text else "\n"
@@ -332,8 +333,7 @@ class _Project:
         """Does nothing if the file exists."""
         if path.exists():
             return
-        write_private_text(path, text)
-        path.chmod(mode)
+        write_private_text(path, text, mode)
         self._made.append(path)
 
 

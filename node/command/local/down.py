@@ -59,6 +59,7 @@ def _stop(home: Home, cluster: Cluster, output: Output) -> dict[str, Any]:
         nodes = processes.stop(cluster.nodes, STOP_TIMEOUT_S)
     for name, how in nodes.items():
         output.progress(f"{name}: {how}")
+    brokers.stop_unrecorded(home, cluster)
     broker = brokers.broker_of(home, cluster)
     if not broker.ours:
         return {"nodes": nodes, "broker": "not ours" if cluster.broker.kind == "url" else "none"}
@@ -71,12 +72,17 @@ def _stop(home: Home, cluster: Cluster, output: Output) -> dict[str, Any]:
 
 
 def _remove(home: Home) -> None:
-    if (place := link.place_of(home)).config.is_file():
-        shutil.rmtree(place.folder)
-    for folder in [*home.node_folders, home.broker_folder]:
+    home.give_up()
+    old_link = home.folder / "link.removed"
+    if (place := link.place_of(home)).config.is_file():  # without that file, a next run could not tell that it is the link's
+        shutil.rmtree(old_link, ignore_errors=True)
+        place.folder.rename(old_link)
+    for folder in [old_link, *home.node_folders, home.broker_folder]:
         if folder.is_dir():
             shutil.rmtree(folder)
-    for name in ("cluster.json", "passwords.json", "git-credentials", "drill.lock", "lock", *programs.NAMES):
+    for name in ("cluster.json", "passwords.json", "git-credentials", "drill.lock", *programs.NAMES, home.unfinished.name):
+        (home.folder / f"{name}.new").unlink(missing_ok=True)
         (home.folder / name).unlink(missing_ok=True)
+    (home.folder / "lock").unlink(missing_ok=True)
     if not any(home.folder.iterdir()):
         home.folder.rmdir()

@@ -13,7 +13,7 @@ import subprocess
 from collections.abc import Mapping
 from urllib.parse import urlsplit
 
-from node.command.local.home import Home
+from node.command.local.home import Cluster, Home
 from node.command.output import CommandError
 
 TIMEOUT_S = 10.0
@@ -43,9 +43,8 @@ def environment(given: list[tuple[str, str]], environ: Mapping[str, str]) -> dic
     return variables
 
 
-def store(home: Home, secret: str) -> None:
-    """Keeps the token for every node's address, and nothing else: git takes the first one that it finds."""
-    cluster = home.load()
+def store(home: Home, cluster: Cluster, secret: str) -> None:
+    """Keeps the token for the address of each of these nodes, and nothing else: git takes the first one that it finds."""
     for node in cluster.nodes:
         _git(home, "erase", _address(node.url))
         _git(home, "store", {**_address(node.url), "username": cluster.account, "password": secret})

@@ -1,10 +1,11 @@
 """Adds nodes to a local cluster's folder, and takes them out.
 
 A new node is recorded in ``cluster.json`` before it starts. So ``down`` finds its process, and the next ``up`` finishes an
-interrupted growth.
+interrupted growth. A folder that was being made when the command was killed is made again.
 """
 
 import shutil
+import stat
 from contextlib import suppress
 from dataclasses import replace
 from typing import Any
@@ -19,18 +20,29 @@ from node.storage.node_list import load_nodes
 from node.text.files import read_toml
 
 STOP_S = 30.0
+MADE_BY = "gitquorum up"
 
 
 def new_places(home: Home, cluster: Cluster, total: int) -> list[NodePlace]:
     """Skips the names of removed nodes. Raises ``CommandError`` (USAGE)."""
     listed = [name for node in cluster.nodes if (known := load_nodes(node.data, node.key)) for name in known.nodes]
-    used = {*listed, *(folder.name for folder in home.node_folders)}
+    used = {*listed, *(node.id for node in cluster.nodes)}
     offset = cluster.nodes[0].port - int(cluster.nodes[0].id.removeprefix("node-"))
     places = [home.place(f"node-{n}", offset + n) for n in range(1, SSH_ABOVE + 1) if offset + n + METRICS_ABOVE <= 65_535]
-    free = [place for place in places if place.id not in used][: NODES_MAX - len(cluster.nodes)]
+    free = [place for place in places if place.id not in used and _is_unused(place)][: NODES_MAX - len(cluster.nodes)]
     if total > (most := len(cluster.nodes) + len(free)):
         raise CommandError(f"this local cluster can grow to {most} nodes, not {total}", Exit.USAGE)
     return free[: total - len(cluster.nodes)]
+
+
+def _is_unused(place: NodePlace) -> bool:
+    """Whether its folder is missing, or has only what ``prepare`` writes."""
+    made = {place.config.name, place.key.name, place.data.name, *shared_keys.FILES}
+    if place.folder.is_symlink() or place.folder.is_mount():
+        return False
+    if any(path.name.removesuffix(".new") not in made for path in place.folder.rglob("*")):
+        return False
+    return not place.config.exists() or place.config.read_bytes().startswith(f"# Made by {MADE_BY}.".encode())
 
 
 def prepare(home: Home, cluster: Cluster, places: list[NodePlace], image: str) -> Cluster:
@@ -43,6 +55,8 @@ def prepare(home: Home, cluster: Cluster, places: list[NodePlace], image: str) -
     for name in template.keys() & {"pre_receive", "hook_key", "ssh_host_keys"}:
         template[name] = str(first.folder / template[name])
     for place in places:
+        if place.folder.exists():
+            shutil.rmtree(place.folder)
         ports = {"ssh_port": place.port + SSH_ABOVE, "metrics_port": place.metrics_port}
         own = {
             "node_id": place.id,
@@ -53,21 +67,24 @@ def prepare(home: Home, cluster: Cluster, places: list[NodePlace], image: str) -
             "existing_cluster": True,
             "members": [*members, {"id": place.id, "url": place.url, "public_keys": [make_files(place)]}],
         }
-        write_private_text(place.config, settings_toml(template | own, "gitquorum up"))
-    grown = replace(cluster, nodes=(*cluster.nodes, *places))
+        write_private_text(place.config, settings_toml(template | own, MADE_BY))
+    grown, added = replace(cluster, nodes=(*cluster.nodes, *places)), replace(cluster, nodes=tuple(places))
     shared_keys.complete(node.folder for node in grown.nodes)
-    brokers.configure(home, replace(cluster, nodes=tuple(places)), cluster.broker)
+    brokers.configure(home, added, cluster.broker)
     brokers.broker_of(home, grown, image).stop_for_new_users()
-    _save(home, cluster, grown)
     if token := git_credentials.secrets(home)[0]:
-        git_credentials.store(home, token)
+        git_credentials.store(home, added, token)
+    _save(home, cluster, grown)
     return grown
 
 
 def is_new(node: NodePlace) -> bool:
-    """Whether it may have yet to be added to the list of nodes."""
+    """Whether it may have yet to join. A list of version 0 is only its own ``members``, which release 0.3.0 saved."""
     try:
-        return bool(read_toml(node.config).get("existing_cluster")) and load_nodes(node.data, node.key) is None
+        if not read_toml(node.config).get("existing_cluster"):
+            return False
+        known = load_nodes(node.data, node.key)
+        return known is None or not known.version or node.id not in known.having("active", "draining", "gone", "removed")
     except (OSError, ValueError):  # the node reports that when it starts
         return False
 
@@ -117,8 +134,8 @@ def _drop(home: Home, cluster: Cluster, dropped: list[NodePlace]) -> None:
 
 def _save(home: Home, before: Cluster, after: Cluster) -> None:
     """Also updates Prometheus's targets, unless the user has edited them."""
-    home.save(after)
     path = home.folder / "prometheus.yml"
     with suppress(OSError, CommandError):
         if path.read_text() == prometheus_text(home, before):
-            path.write_text(prometheus_text(home, after))
+            write_private_text(path, prometheus_text(home, after), stat.S_IMODE(path.stat().st_mode))
+    home.save(after)

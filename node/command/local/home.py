@@ -2,6 +2,7 @@
 
     .gitquorum/                 mode 0700: it holds private keys and broker passwords
       cluster.json              nodes, ports, the broker that was chosen, and the first account
+      cluster.json.unfinished   in its place while the cluster is being made or deleted: the nodes' folders are then worthless
       passwords.json            of the broker's users: one per node, and gitquorum-operator for the management UI
       git-credentials           this user's token, as git stores it
       open.html                 leads a browser to the page; gitquorum open writes it
@@ -169,6 +170,10 @@ class Home:
         return self.folder / "cluster.json"
 
     @property
+    def unfinished(self) -> Path:
+        return self.folder / "cluster.json.unfinished"
+
+    @property
     def broker_folder(self) -> Path:
         return self.folder / "broker"
 
@@ -284,7 +289,18 @@ class Home:
             "account": cluster.account,
             **({"regions": cluster.regions} if cluster.regions else {}),
         }
-        write_private_text(self.file, json.dumps(data, indent=2) + "\n")
+        finishes = self.unfinished.exists()
+        write_private_text(self.unfinished if finishes else self.file, json.dumps(data, indent=2) + "\n")
+        if finishes:
+            self.unfinished.replace(self.file)
+
+    def give_up(self) -> None:
+        """Declares the nodes' folders worthless until the next ``save``, in one step. So a command that is killed while it
+        makes or deletes them leaves no half of a cluster that could be started."""
+        if self.exists:
+            self.file.replace(self.unfinished)
+        else:
+            self.unfinished.touch(0o600)
 
     def save_broker(self, cluster: Cluster, broker: BrokerChoice) -> Cluster:
         changed = replace(cluster, broker=broker)
@@ -327,11 +343,12 @@ def _try_lock(descriptor: int) -> bool:
     return True
 
 
-def write_private_text(path: Path, text: str | bytes) -> None:
-    """Replaces ``path`` by rename. Only the owner can read it."""
+def write_private_text(path: Path, text: str | bytes, mode: int = 0o600) -> None:
+    """Replaces ``path`` by rename. Only the owner can read it, unless ``mode`` says otherwise."""
     fresh = path.with_name(path.name + ".new")
     with os.fdopen(os.open(fresh, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600), "wb") as file:
         file.write(text.encode() if isinstance(text, str) else text)
         file.flush()
+        os.fchmod(file.fileno(), mode)
         os.fsync(file.fileno())
     fresh.replace(path)

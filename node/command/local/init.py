@@ -68,8 +68,8 @@ def init(
     located = [region for region, count in (regions or {"": nodes}).items() for _ in range(count)]
     places = tuple(home.place(f"node-{index + 1}", base_port + index, region) for index, region in enumerate(located))
     cluster = Cluster(name, places, BrokerChoice(), regions=tuple(regions or ()))
-    _make_room(home, places, force)
     home.make()
+    _make_room(home, force)
     keys = {place.id: make_files(place) for place in places}
     shared_keys.complete(place.folder for place in places)
     for place in places:
@@ -84,18 +84,18 @@ def check_name(name: str) -> None:
         raise CommandError("a cluster's name is 1 to 64 letters, digits, '.', '_' or '-'", Exit.USAGE)
 
 
-def _make_room(home: Home, places: tuple[NodePlace, ...], force: bool) -> None:
+def _make_room(home: Home, force: bool) -> None:
     old = home.node_folders
-    if not home.exists and not old:
-        return
-    if not force:
+    if not force and (home.exists or (old and not home.unfinished.exists())):
         raise CommandError(
             f"{home.folder} already has a cluster; start it with: gitquorum up, or name another folder with --directory"
         )
+    replaces = home.exists or old or home.unfinished.exists()
+    home.give_up()
     for folder in old:
         shutil.rmtree(folder)
-    home.file.unlink(missing_ok=True)
-    (home.folder / "prometheus.yml").unlink(missing_ok=True)  # it names the old nodes
+    if replaces:
+        (home.folder / "prometheus.yml").unlink(missing_ok=True)  # it names the old nodes
 
 
 def make_files(place: NodePlace) -> str:

@@ -1,6 +1,7 @@
 """``gitquorum node join``: redeems an invitation, and makes the folder of a node, as ``init --url`` does for the first ones.
 
 The private key is written first and ``node.toml`` last, so an interrupted run can be repeated with the same invitation.
+A folder that is complete is left as it is, and counts as done until its node has started.
 """
 
 import json
@@ -27,6 +28,7 @@ from node.crypto.invitations import InvitationText, JoinRequest
 from node.crypto.keys import KeyRefused, public_text, read_private, write_private
 from node.membership.welcome import OWN_USER
 from node.protocol.levels import HIGHEST
+from node.text.files import read_toml
 
 TIMEOUT_S = 30.0
 
@@ -39,7 +41,7 @@ def join(text: str, folder: Path, output: Output, *, serve: bool = False) -> Non
         raise CommandError(str(error), Exit.USAGE) from error
     make_node_folder(folder, output)
     place = NodePlace(invitation.node_id, 0, folder)
-    if place.config.exists() or (place.data / ".journal").exists():
+    if (place.data / ".journal").exists() or (place.config.exists() and not _made_by_join(place, invitation)):
         raise CommandError(f"{folder} already holds a node; name another folder with --folder")
     if not place.key.exists():
         write_private(place.key)
@@ -50,9 +52,11 @@ def join(text: str, folder: Path, output: Output, *, serve: bool = False) -> Non
             welcome = invitation.open(request, _post(invitation.inviter_url, request), key)
     except KeyRefused as error:
         raise CommandError(str(error)) from error
-    for name, content in welcome.files.items():
-        write_private_text(folder / Path(name).name, content)
-    url = _configure(place, welcome.settings, output)
+    url: str = next(each["url"] for each in welcome.settings["members"] if each["id"] == place.id)
+    if not place.config.exists():
+        for name, content in welcome.files.items():
+            write_private_text(folder / Path(name).name, content)
+        _configure(place, url, welcome.settings, output)
     start = "\n  ".join(["start it as root with:", *start_commands(folder)])
     output.result(
         {"node_id": place.id, "url": url, "config": str(place.config)}, None if serve else f"{place.id} is set up; {start}"
@@ -62,10 +66,18 @@ def join(text: str, folder: Path, output: Output, *, serve: bool = False) -> Non
         os.execv(command[0], command)
 
 
-def _configure(place: NodePlace, shared: dict[str, Any], output: Output) -> str:
-    """Returns the node's URL."""
+def _made_by_join(place: NodePlace, invitation: InvitationText) -> bool:
+    """Whether the configuration is that of this node in the inviter's cluster."""
+    try:
+        settings = read_toml(place.config)
+        keys = {key for member in settings["members"] for key in member["public_keys"]}
+        return place.key.exists() and settings["node_id"] == place.id and not keys.isdisjoint(invitation.inviter_keys)
+    except (OSError, ValueError, KeyError, TypeError):
+        return False
+
+
+def _configure(place: NodePlace, url: str, shared: dict[str, Any], output: Output) -> None:
     folder = place.folder
-    url: str = next(each["url"] for each in shared["members"] if each["id"] == place.id)
     parts = urlsplit(url)
     own = {"node_id": place.id, "host": listen_host(url), "port": parts.port or (443 if parts.scheme == "https" else 80)}
     settings = own | {"data_dir": place.data.name, "private_key": place.key.name} | shared | {"existing_cluster": True}
@@ -89,7 +101,6 @@ def _configure(place: NodePlace, shared: dict[str, Any], output: Output) -> str:
         )
     write_private_text(folder / UNIT_FILE, UNIT.format(url=url, place=folder, program=PROGRAM))
     write_private_text(place.config, settings_toml(settings, "gitquorum node join"))
-    return url
 
 
 def _post(url: str, request: JoinRequest) -> bytes:

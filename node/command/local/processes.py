@@ -3,6 +3,9 @@
 A node is detached: it has its own session, no terminal, and its output goes to a log file. ``process.json`` stores pid and
 start time. The kernel reuses pids, so a process is recognised only if its start time *and* its command line (which names the
 node's configuration file) match. A zombie counts as gone: in a container there may be no process that reaps it.
+
+While a node is being started, the file has its whole command line instead. If the starting command is killed then, the node is
+found by that.
 """
 
 import json
@@ -58,10 +61,18 @@ def running(node: NodePlace) -> psutil.Process | None:
     """The node's process, if it is running."""
     try:
         remembered = json.loads(node.process.read_text())
+        if "command" in remembered:
+            return _find(remembered["command"])
         pid, created_at = int(remembered["pid"]), float(remembered["created_at"])
     except (FileNotFoundError, ValueError, KeyError, TypeError):
         return None
     return identify(pid, created_at, str(node.config))
+
+
+def _find(command: list[str]) -> psutil.Process | None:
+    """The oldest one, because a child has its parent's command line between fork and exec."""
+    found = (each for each in psutil.process_iter(["cmdline"]) if each.info["cmdline"] == command)
+    return min(found, key=psutil.Process.create_time, default=None)
 
 
 def identify(pid: int, created_at: float, argument: str) -> psutil.Process | None:
@@ -83,9 +94,11 @@ def start(node: NodePlace, command: Sequence[str] | None = None, environ: Mappin
     alive = running(node)
     if alive is not None:
         return alive
+    command = command or [*node_command(node), "--log", str(node.log)]
+    write_private_text(node.process, json.dumps({"command": command}) + "\n")
     with open(node.log, "ab") as log:
         child = subprocess.Popen(
-            command or [*node_command(node), "--log", str(node.log)],
+            command,
             stdin=subprocess.DEVNULL,
             stdout=log,
             stderr=subprocess.STDOUT,
@@ -93,14 +106,14 @@ def start(node: NodePlace, command: Sequence[str] | None = None, environ: Mappin
             env=node_environment(os.environ if environ is None else environ),
             start_new_session=True,
         )
+    # The node is meant to outlive this command. Without this, Popen would warn about it when it is collected.
+    child.returncode = 0
     # The child has not been reaped, so its pid exists, if only as a zombie.
     process = psutil.Process(child.pid)
     created_at = process.create_time()
     write_private_text(node.process, json.dumps({"pid": child.pid, "created_at": created_at}) + "\n")
     # Popen returns in the middle of exec: for a moment the process has no command line to recognise it by.
     wait_for(lambda: identify(child.pid, created_at, str(node.config)) is not None or _is_gone(process), EXEC_TIMEOUT_S, 0.002)
-    # The node is meant to outlive this command. Without this, Popen would warn about it when it is collected.
-    child.returncode = 0
     return process
 
 

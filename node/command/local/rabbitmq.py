@@ -115,6 +115,7 @@ class PrivateRabbitmq:
         script = server_script()
         if script is None:
             raise RabbitmqRefused("rabbitmq-server is not installed; run: apt-get install rabbitmq-server")
+        self.kill()  # a start that was killed may have left processes that it had not recorded
         place = self._place()
         self._write_files(place, definitions)
         try:

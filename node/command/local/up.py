@@ -155,6 +155,7 @@ def _is_up(home: Home, cluster: Cluster, wanted: str | None, image: str) -> bool
         )
     return (
         all(running)
+        and not any(map(grow.is_new, cluster.nodes))
         and brokers.broker_of(home, cluster, image).running()
         and link.is_up(home, cluster)
         and all(reason is None for reason in at_once(why_not_ready, cluster.nodes))

@@ -58,11 +58,10 @@ class Folder:
     def _write(self, name: str, text: str) -> None:
         path = self.path / name
         path.parent.mkdir(parents=True, exist_ok=True)
-        write_private_text(path, text)
         if self.shared:
-            path.chmod(0o644)
             for folder in Path(name).parents:
                 (self.path / folder).chmod(0o755)
+        write_private_text(path, text, 0o644 if self.shared else 0o600)
         self.made.append(path)
 
     def _checked(self, name: str) -> Path:

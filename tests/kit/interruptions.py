@@ -1,0 +1,72 @@
+"""Kills a command at each of its steps, within the test's process.
+
+A step is a change to a file, the start of a process, or a request that is not a read. From the chosen step on, every one of
+them raises ``Killed``. So the command's own cleanup has no effect, as after SIGKILL. Only the calling thread is affected.
+"""
+
+import itertools
+import os
+import subprocess
+import threading
+from contextlib import ExitStack, contextmanager
+from http.client import HTTPConnection
+from unittest.mock import patch
+
+from node.command.output import Output
+
+_FILE_CALLS = ("mkdir", "rmdir", "unlink", "rename", "replace", "chmod", "fdopen")
+
+
+class Killed(BaseException):
+    """The process is gone."""
+
+
+def killed_at_each_step(command, *, prepare=lambda step: None, steps_min=2, files=True):
+    """Runs ``command(step)`` until it is killed before step 0, 1, 2 …, and yields ``step`` after each of these runs.
+
+    ``prepare(step)`` makes what the command starts from. Without ``files``, changes to files are not counted. It ends with
+    the first run that is not killed.
+    """
+    for step in itertools.count():
+        prepare(step)
+        if not killed_before(step, lambda step=step: command(step), files=files):
+            assert step >= steps_min, f"the command has only {step} steps"
+            return
+        yield step
+
+
+def killed_before(step, command, *, files=True):
+    """Whether the command has got so far."""
+    with _dying(step, files) as taken:
+        try:
+            command()
+        except Killed:
+            return True
+    assert next(taken) <= step, "the command has outlived its death"
+    return False
+
+
+@contextmanager
+def _dying(step, files):
+    taken, thread = itertools.count(), threading.current_thread()
+
+    def guarded(call, counts=lambda *_: True):
+        def run(*arguments, **options):
+            if threading.current_thread() is thread and counts(*arguments) and next(taken) >= step:
+                if call is fdopen:
+                    os.close(arguments[0])  # the file has been created, and stays empty
+                raise Killed
+            return call(*arguments, **options)
+
+        return run
+
+    fdopen = os.fdopen
+    with ExitStack() as stack:
+        for name in _FILE_CALLS if files else ():
+            stack.enter_context(patch.object(os, name, guarded(getattr(os, name))))
+        stack.enter_context(patch.object(subprocess.Popen, "_execute_child", guarded(subprocess.Popen._execute_child)))
+        request = guarded(HTTPConnection.putrequest, lambda _, method, *rest: method != "GET")
+        stack.enter_context(patch.object(HTTPConnection, "putrequest", request))
+        stack.enter_context(patch.object(Output, "result", guarded(Output.result)))
+        stack.enter_context(patch.object(os, "fsync", lambda _: None))  # no machine crashes here
+        yield taken

@@ -1,0 +1,153 @@
+"""Commands that change a cluster through its API are killed at each step, and run again."""
+
+import io
+import json
+import shutil
+import sys
+
+import pytest
+
+from node.command import names, repos
+from node.command.access import records, transfer, users
+from node.command.backup.backup import backup
+from node.command.backup.verify import verify
+from node.command.client import get
+from node.command.importing import ref_batches
+from node.command.importing.importing import import_
+from node.command.output import CommandError
+from node.command.remote import login, store
+from tests.kit.command_cluster import Recorder
+from tests.kit.interruptions import killed_at_each_step
+from tests.kit.operated import operated
+from tests.kit.runtime import A
+
+
+@pytest.fixture(scope="module")
+def node(tmp_path_factory):
+    with operated(tmp_path_factory.mktemp("node"), replicas=3, trash_days=7) as made:
+        made.server.service.names = made.server.service.cluster[A].service.names
+        made.source = made.server.work("source")
+        import_(made.url, str(made.source), "acme/web", Recorder())
+        yield made
+
+
+def refs(node, name):
+    return {each["name"]: each["oid"] for each in node.do("GET", f"/repos/{name}/refs")["refs"]}
+
+
+def test_user_add_is_finished_by_the_next_one_unless_it_has_made_the_token(node):
+    def run(step):
+        return users.add(node.url, f"ada-{step}", Recorder(), admin=True)
+
+    for step in killed_at_each_step(run, steps_min=4):
+        if "tokens" in records.records(node.url).get(f"ada-{step}", {}):
+            with pytest.raises(CommandError, match=f"gitquorum token create NAME --user ada-{step}"):
+                run(step)
+        else:
+            assert run(step)["token"]
+        assert records.record(node.url, f"ada-{step}")["admin"]
+
+
+def test_user_add_does_not_hand_over_an_account_that_has_rights_but_no_token(node):
+    node.do("PATCH", "/access", {"bob": {"kind": "user"}, "acme/web": {"grants": {"bob": "read"}}})
+    with pytest.raises(CommandError, match="bob exists already"):
+        users.add(node.url, "bob", Recorder(), admin=False)
+
+
+def test_repo_import_is_finished_by_the_next_one(node, monkeypatch):
+    def run(step):
+        import_(node.url, str(node.source), f"imported/r{step}", Recorder())
+
+    monkeypatch.setattr(ref_batches, "UPDATES_PER_REQUEST_MAX", 1)
+    for step in killed_at_each_step(run, steps_min=5, files=False):
+        run(step)
+        assert refs(node, f"imported/r{step}") == refs(node, "acme/web")
+
+
+def test_repo_import_does_not_bring_back_what_was_deleted_after_it(node):
+    import_(node.url, str(node.source), "acme/used", Recorder())
+    node.git("push", node.remote("acme/used"), ":refs/tags/v1", cwd=node.source)
+    with pytest.raises(CommandError, match="exists already"):
+        import_(node.url, str(node.source), "acme/used", Recorder())
+    assert "refs/tags/v1" not in refs(node, "acme/used")
+
+
+def test_fork_rename_and_delete_are_done_or_not_and_say_which_when_run_again(node):
+    """Each is one request, which the node finishes without its client."""
+
+    def fork(step):
+        repos.fork(node.url, "acme/web", f"forks/r{step}", Recorder())
+
+    def rename(step):
+        names.rename(node.url, f"forks/r{step}", f"forks/new{step}", Recorder(), keep_access=False)
+
+    def delete(step):
+        repos.delete(node.url, f"forks/new{step}", Recorder(), lambda _: True)
+
+    for command, done in ((fork, "exists already"), (rename, None), (delete, "not exist")):
+        for step in killed_at_each_step(command):
+            if step and done:
+                with pytest.raises(CommandError, match=done):
+                    command(step)
+            else:
+                command(step)
+            if command is rename:
+                assert refs(node, f"forks/new{step}") == refs(node, "acme/web")
+    assert [get(node.url, f"/repos/forks/new{step}").status for step in (0, 1)] == [404, 404]
+
+
+def test_access_import_is_finished_by_the_next_one(node, tmp_path, monkeypatch):
+    file = tmp_path / "access.json"
+
+    def prepare(step):
+        added = {f"eve-{step}": {"kind": "user"}, f"team-{step}": {"kind": "group", "members": {f"eve-{step}": "read"}}}
+        file.write_text(json.dumps(records.records(node.url) | added))
+
+    def run(_):
+        return transfer.import_(node.url, file, Recorder(), yes=True)
+
+    monkeypatch.setattr(records, "CHANGED_MAX", 1)
+    for step in killed_at_each_step(run, prepare=prepare, steps_min=3):
+        run(step)
+        assert records.records(node.url) == json.loads(file.read_text())
+
+
+def test_a_backup_is_finished_by_the_next_one(tmp_path, monkeypatch):
+    folder, earlier = tmp_path / "backups", tmp_path / "earlier"
+
+    def prepare(_):
+        shutil.rmtree(folder, ignore_errors=True)
+        shutil.copytree(earlier, folder)
+
+    def run(_):
+        return backup(node.url, folder, 1, Recorder())
+
+    monkeypatch.setattr("os.fsync", lambda _: None)
+    with operated(tmp_path / "node") as node:
+        node.do("POST", "/repos", {"repo_id": "acme/web"})
+        backup(node.url, earlier, None, Recorder())
+        node.git("push", node.remote("acme/web"), "main", cwd=node.server.work("work"))
+        for step in killed_at_each_step(run, prepare=prepare, steps_min=10):
+            verify(folder, Recorder())
+            assert run(step)["repositories"]
+            assert len(list(folder.glob("backups/*"))) == len(list(folder.glob("files/*/*.pack"))) == 1
+            verify(folder, Recorder())
+
+
+def test_login_is_finished_by_the_next_one(node, tmp_path, monkeypatch):
+    token = users.add(node.url, "carol", Recorder(), admin=False)["token"]
+
+    def prepare(step):
+        (tmp_path / str(step)).mkdir()
+        monkeypatch.setenv("HOME", str(tmp_path / str(step)))
+
+    def run(_):
+        monkeypatch.setattr(sys, "stdin", io.TextIOWrapper(io.BytesIO(token.encode())))
+        login.login([node.url], None, Recorder(), plaintext=False)
+
+    for name in ("XDG_CONFIG_HOME", "GIT_CONFIG_GLOBAL"):
+        monkeypatch.delenv(name, raising=False)
+    for step in killed_at_each_step(run, prepare=prepare, steps_min=6):
+        run(step)
+        assert store.find(node.url).token == token
+        assert (tmp_path / str(step) / ".gitconfig").read_text().count("gitquorum/gitconfig") == 1
