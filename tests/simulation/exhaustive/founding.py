@@ -1,4 +1,4 @@
-"""Explores every interleaving of founding, rejoining and operators' accidents with data directories (I1 to I6).
+"""Explores every interleaving of founding, rejoining and operators' accidents with data directories (I1–I5).
 
     python -m tests.simulation.exhaustive.founding [BOUND…]
 

@@ -1,4 +1,4 @@
-"""A cluster has an identity, so empty, old and foreign data directories cannot split it (I1 to I6)."""
+"""A cluster has an identity, so empty, old and foreign data directories cannot split it (I1–I6)."""
 
 import asyncio
 import copy

@@ -1,4 +1,4 @@
-"""An outpost, or its home, loses its majority for good. Whatever a surviving node has of it keeps a ref."""
+"""An outpost, or its home, loses its majority for good. Whatever a surviving node has of it keeps a ref (H12)."""
 
 import json
 from unittest.mock import patch
