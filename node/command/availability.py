@@ -84,9 +84,9 @@ class Availability:
         return [each for each in found if len(self.intact(each)) < majority(len(each.voters))]
 
     def intact(self, repository: Stored) -> list[str]:
-        """Its voters that answer, and have not lost it."""
+        """Its voters that answer, and have not lost it. A survivor with an old copy may name a voter that was removed."""
         missing = {*self.silent, *self.rejoining, *repository.unrestored}
-        return [node for node in repository.voters if node not in missing]
+        return [node for node in repository.voters if node in self.members and node not in missing]
 
     @property
     def has_majority(self) -> bool:

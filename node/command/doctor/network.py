@@ -21,6 +21,8 @@ def peers_connected(statuses: Statuses) -> list[Check]:
         fix = f"check the firewall, DNS and certificates between them, and the log of {target.id}"
         if peer["url"] != target.url and not target.region:  # the regions of a local cluster use the link's addresses
             fix = f"if it has moved to {target.url}: correct members in the node.toml of {name}, and restart {name}"
+        if standing == "member" and "this node is rejoining" in peer["reason"]:
+            fix = f"{target.id} has only just rejoined: run doctor again in a few seconds"
         checks.append(Check("peers", "problem", f"{name} cannot reach {target.id} at {peer['url']}: {peer['reason']}", fix))
     if links and all(peer["state"] == "alive" for _, peer in links):
         checks.append(Check("peers", "ok", f"all peers are reachable from {', '.join(dict(links))}"))

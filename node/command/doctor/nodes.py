@@ -62,7 +62,7 @@ def _not_ready(node: NodePlace, state: Mapping[str, Any]) -> Check:
         return problem(f"dmesg | tail; if the disk is good again: {restart}", _restart(node))
     if standing == "stopped":
         return problem(f"stop any other process of {node.id}, then: {restart}", _restart(node))
-    if standing in ("new", "rejoining"):
+    if standing in ("new", "rejoining") or "has rejoined" in said:
         return problem("wait for it, unless another finding says that it needs help")
     return problem("bring back the other nodes, or the network between them")
 
