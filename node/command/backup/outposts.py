@@ -9,12 +9,10 @@ from dataclasses import replace
 
 from node.protocol.ids import RefName
 from node.protocol.names import CONFLICTS_PREFIX, NODE_PREFIXES
-from node.protocol.outpost_refs import RECOVERED_PREFIX, conflict_refs, receipt_ref, recovered_ref
+from node.protocol.outpost_refs import conflict_refs, receipt_ref, recovered_ref
 from node.protocol.outposts import is_unsent
 from node.protocol.refs import Ref
 from node.protocol.register import Register
-
-__all__ = ["RECOVERED_PREFIX", "merged"]
 
 
 def merged(home: Register, outposts: Mapping[str, Register]) -> Register:

@@ -22,7 +22,7 @@ from node.command.access.records import repository_key
 from node.command.backup.folder import Backup, Damaged, Folder, file_of, reading
 from node.command.backup.identity import Identity
 from node.command.backup.objects import objects_of
-from node.command.backup.outposts import RECOVERED_PREFIX, merged
+from node.command.backup.outposts import merged
 from node.command.backup.progress import Progress
 from node.command.backup.proof import saved_value
 from node.command.backup.rights import Rights
@@ -37,6 +37,7 @@ from node.command.writes import settled
 from node.protocol.change import Change, ChangeKind
 from node.protocol.ids import RepoId
 from node.protocol.names import RESTORE_KEY_PREFIX
+from node.protocol.outpost_refs import RECOVERED_PREFIX
 from node.protocol.register import Register
 
 SUGGESTED_SUFFIX = "-restored"
