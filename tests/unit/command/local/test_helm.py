@@ -3,6 +3,7 @@
 import json
 import re
 import runpy
+import shutil
 from pathlib import Path
 
 import pytest
@@ -16,6 +17,8 @@ from node.command.local.machines import UNIT
 from node.command.output import Exit
 from node.crypto.keys import public_text, read_private
 from tests.cluster.chart import CHART
+from tests.kit.command_cluster import Recorder
+from tests.kit.interruptions import killed_at_each_step
 
 VALUES = Path("git-helm/values.json")
 
@@ -67,21 +70,26 @@ def test_the_pod_of_a_removed_node_gets_a_new_name_and_key_once(capsys):
     assert "it has: git-0, git-1, git-2, git-3-3" in capsys.readouterr().err
 
 
-def test_an_interrupted_replacement_keeps_the_removed_nodes_key(monkeypatch):
-    def write(path, text, real=helm.write_private_text):
-        if path.name == VALUES.name:
-            raise KeyboardInterrupt
-        real(path, text)
+@pytest.mark.parametrize("removed", [[], ["git-1"]])
+def test_an_interrupted_run_is_finished_by_the_next_one(removed):
+    """Without ``removed`` it is the first run. With it, the release also grows."""
+    former = {}
 
-    init("dev/git")
-    old = public_key("keys/git-2.pem")
-    with monkeypatch.context() as patch:
-        patch.setattr(helm, "write_private_text", write)
-        assert init("dev/git", "--removed", "git-2") != Exit.OK
-    assert init("dev/git", "--removed", "git-2") == Exit.OK
-    values = json.loads(VALUES.read_text())
-    assert values["removedKeys"] == {"git-2": [old]}
-    assert (public_key("removed/git-2.pem"), public_key("keys/git-2.pem")) == (old, values["publicKeys"][2])
+    def prepare(_):
+        shutil.rmtree("git-helm", ignore_errors=True)
+        if removed:
+            run(2, [])
+            former["git-1"] = [public_key("keys/git-1.pem")]
+
+    def run(pods, names):
+        helm.init_helm(Path.cwd(), "dev/git", pods, [], "gitquorum", Recorder(), names)
+
+    for _ in killed_at_each_step(lambda _: run(3, removed), prepare=prepare, steps_min=10):
+        run(3, removed)
+        values = json.loads(VALUES.read_text())
+        assert values["publicKeys"] == [public_key(f"keys/git-{pod}.pem") for pod in range(3)]
+        assert values["removedKeys"] == former == {name: [public_key(f"removed/{name}.pem")] for name in removed}
+        assert [path.name for path in Path().iterdir()] == ["git-helm"]
 
 
 def test_the_certificate_has_the_names_of_the_service_and_of_extra_config():

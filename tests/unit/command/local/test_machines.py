@@ -15,9 +15,11 @@ from node.command.local import machines
 from node.command.local.machines import init_machines
 from node.command.output import CommandError, Exit, Output
 from node.config import Config
-from node.crypto.keys import Keyring, read_private
+from node.crypto.keys import Keyring, public_text, read_private
 from node.protocol.ids import NodeId
+from node.text.files import read_toml
 from tests.kit.certificates import certify
+from tests.kit.interruptions import killed_at_each_step
 
 URLS = ("https://git1.example.org", "https://git2.example.org", "https://git3.example.org:8443")
 
@@ -127,6 +129,19 @@ def test_urls_that_do_not_fit_are_refused(capsys: pytest.CaptureFixture[str], ur
     assert init(*urls) == Exit.USAGE
     assert said in capsys.readouterr().err
     assert not list(Path().iterdir())
+
+
+def test_an_interrupted_run_is_finished_by_the_next_one(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    def run(step: int) -> None:
+        init_machines(tmp_path / str(step), URLS[:2], "berlin", Output(False))
+
+    monkeypatch.setattr(os, "fsync", lambda _: None)
+    for step in killed_at_each_step(run, prepare=lambda step: (tmp_path / str(step)).mkdir(), steps_min=20):
+        run(step)
+        folders = sorted((tmp_path / str(step)).iterdir())
+        keys = [[public_text(read_private(folder / "key.pem"))] for folder in folders]
+        for folder in folders:
+            assert [member["public_keys"] for member in read_toml(folder / "node.toml")["members"]] == keys
 
 
 def test_a_key_that_exists_is_never_replaced(capsys: pytest.CaptureFixture[str]) -> None:
