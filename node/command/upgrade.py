@@ -7,7 +7,7 @@ from rich.console import Group
 
 from node.command.client import NodeSilent, get, refuse, request
 from node.command.output import CommandError, Exit, Output, table
-from node.protocol.levels import LOWEST
+from node.protocol.levels import HIGHEST, LOWEST
 
 PATH = "/-/upgrade"
 FINALIZE_TIMEOUT_S = 20.0
@@ -49,24 +49,43 @@ def finalize(urls: Sequence[str], output: Output, confirm: Callable[[str], None]
 
 
 def _survey(urls: Sequence[str]) -> tuple[str, dict[str, Any]]:
-    """Asks the first node that has the route. During a rolling upgrade, some do not."""
+    """Prefers a node that is as new as this program. During a rolling upgrade, others lack the route or the new level."""
     failures, code = [], Exit.UNAVAILABLE
+    older = []
     for url in urls:
         try:
             answer = get(url, PATH)
         except NodeSilent as error:
             failures.append(str(error))
             continue
+        if answer.ok and answer.body["supported_level"] >= HIGHEST:
+            return url, _corrected(answer.body)
         if answer.ok:
-            return url, answer.body
-        if answer.status == 404:
+            older.append((url, _corrected(answer.body)))
+        elif answer.status == 404:
             failures.append(f"{url} runs a version that supports only level {LOWEST}: upgrade it first")
             code = Exit.FAILED
         elif answer.status == 503:
             failures.append(f"{url}: {answer.reason}")
         else:
             raise refuse(answer, "cannot read the cluster level")
+    if older:
+        return older[0]
     raise CommandError("; ".join(failures), code)
+
+
+def _corrected(state: dict[str, Any]) -> dict[str, Any]:
+    """A node calls the cluster finalized at the highest level that it knows, even if other members support a higher one."""
+    level = max(member["supported_level"] or LOWEST for member in state["members"])
+    if state["state"] != "finalized" or level <= state["supported_level"]:
+        return state
+    members = [
+        member | {"obstacle": f"version {member['version']} does not support level {level}"}
+        if (member["supported_level"] or level) < level
+        else member
+        for member in state["members"]
+    ]
+    return state | {"state": "blocked", "supported_level": level, "members": members}
 
 
 def _show(state: dict[str, Any], output: Output) -> None:

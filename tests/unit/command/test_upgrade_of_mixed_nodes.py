@@ -1,0 +1,43 @@
+"""``gitquorum upgrade`` while some nodes still run the previous release, which knows only the previous level."""
+
+import json
+from types import SimpleNamespace
+
+import pytest
+
+from node.command import upgrade
+from node.command.output import CommandError, Output
+from node.protocol.levels import HIGHEST
+from tests.kit.command_cluster import Recorder
+
+OLD = HIGHEST - 1
+
+
+def answer(state, *supported):
+    """The answer of the first of these nodes."""
+    members = [
+        {
+            "node_id": f"node-{number}",
+            "version": "v",
+            "level": OLD,
+            "prepared_level": OLD,
+            "supported_level": level,
+            "obstacle": "",
+        }
+        for number, level in enumerate(supported, start=1)
+    ]
+    return SimpleNamespace(ok=True, body={"state": state, "level": OLD, "supported_level": supported[0], "members": members})
+
+
+def test_finalize_fails_although_an_old_node_calls_the_cluster_finalized(monkeypatch):
+    monkeypatch.setattr(upgrade, "get", lambda *_: answer("finalized", OLD, HIGHEST, None))
+    with pytest.raises(CommandError, match=f"nothing was changed: node-1: version v does not support level {HIGHEST}$"):
+        upgrade.finalize(["old"], Recorder(), pytest.fail)
+
+
+@pytest.mark.parametrize(("urls", "state"), [(["old", "new"], "finalizing"), (["old", "old"], "finalized")])
+def test_status_asks_a_new_node_if_there_is_one(monkeypatch, capsys, urls, state):
+    answers = {"old": answer("finalized", OLD, None), "new": answer("finalizing", HIGHEST, OLD)}
+    monkeypatch.setattr(upgrade, "get", lambda url, _: answers[url])
+    upgrade.status(urls, Output(as_json=True))
+    assert json.loads(capsys.readouterr().out)["state"] == state
