@@ -66,6 +66,11 @@ class Availability:
         return [name for name in self._standing("new", "rejoining") if name in self.having("active", "draining", "gone")]
 
     @property
+    def unlisted(self) -> list[str]:
+        """The new nodes that wait to be added."""
+        return [name for name in self._standing("new") if name not in self.members]
+
+    @property
     def restoring(self) -> list[str]:
         """The members that have rejoined, and have yet to restore some repositories."""
         return [name for name in self.working if self._health[name].get("waits_for")]

@@ -7,7 +7,7 @@ from unittest.mock import patch
 
 import pytest
 
-from node.command.local import processes
+from node.command.local import grow, processes
 from node.command.output import Exit
 from node.maintenance import backfill
 from node.maintenance.repair_sources import Unrepaired
@@ -146,6 +146,14 @@ def test_a_full_disk_ends_a_drain_and_can_be_left(operator):
     operator.site.must("node", "drain", voters[0].id, "--stop")
     time.sleep(5)
     operator.follow(f"{spare.id} cannot write: Disk full", f"drain {spare.id}", f"remove {spare.id}")
+    assert operator.is_healthy()
+
+
+def test_a_growth_that_was_interrupted_is_finished(operator):
+    operator.up()
+    with patch.object(grow, "admit", side_effect=KeyboardInterrupt):
+        assert operator.site.run("up", "--nodes", 4).code
+    operator.follow("node-4 runs, but has not been added", " up")
     assert operator.is_healthy()
 
 

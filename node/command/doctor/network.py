@@ -11,9 +11,11 @@ def peers_connected(statuses: Statuses) -> list[Check]:
     """A node that answers this command may still be unreachable for its peers. Stopped nodes are reported elsewhere."""
     serving = {node.id: node for node, state in statuses.items() if state["serving"] or state.get("seen_by")}
     links = [(node.id, peer) for node, state in statuses.items() for peer in (state["health"] or {}).get("peers", ())]
+    named = {peer["node_id"] for _, peer in links}
+    unlisted = {node.id for node, state in statuses.items() if (state["health"] or {}).get("standing") == "new"} - named
     checks = []
     for name, peer in links:
-        if peer["state"] == "alive" or (target := serving.get(peer["node_id"])) is None:
+        if peer["state"] == "alive" or name in unlisted or (target := serving.get(peer["node_id"])) is None:
             continue
         standing = (statuses[target]["health"] or {}).get("standing", "member")
         if standing == "stopped" or (standing != "member" and peer["reason"].startswith("it is ")):
@@ -37,8 +39,8 @@ def key_accepted(home: Home, statuses: Statuses) -> list[Check]:
         return []
     with suppress(NodeSilent):
         if all(f"not made with a key that {own.id} has" in get(node.url, "/whoami").reason for node in peers):
-            detail = f"the other nodes do not accept the key of {own.id}: the node was removed, or its key was replaced"
-            fix = "stop it and erase its disk; to use this machine again, add it under a new name (docs/scaling.md)"
+            detail = f"the other nodes refuse the key of {own.id}: it was removed or never added, or its key was replaced"
+            fix = "if it was removed, stop it and erase its disk; it can return only under a new name (docs/scaling.md)"
             return [Check("removed", "problem", detail, fix)]
     return []
 

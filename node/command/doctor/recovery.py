@@ -21,6 +21,7 @@ from node.command.client import NodeSilent
 from node.command.copies import copies
 from node.command.doctor.check import Check, Loss
 from node.command.local.folders import is_lost
+from node.command.local.home import NodePlace
 from node.command.output import CommandError
 from node.command.repos import counted, list_repos
 from node.ports.recovery import Stored
@@ -103,19 +104,26 @@ def _recover(cluster: Availability, detail: str) -> Check:
 
 def _moves(cluster: Availability) -> list[Check]:
     """All nodes answer, so what still fails is a single move or join."""
-    found = []
+    found = [_not_added(cluster.places[name]) for name in cluster.unlisted]
     for name, each in cluster.members.items():
         if each["state"] == "joining" and "reach" in each["problem"]:
             fix = "check the network between the nodes, or cancel the join"
             commands = _node(cluster, f"remove {name} --yes")
             found.append(Check("nodes", "problem", f"{name} cannot join: {each['problem']}", fix, commands))
-        elif each["problem"] and name in cluster.working:
+        elif each["problem"] and name in cluster.working and each["state"] in ("active", "draining"):
             fix = "remove that cause; the node tries again within a minute"
             found.append(Check("moves", "problem", f"{name} cannot move {each['problem']}", fix))
         elif each["state"] == "draining" and cluster.listed and cluster.listed["settled"]:
             fix = f"gitquorum node remove {name}, or to use it again: gitquorum node drain {name} --stop"
             found.append(Check("moves", "note", f"{name} is drained", fix))
     return found
+
+
+def _not_added(node: NodePlace) -> Check:
+    detail = f"{node.id} runs, but has not been added to the cluster"
+    if node.address:
+        return Check("nodes", "problem", detail, "add it with gitquorum node add --key (docs/scaling.md, Add a node)")
+    return Check("nodes", "problem", detail, "gitquorum up", ("gitquorum up",))
 
 
 # ---------------------------------------------------------------- nodes
