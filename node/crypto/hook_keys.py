@@ -59,7 +59,7 @@ def write_hook_keys(path: Path, keys: Sequence[bytes]) -> None:
         remove_file(successor)
     replace_file(path, keys[0] + b"\n")
     if len(keys) > 1:
-        replace_file(successor, keys[1] + b"\n")
+        replace_file(successor, keys[1] + b"\n", like=path)
     else:
         remove_file(successor)
 

@@ -55,6 +55,8 @@ class KeyAnswer(msgspec.Struct, frozen=True):
     holdings: dict[Kind, Holding]
     public_key: str
     """The key to encrypt changes to."""
+    key_file: tuple[int, int, int] | None
+    """The ``state_of`` its private key's file. It tells the node's folder from a copy."""
     members: dict[str, Address]
     """As a majority confirmed them after the request arrived."""
 

@@ -5,12 +5,13 @@ from contextlib import suppress
 from pathlib import Path
 
 
-def replace_file(path: Path, content: bytes, *, public: bool = False) -> None:
+def replace_file(path: Path, content: bytes, *, public: bool = False, like: Path | None = None) -> None:
     """Atomic and durable. A file that is already right is left alone, so its folder may be read-only.
 
-    Only the owner can read the file, unless it is ``public``: then it keeps its mode. Raises ``OSError``.
+    Only the owner can read the file, unless it is ``public``: then it keeps its mode. It keeps its owner, or gets that of
+    ``like``, or else that of its folder. Raises ``OSError``.
     """
-    before = (path if path.exists() else path.parent).stat()
+    before = (path if path.exists() else like or path.parent).stat()
     mode = before.st_mode & 0o666 if public and path.exists() else 0o600
     with suppress(OSError):
         if not before.st_mode & 0o077 & ~mode and path.read_bytes() == content:

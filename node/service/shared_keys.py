@@ -7,6 +7,7 @@ import structlog
 
 from node.config import Config
 from node.crypto.key_exchange import Address, KeyAnswer, KeyRequest
+from node.crypto.key_files import state_of
 from node.crypto.keys import KeyRefused, public_text, read_private
 from node.crypto.sealed import decrypt
 from node.crypto.shared_keys import KeyChange, KeyFiles
@@ -52,4 +53,4 @@ class SharedKeyService:
             files.write(change)
             keys = " ".join(key.fingerprint for key in change.keys)
             log.info("shared keys changed", kind=change.kind, keys=keys, account=f"operator/{request.sender}")
-        return KeyAnswer(files.read(), public_text(private), members)
+        return KeyAnswer(files.read(), public_text(private), state_of(self._config.private_key), members)

@@ -7,8 +7,8 @@ from typing import Any
 
 from node.access.hooks import Hook, hook_name
 from node.command.access.records import records
-from node.command.client import NodeSilent, get, refuse
-from node.command.output import CommandError, Exit
+from node.command.client import NodeSilent, first_alive, get, refuse
+from node.command.output import CommandError
 from node.command.rotation.holders import Survey
 from node.crypto.shared_keys import Kind, SharedKey
 from node.hooks.backlog import id_of
@@ -44,12 +44,13 @@ def describe(kind: Kind, keys: Sequence[SharedKey], survey: Survey, files: Seque
     name, rotating = "hooks" if kind == "hook" else "clients", len(keys) > 1
     lines = [(_DURING if rotating else _AFTER)[kind].format(file=files[0] if files else "a node's ca.pem")]
     try:
-        if not survey.url:
-            raise CommandError("no node answers here", Exit.UNAVAILABLE)
+        if not survey.urls:
+            raise CommandError("the nodes run in containers")
+        url = first_alive(survey.urls, local=False)
         if kind == "hook":
-            hooks = _hooks(survey.url, keys[-1].secret)
+            hooks = _hooks(url, keys[-1].secret)
             return {name: hooks}, [*lines, *(list(map(_hook_line, hooks)) or ["there are no hooks with a secret"])]
-        clients = _clients(survey.url, "keys" if kind == "ssh" else "tokens")
+        clients = _clients(url, "keys" if kind == "ssh" else "tokens")
     except (CommandError, NodeSilent) as error:
         source = "POD" if survey.layout == "helm" else survey.holders[0].name
         command = f"gitquorum {kind} rotate" + ("" if rotating else f" --copy-from {source}")  # it finds nothing to write

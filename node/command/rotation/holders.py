@@ -20,6 +20,7 @@ from node.command.local.home import Home, NoCluster, NodePlace
 from node.command.output import CommandError
 from node.config import Config
 from node.crypto.key_exchange import PATH, Address, KeyAnswer, KeyRequest
+from node.crypto.key_files import state_of
 from node.crypto.keys import KeyRefused, public_text, read_private
 from node.crypto.sealed import encrypt
 from node.crypto.shared_keys import Holding, KeyChange, KeyFiles, Kind
@@ -45,8 +46,8 @@ class Survey:
     holders: Sequence[Holder]
     silent: Mapping[str, str] = field(default_factory=dict)
     """The members whose keys are not known, with the reason."""
-    url: str = ""
-    """A node of this machine that answers, if there is one."""
+    urls: Sequence[str] = ()
+    """The addresses of the nodes on this machine."""
     layout: Literal["nodes", "compose", "helm"] = "nodes"
 
 
@@ -72,21 +73,26 @@ def _of_nodes(home: Home) -> Survey:
     configs = {place: config for place, config in configs.items() if place.id in members}
     if not configs:
         raise CommandError(f"{home.folder} has no node that is still a member: run this on another node's machine")
-    reasons = []
+    here = {place.id: _here(place.id, KeyFiles.of(config)) for place, config in configs.items()}
+    urls, reason = [place.url for place in configs], ""
+    if home.exists and members == here.keys():  # a local cluster
+        return Survey(list(here.values()), urls=urls)
     for place, config in configs.items():
         caller = _Caller(place.id, read_private(config.private_key))
         try:
-            confirmed = caller.ask(place.id, Address(place.url, (public_text(caller.key),))).members
+            own = caller.ask(place.id, Address(place.url, (public_text(caller.key),)))
         except KeyRefused as refused:
-            reasons.append(f"not asked, because {place.id} cannot confirm who is a member: {refused}")
+            reason = f"not asked, because {place.id} cannot confirm who is a member: {refused}"
             continue
-        holders = {each.id: _here(each.id, KeyFiles.of(configs[each])) for each in configs if each.id in confirmed}
-        others = [(node, address) for node, address in confirmed.items() if node not in holders]
-        found = dict(zip(dict(others), at_once(caller.holder, others), strict=True))
+        if own.key_file != state_of(config.private_key):  # a copy that is made for staging must not change production
+            reason = f"left alone, because this folder is only a copy of the one that {place.id} runs from"
+            return Survey(list(here.values()), dict.fromkeys(sorted(members), reason), urls)
+        others = {node: address for node, address in own.members.items() if node not in here}
+        found: dict[str, Holder | str] = {node: holder for node, holder in here.items() if node in own.members}
+        found |= zip(others, at_once(caller.holder, list(others.items())), strict=True)
         silent = {node: each for node, each in found.items() if isinstance(each, str)}
-        return Survey([*holders.values(), *(each for each in found.values() if isinstance(each, Holder))], silent, place.url)
-    unasked = sorted(members - {place.id for place in configs})
-    return Survey([_here(place.id, KeyFiles.of(configs[place])) for place in configs], dict.fromkeys(unasked, reasons[0]))
+        return Survey([each for each in found.values() if isinstance(each, Holder)], silent, urls)
+    return Survey(list(here.values()), dict.fromkeys(sorted(members - here.keys()), reason), urls)
 
 
 def _stored_members(places: Sequence[NodePlace], configs: Mapping[NodePlace, Config]) -> set[str]:
