@@ -1,0 +1,49 @@
+"""While the webhook key is rotated, the receivers' own libraries check the signatures."""
+
+from datetime import UTC, datetime
+
+from githubkit.webhooks import verify
+from standardwebhooks import Webhook
+
+from node.command.rotation import followers
+from node.command.rotation.holders import Survey
+from node.crypto.shared_keys import new_key
+from tests.kit.hooks import KEY
+from tests.kit.operated import operated
+from tests.unit.hooks.world import TARGET, URL
+
+
+def test_either_secret_verifies_during_the_overlap_and_only_the_new_one_afterwards(tmp_path):
+    new = new_key("hook")
+    with operated(tmp_path, hook_targets=(TARGET,)) as node:
+        cluster = node.server.service.cluster
+
+        def add(name, format_):
+            return node.do("POST", "/hooks", {"name": name, "url": URL, "repos": ["*"], "format": format_})["secret"]
+
+        def use(*keys):
+            for box in cluster.boxes.values():
+                object.__setattr__(box.runtime.hooks.delivery._edges, "keys", lambda: keys)
+
+        def accepts(name, secret):
+            node.do("POST", f"/hooks/{name}/test")
+            posted = cluster.receiver.taken[-1]
+            if "X-Hub-Signature-256" in posted.headers:
+                return verify(secret, posted.body, posted.headers["X-Hub-Signature-256"])
+            at = datetime.fromtimestamp(int(posted.headers["webhook-timestamp"]), UTC)  # verify() refuses a simulated time
+            signature = Webhook(secret).sign(posted.headers["webhook-id"], at, posted.body.decode())
+            return signature in posted.headers["webhook-signature"].split(" ")
+
+        old = {"ci": add("ci", "gitquorum"), "hub": add("hub", "github")}
+        add("chat", "slack")
+        use(KEY, new.secret)
+        late = {"late": add("late", "gitquorum"), "late-hub": add("late-hub", "github")}
+        fields, _ = followers.describe("hook", [new], Survey([], urls=[node.url]), [])
+        listed = {hook["name"]: hook["secret"] for hook in fields["hooks"]}
+        assert listed.keys() == old.keys() | late.keys()
+        assert listed["late"] == late["late"]
+        assert all(accepts(*each) for each in (old | late).items())
+        assert (accepts("ci", listed["ci"]), accepts("hub", listed["hub"])) == (True, False)
+        use(new.secret)
+        assert all(accepts(*each) for each in listed.items())
+        assert not any(accepts(*each) for each in old.items())
