@@ -1,8 +1,9 @@
 """``python -m tests.cluster.mixed RELEASE``: a rolling upgrade from an older release, while ten clients push.
 
-``RELEASE`` is a checkout of a release of level 1 with its own ``.venv``. That release creates the cluster. Node by node, the
-cluster is upgraded, taken back, and upgraded again; then it is finalized. Disks are lost and rolled back on the way. After
-every stage, each node must have every acknowledged push. It needs the older release, so no test runs it.
+``RELEASE`` is a checkout of bc91165 or a later release, with its own ``.venv``. That release creates the cluster. Node by node,
+the cluster is upgraded, taken back, and upgraded again; then it is finalized, which may skip a level. Disks are lost and rolled
+back on the way. After every stage, each node must have every acknowledged push, and upgraded nodes must agree on the cluster's
+ID. It needs the older release, so no test runs it.
 """
 
 import argparse
@@ -26,6 +27,8 @@ from node.command.drill.push import ZERO, Fate, commit
 from node.command.local import processes
 from node.command.local.home import Home
 from node.common import timeline
+from node.protocol.levels import HIGHEST, LOWEST
+from node.storage.journal.levels import FORMATS
 from tests.cluster.harness import free_port_range
 
 NODES = (1, 2, 3)
@@ -91,6 +94,9 @@ class RollingUpgrade:
     def __init__(self, cluster, load, old):
         self.cluster, self.load, self.old = cluster, load, old
         self.home = cluster.home
+        self.old_level = cluster.local(1, "/health").get("level", LOWEST)
+        self.upgraded, self.cluster_id = set(), ""
+        self.first_incarnations = self.incarnations()
         self.backups, self.old_disk = (self.home.folder.with_name(name) for name in ("backups", "old-disk"))
 
     def run(self):
@@ -110,19 +116,21 @@ class RollingUpgrade:
             self.check()
             pushes = [each for _, each in self.load.pushes[start:]]
             reasons = Counter(each.reason[:90] for each in pushes if each.fate is Fate.REFUSED)
-            yield {"stage": stage.__name__, **Counter(each.fate.value for each in pushes), "refusals": reasons.most_common(3)}
+            fates = Counter(each.fate.value for each in pushes)
+            yield {"stage": stage.__name__, **fates, "refusals": reasons.most_common(3), "cluster_id": self.agreed_id()}
 
     def empty_disk(self):
         """The new program with an empty disk joins old peers, and leaves the level alone."""
         with self.restarted(3, NEW) as node:
             shutil.rmtree(node.data)
-        assert "does not support level 2" in gitquorum(NEW, self.home, "upgrade", "finalize", code=1)
+        assert f"does not support level {HIGHEST}" in gitquorum(NEW, self.home, "upgrade", "finalize", code=1)
 
     def upgrade(self):
         self.roll(NEW, (2, 1))
-        assert self.levels() == [1, 1, 1]
-        assert "upgrade finalize" in self.push_custom_ref().reason
-        assert "upgrade finalize" in gitquorum(NEW, self.home, "repo", "create", "ada/.github", code=2)
+        assert self.levels() == {self.old_level}
+        if self.old_level == LOWEST:
+            assert "upgrade finalize" in self.push_custom_ref().reason
+            assert "upgrade finalize" in gitquorum(NEW, self.home, "repo", "create", "ada/.github", code=2)
         gitquorum(NEW, self.home, "backup", self.backups)
         gitquorum(self.old, self.home, "backup", "verify", self.backups)
 
@@ -133,25 +141,26 @@ class RollingUpgrade:
         self.roll(NEW, (1, 2))
         with self.restarted(3, NEW) as node:
             shutil.copytree(node.data, self.old_disk, symlinks=True)
-        assert [self.cluster.local(number, "/health")["incarnation"] for number in (1, 2)] == [1, 1], "a journal was lost"
+        assert self.incarnations() == self.first_incarnations, "a journal was lost"
 
     def finalize(self):
         for _ in range(2):
             assert json.loads(gitquorum(NEW, self.home, "upgrade", "finalize", "--json"))["state"] == "finalized"
-        assert self.levels() == [2, 2, 2]
+        assert self.levels() == {HIGHEST}
         assert self.push_custom_ref().fate is Fate.ACKNOWLEDGED
         self.cluster.create("ada/.github")
         gitquorum(NEW, self.home, "backup", self.backups)
-        assert "`format`" in gitquorum(self.old, self.home, "backup", "verify", self.backups, code=1)
+        if self.old_level == LOWEST:
+            assert "`format`" in gitquorum(self.old, self.home, "backup", "verify", self.backups, code=1)
         gitquorum(NEW, self.home, "backup", "verify", self.backups)
 
     def old_program(self):
         """It refuses the journal, and changes no row."""
         with self.restarted(1, NEW) as node:
             before = rows(node.data)
-            assert "has format 11" in gitquorum(self.old, self.home, "serve", "--config", node.config, code=1)
+            assert f"has format {max(FORMATS)}" in gitquorum(self.old, self.home, "serve", "--config", node.config, code=1)
             assert rows(node.data) == before
-        assert self.cluster.local(1, "/health")["incarnation"] == 1
+        assert self.incarnations() == self.first_incarnations
 
     def rollback(self):
         """On a disk from before finalizing, the old program cannot take part, and the new one rejoins."""
@@ -163,9 +172,9 @@ class RollingUpgrade:
             self.load.wait_for_progress()
             assert not self.cluster.local(3, "/health")["write_ready"]
             assert "too old" in gitquorum(NEW, self.home, "upgrade", "status")
-            assert "too old for level 2: node-3" in gitquorum(NEW, self.home, "doctor", code=1)
+            assert f"too old for level {HIGHEST}: node-3" in gitquorum(NEW, self.home, "doctor", code=1)
             self.cluster.kill(3)
-        assert self.levels() == [2, 2, 2]
+        assert self.levels() == {HIGHEST}
 
     def roll(self, python, numbers):
         for number in numbers:
@@ -180,7 +189,8 @@ class RollingUpgrade:
         yield self.cluster.node(number)
         self.start(number, python)
         self.cluster.wait_well(PATIENCE_S)
-        assert ("level" in self.cluster.local(number, "/health")) == (python == NEW)
+        assert ("cluster_id" in self.cluster.local(number, "/health")) == (python == NEW)
+        self.upgraded = self.upgraded | {number} if python == NEW else self.upgraded - {number}
         self.load.up = NODES
         self.load.wait_for_progress()
 
@@ -189,7 +199,28 @@ class RollingUpgrade:
         processes.start(node, [python, *processes.node_command(node)[1:]])
 
     def levels(self):
-        return [self.cluster.local(number, "/health")["level"] for number in NODES]
+        return {self.cluster.local(number, "/health")["level"] for number in NODES}
+
+    def incarnations(self):
+        """Those of the two nodes that keep their disks."""
+        return [self.cluster.local(number, "/health")["incarnation"] for number in (1, 2)]
+
+    def agreed_id(self):
+        """Once all nodes are upgraded, they have one ID, which stays the same."""
+
+        def agree():
+            reports = [self.cluster.local(number, "/health") for number in self.upgraded]
+            assert not any(each["other_clusters"] for each in reports), reports
+            found[:] = {each["cluster_id"] for each in reports}
+            return len(found) == 1 and found[0]
+
+        if self.upgraded != set(NODES):
+            return None
+        found = []
+        wait(agree, PATIENCE_S, "all nodes have one cluster ID", 0.5)
+        assert self.cluster_id in ("", found[0]), f"the ID has changed from {self.cluster_id} to {found[0]}"
+        self.cluster_id = found[0]
+        return self.cluster_id
 
     def push_custom_ref(self):
         with closing(self.cluster.client(1, REPOSITORIES[0])) as client:
@@ -227,6 +258,7 @@ def main():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("release", type=Path)
     parser.add_argument("--broker", default="direct", choices=("direct", "local", "docker"))
+    parser.add_argument("--grown", action="store_true", help="found the cluster with one node, and let it grow (needs 0.3.0)")
     parser.add_argument("--pause", type=float, default=0.5, help="seconds between the pushes of one client (0.5)")
     options = parser.parse_args()
     old, folder = str(options.release.resolve() / ".venv/bin/python"), Path(tempfile.mkdtemp(prefix="gitquorum-upgrade-"))
@@ -234,7 +266,11 @@ def main():
     sys.stderr.write(f"data, kept if the run fails: {folder}\n")
     with ExitStack() as stack:
         stack.callback(gitquorum, NEW, home, "down")
-        gitquorum(old, home, "up", "--broker", options.broker, "--base-port", free_port_range(len(NODES)), "--admin", "ada")
+        founders, port = 1 if options.grown else len(NODES), free_port_range(len(NODES))
+        gitquorum(old, home, "up", "--nodes", founders, "--broker", options.broker, "--base-port", port, "--admin", "ada")
+        if options.grown:
+            gitquorum(old, home, "up", "--nodes", len(NODES))
+            gitquorum(old, home, "node", "list", "--watch")
         stack.enter_context(acting_with(CredentialStore(home)))
         cluster = Lab(home, home.load())
         for name in REPOSITORIES:
