@@ -44,17 +44,17 @@ def held(record: Record | None, label: str) -> Held | None:
     return next((each for each in _all(record) if each.label == label), None)
 
 
-def expired(credential: Held, before: Record | None, after: Record | None, at: datetime) -> Token | Key | None:
-    """The token or key, if this change removes it after it has expired. That is no revocation, whoever does it.
+def expired(credential: Held, before: Record | None, after: Record | None, at: datetime) -> Token | None:
+    """Returns the token if this change removes it only because it has expired, as the creation of another token does.
 
-    The creation of a token removes expired ones by the cluster's clock, but history has the time of one node's."""
+    That creation goes by the cluster's clock, but history has the time of one node's. Any other removal is deliberate, and
+    counts as a revocation even after the expiry."""
     value = credential.value
-    if not isinstance(value, Token | Key) or credential.within(after):
+    if not isinstance(value, Token) or credential.within(after):
         return None
     secrets = {token.sha256 for token in tokens_of(before).values()}
-    if any(token.sha256 not in secrets for token in tokens_of(after).values()):
-        at += timedelta(seconds=CLOCKS_S)
-    return value if value.ended(at) else None
+    creates = any(token.sha256 not in secrets for token in tokens_of(after).values())
+    return value if creates and value.ended(at + timedelta(seconds=CLOCKS_S)) else None
 
 
 def successor(credential: Held, before: Record | None, after: Record | None) -> Held | None:

@@ -54,7 +54,7 @@ async def arrived(w):
 @pytest.mark.parametrize(
     "stamped", [pytest.param(True, id="level 3"), pytest.param(False, id="level 2", marks=[pytest.mark.slow, pytest.mark.long])]
 )
-async def test_the_removal_of_an_expired_credential_is_no_revocation(tmp_path, stamped):
+async def test_the_cleanup_of_an_expired_token_is_no_revocation(tmp_path, stamped):
     async with world(tmp_path) as w:
         await w.add_outpost()
         await w.site.edit({"eve": {"kind": "user"}, "acme": {"members": {"eve": "write"}}})
@@ -63,12 +63,12 @@ async def test_the_removal_of_an_expired_credential_is_no_revocation(tmp_path, s
         good = {
             "cleaned": await token(w, "cleaned", minutes=1),
             "ci/reused": await token(w, "reused", minutes=1, refs=("refs/heads/ci/*",)),
-            "revoked-late": await token(w, "late", "bob", days=1),
             "key": await key(w, "old-key", ends=today),
             "rotated": await token(w, "rotated", "bob"),
         }
         bad = {
             "revoked": await token(w, "revoked", minutes=1),
+            "revoked-late": await token(w, "late", "bob", days=1),
             "revoked-after-rotation": await token(w, "leaked", "bob"),
             "removed-key": await key(w, "stolen", ends=today),
             "removed-account": await token(w, "job", "eve", minutes=1),
@@ -85,11 +85,11 @@ async def test_the_removal_of_an_expired_credential_is_no_revocation(tmp_path, s
 
             for node in w.regions:
                 w.cluster[node].clock.ahead_ms += 3 * 86_400_000
-            await w.until(lambda: access.snapshot.tokens[good["revoked-late"].sha256].token.ended(access.now))
+            await w.until(lambda: access.snapshot.tokens[bad["revoked-late"].sha256].token.ended(access.now))
             await token(w, "reused", may="read")
             await token(w, "revoked")
             await token(w, "next", "eve")
-            await w.site.edit({"bob": {"tokens": {"late": None}, "keys": {"old-key": None}}, "eve": None})
+            await w.site.edit({"bob": {"tokens": {"late": None}}, "eve": None})
             assert not access.snapshot.tokens.keys() & {each.sha256 for each in (good | bad).values()}
         assert await arrived(w) == (set(good), set(bad))
 
