@@ -13,8 +13,9 @@ import threading
 import time
 from urllib.parse import urlsplit
 
-from node.command.local import git_credentials, processes
-from node.command.local.home import Cluster, Home
+from node.command.local import git_credentials, processes, regions
+from node.command.local.home import Cluster, Home, NodePlace
+from node.command.local.link_files import LinkPlace
 from node.command.output import CommandError, Exit
 from node.command.remote import store
 from node.text.files import read_toml
@@ -48,7 +49,7 @@ class CredentialStore:
         if url in self._peers:
             return self.own(entry) if (entry := self._peers[url]) else ""
         cluster = self._cluster()
-        node = next((node for node in cluster.nodes if _address(node.url) == _address(url)), None) if cluster else None
+        node = self._node_at(cluster, url) if cluster else None
         if cluster is None or node is None:
             return self.own(url)
         if self._home.exists and processes.running(node) is None:
@@ -99,6 +100,14 @@ class CredentialStore:
                 continue
             return operators.secret(cluster.name, NodeId(node.id), int(time.time()), key.sign, to) if cluster else ""
         return ""
+
+    def _node_at(self, cluster: Cluster, url: str) -> NodePlace | None:
+        """The list of nodes shows those of a local cluster's other regions under the addresses of its link."""
+        linked = cluster.regions if cluster.regions and processes.running(LinkPlace.within(self._home.folder)) else ()
+        for node in cluster.nodes:
+            if _address(url) in map(_address, (node.url, *(regions.url_from(cluster, each, node) for each in linked))):
+                return node
+        return None
 
     def _cluster(self) -> Cluster | None:
         try:
