@@ -244,8 +244,8 @@ class NodeService:
             name, location = reference_in(self._context.catalog.lists, repository), found.get(repository)
             if location is None:
                 raise NodeChangeRefused(
-                    f"too few voters of {name} answer, and {node} may be one of them; if they are lost for good, see: "
-                    f"gitquorum repo recover --id {repository} (or --all)"
+                    f"too few voters of {name} answer, and {node} may be one of them; try again, or if they are lost "
+                    f"for good, see: gitquorum repo recover --id {repository} (or --all)"
                 )
             if node in location.voters.nodes:
                 raise NodeChangeRefused(f"{node} still votes on {name}; {advice}")

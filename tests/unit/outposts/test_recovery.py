@@ -1,10 +1,13 @@
 """An outpost, or its home, loses its majority for good. Whatever a surviving node has of it keeps a ref (H12)."""
 
+import asyncio
 import json
+from contextlib import suppress
 from unittest.mock import patch
 
 import pytest
 
+from node.access.node_edits import NodeChangeRefused
 from node.ports.errors import PackRefused
 from node.ports.nodes import PlacementUpdate
 from node.protocol.set_aside import Cause, SetAside
@@ -22,9 +25,13 @@ async def refs_of(shell, name):
     return {each["name"]: each["oid"] for each in (await shell.rest("GET", f"/repos/{name}/refs")).body["refs"]}
 
 
-async def remove(w, shell, node, through):
-    await w.cluster.rebalanced(through, 60)
-    await shell.run(f"node remove {node}")
+async def remove(w, node, through):
+    """A removal is refused while a recovered repository is being handed over, so this tries again."""
+    async with asyncio.timeout(30):
+        while True:
+            with suppress(NodeChangeRefused):
+                return await w.cluster[through].service.nodes.remove("operator", node)
+            await asyncio.sleep(0.2)
 
 
 @pytest.mark.parametrize("home", ["trash", *(pytest.param(each, marks=pytest.mark.long) for each in ("live", "refusing"))])
@@ -58,7 +65,7 @@ async def test_the_unsent_pushes_of_a_lost_outpost_are_kept(tmp_path, capsys, ho
             assert await refs_of(shell, WEB) == {MAIN: w.first, f"refs/conflicts/eu/heads/main/{unsent[:10]}": unsent}
             assert unsent[:10] in (await shell.run(f"repo conflicts {WEB}")).out
         assert w.lists.get(WEB).outposts == ()
-        await remove(w, shell, dead, A)
+        await remove(w, dead, A)
 
 
 @pytest.mark.parametrize("copy_is_left", [pytest.param(True, marks=pytest.mark.long), False])
@@ -90,4 +97,4 @@ async def test_a_home_is_recovered_with_its_outpost(tmp_path, capsys, copy_is_le
         wanted = {MAIN if copy_is_left else f"refs/conflicts/eu/heads/main/{sent[:10]}": sent, "refs/heads/topic": unsent}
         await w.until(lambda: refs(new_id).items() >= wanted.items() and refs(new_id) == refs(outpost))
         assert (new_id != WEB, refs(new_id)) == (True, wanted)
-        await remove(w, shell, dead, far)
+        await remove(w, dead, far)
