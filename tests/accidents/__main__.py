@@ -27,9 +27,9 @@ def main():
         counts += report.counts
         if options.story or (report.violation and options.real):
             _say("\n".join(report.story))
-        if report.violation:
-            failed.append(seed)
-            _say(f"seed {seed}: {report.violation}")
+        failed += [seed] * bool(report.violation)
+        steps = ", ".join(name.partition(": ")[2] for name in report.counts if ": " in name)
+        _say(f"seed {seed}: " + (f"FAILED: {report.violation}" if report.violation else steps))
     for name, number in sorted(counts.items()):
         _say(f"{number:6,} {name}")
     _say(f"{options.seeds} seeds in {time.monotonic() - began_at:.0f} s; failed: {failed or 'none'}")

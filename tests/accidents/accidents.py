@@ -54,8 +54,8 @@ class Accidents:
         return True
 
     def lose_nodes(self):
-        """Machines are destroyed, with their keys."""
-        if not (victims := self._victims(most=3)):
+        """Machines are destroyed, with their keys. They are often two voters of a deleted repository."""
+        if not (victims := self._victims(most=3, preferred=self._voters_in_trash())):
             return False
         for node in victims:
             members = node.config.read_text()
@@ -273,12 +273,20 @@ class Accidents:
         lists = filter(None, (self._site.get(each, "/health") for each in self._site.running if each != node))
         return any(node.id not in {peer["node_id"] for peer in each["peers"]} for each in lists if each.get("history_whole"))
 
-    def _victims(self, most):
+    def _voters_in_trash(self):
+        if not self._ledger.trash or self._chance.random() < 0.3:
+            return []
+        found = self._site.get(self._any_node(), f"/-/stored/{self._ledger.trash[-1][1].id}")
+        return found["voters"][:2] if found else []
+
+    def _victims(self, most, preferred=()):
         """Any nodes but one that has its data."""
         if not (intact := list(self._intact())):
             return []
-        survivor = self._chance.choice(intact)
+        survivor = self._chance.choice([node for node in intact if node.id not in preferred] or intact)
         others = [node for node in self._site.nodes if node != survivor and node.data.exists()]
+        if chosen := [node for node in others if node.id in preferred]:
+            return chosen
         return self._chance.sample(others, min(len(others), self._chance.randint(1, most)))
 
     def _witnessed(self):

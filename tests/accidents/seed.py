@@ -42,14 +42,14 @@ WEIGHTS = {
     "cut_region": 4,
     "copy_folder": 1,
     "restore_old_folder": 4,
-    "restore_founder_alone": 2,
+    "restore_founder_alone": 4,
     "rebuild_from_saved_files": 1,
     "start_on_empty_folder": 2,
     "mount_late": 1,
     "found_second_cluster": 1,
     "fill_disk": 1,
     "crash": 1,
-    "lose_nodes": 3,
+    "lose_nodes": 4,
 }
 LAST = "found_second_cluster"
 """It may leave two clusters. Until doctor has resolved that, no client can know which one it talks to."""
@@ -114,15 +114,17 @@ class Seed:
         self._counts["pushes lost after an announcement"] += self._ledger.lost
 
     def _found(self, port):
-        """A single node soon grows, and a region soon gets an outpost. One node has an old copy of its folder."""
+        """One node gets an old copy of its folder. Most clusters begin with the accident that suits their shape."""
         site, chance, accidents = self._site, self._chance, self._accidents
         site.must("up", "--base-port", port, "--broker", "direct", "--admin", "ada", *chance.choice(CLUSTERS))
         for name in ("acme/web", "acme/api", "acme/docs")[: chance.randint(2, 3)]:
             self._ledger.create(name, chance.choice(site.nodes))
         accidents.copy_folder(chance.choice(site.nodes))
         time.sleep(1.0)
-        if len(site.nodes) == 1 or site.nodes[0].region:
-            self._have("grow" if len(site.nodes) == 1 else "add_outpost")
+        if site.nodes[0].region:
+            self._have("add_outpost")
+        elif first := {1: "grow", 5: "recreate"}.get(len(site.nodes)):
+            self._have(first)
 
     def _have_accidents(self, number):
         for name in self._chance.choices(list(WEIGHTS), list(WEIGHTS.values()), k=4 * number):
