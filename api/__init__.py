@@ -1,1 +1,1 @@
-"""HTTP: for git clients, REST, and requests from other nodes."""
+"""The HTTP front end, which serves git clients, REST, and requests from other nodes."""

@@ -11,12 +11,12 @@ REST_ROOTS = RESERVED - {SYSTEM, "operator", "anonymous", "everybody", "all", "r
 
 
 def base_url(config: Config, scope: Scope) -> str:
-    """L7: where the client has reached the cluster. ``check_host`` has accepted the header."""
+    """Returns ``public_url``, or else the URL that the client used (L7). ``check_host`` has already validated the header."""
     host = dict(scope["headers"]).get(b"host", b"").decode("latin-1")
     return config.public_url or (f"{scope['scheme']}://{host}" if host else config.client_url)
 
 
 def transaction_path(outcome: Outcome) -> str:
-    """With repository and base, any node can answer even if every record of the transaction is lost. Names need no escaping."""
+    """Includes repository and base, so any node can answer even if all records of it are lost. Names need no escaping."""
     path, base = f"/transactions/{outcome.txn}", outcome.base
     return f"{path}?repo={base.repository}&base={base.version}" if base else path

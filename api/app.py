@@ -1,4 +1,4 @@
-"""The application: REST routes in FastAPI; git, peers and the page beside it; an edge around each.
+"""The ASGI application: FastAPI serves REST, and separate applications serve git, peers and the web UI, each in middleware.
 
 Three of FastAPI's features are switched off: its documentation pages (they load scripts from other sites), its redirects for
 trailing slashes (they would change git URLs), and its telemetry (it is not used, and costs time on every request).
@@ -89,7 +89,7 @@ def create_app(
     upstream: Upstream | None = None,
     ssh: SshContext | None = None,
 ) -> FastAPI:
-    """Everything that the node's one port serves; ``isolation`` if drills are allowed."""
+    """Builds the application that serves the node's HTTP port. ``isolation`` is given only if drills are allowed."""
     sampler, request_log = Sampler(config), request_log or RequestLog()
 
     @asynccontextmanager
@@ -145,7 +145,7 @@ def create_app(
         app.include_router(router, dependencies=authorizer)
     app.state.config = config
     app.sub_path = SubPath.of(config, service) if config else None
-    app.state.routers = routers  # FastAPI keeps them wrapped, without their methods, which a 405 has to name
+    app.state.routers = routers  # FastAPI wraps them and hides their methods, which a 405 response must list
     app.add_middleware(routed)
     app.add_middleware(RequestMiddleware, request_log, rest=config)
     return app
@@ -164,8 +164,8 @@ def _forwarded(app: ASGIApp, config: Config, forwarding: HttpForwarding, ssh: Ss
 
 
 class _Application(FastAPI):
-    """FastAPI, with problem documents for everything that it refuses by itself. ``smart_http`` and ``replicate`` are served
-    beside it: FastAPI's work per request costs more than everything that is done for a peer's question."""
+    """FastAPI, extended to report its own errors as problem documents. ``smart_http`` and ``replicate`` bypass its routing,
+    because FastAPI's overhead per request exceeds the whole cost of answering a peer's query."""
 
     sub_path: SubPath | None = None
     forwarded: ASGIApp | None = None
@@ -228,7 +228,7 @@ async def _explain(request: Request, error: Exception) -> Response:
 
 
 async def _explain_status(request: Request, error: Exception) -> Response:
-    """Explains what the router refuses: unknown paths, and methods that a path does not have."""
+    """Turns the router's errors, such as an unknown path or an unsupported method, into problem documents."""
     assert isinstance(error, HTTPException)
     match error.status_code:
         case 404:
@@ -240,7 +240,7 @@ async def _explain_status(request: Request, error: Exception) -> Response:
 
 
 def _methods_of(request: Request) -> list[str]:
-    """All methods of a path. Starlette names those of the first matching route; RFC 9110 (10.2.1) wants all."""
+    """Returns all methods of the path, as RFC 9110 (10.2.1) requires. Starlette lists only those of the first match."""
     found: set[str] = set()
     for router in request.app.state.routers:
         for route in router.routes:
@@ -250,7 +250,7 @@ def _methods_of(request: Request) -> list[str]:
 
 
 async def _explain_validation(request: Request, error: Exception) -> Response:
-    """Says which parameters are wrong and why. Never repeats the values."""
+    """Reports which parameters are invalid and why, without echoing their values."""
     assert isinstance(error, RequestValidationError)
     found = [
         {"where": " ".join(str(part)[:64] for part in one["loc"][:2]), "reason": str(one["msg"])[:200]}
@@ -261,5 +261,5 @@ async def _explain_validation(request: Request, error: Exception) -> Response:
 
 
 def bare_app() -> FastAPI:
-    """Routes without a node behind them, for the OpenAPI document. It cannot serve requests."""
+    """Builds the routes without a node, to generate the OpenAPI document. The result cannot serve requests."""
     return create_app(None, None)  # type: ignore[arg-type]

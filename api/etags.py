@@ -1,4 +1,4 @@
-"""``ETag`` for pages and REST: a client may keep an answer, and asks again each time. So a lost right counts at once."""
+"""``ETag`` support for pages and REST. Clients revalidate on every use, so a revoked permission takes effect at once."""
 
 from hashlib import blake2b
 
@@ -8,7 +8,7 @@ ASK_AGAIN = "private, no-cache"
 
 
 def etag_of(body: bytes | memoryview) -> str:
-    """Weak: the same tag stands for the body with and without compression."""
+    """Returns a weak ETag, because the same tag covers the compressed and the uncompressed body."""
     return f'W/"{blake2b(body, digest_size=16).hexdigest()}"'
 
 
@@ -17,6 +17,6 @@ def is_kept(request: Request, etag: str) -> bool:
 
 
 def names_etag(if_none_match: str, etag: str) -> bool:
-    """By the weak comparison of RFC 9110 (13.1.2)."""
+    """Whether ``If-None-Match`` matches ``etag``, using the weak comparison of RFC 9110 (13.1.2)."""
     named = {tag.strip().removeprefix("W/") for tag in if_none_match.split(",")}
     return "*" in named or etag.removeprefix("W/") in named

@@ -1,4 +1,4 @@
-"""How fresh a read must be: the two request headers, for REST and for git alike, and the headers of the answer.
+"""Parses the two request headers that set a read's freshness, in REST and git alike, and builds the response headers.
 
     X-Gitquorum-Consistency: linearizable | bounded=10 | local     without it the node's setting applies
     X-Gitquorum-Min-Version: 42                                    "I have seen version 42 already": serve nothing older
@@ -69,7 +69,7 @@ def _version(given: Sequence[str]) -> int:
 
 
 def consistency_headers(consistency: ReadConsistency) -> dict[str, str]:
-    """How fresh an answer is. The age is rounded up. An outpost promises nothing about what home has."""
+    """Returns the headers that state a response's freshness. The age is rounded up. Outposts always report ``local``."""
     if (request := current()) and request.outpost:
         consistency = Consistency.LOCAL
     if isinstance(consistency, Bounded):
@@ -78,9 +78,9 @@ def consistency_headers(consistency: ReadConsistency) -> dict[str, str]:
 
 
 def position_headers(position: Position | None) -> dict[str, str]:
-    """The version that an answer shows. In a refusal, the version that this node has."""
+    """Returns the headers for the version that a response shows or, in an error response, that this node has."""
     if position is None:
         return {}
-    if (request := current()) and request.outpost:  # it counts its own versions
+    if (request := current()) and request.outpost:  # an outpost has its own version numbers
         return {OUTPOST_HEADER: request.outpost, OUTPOST_VERSION_HEADER: str(position.version)}
     return {VERSION_HEADER: str(position.version), DIGEST_HEADER: str(position.digest)}

@@ -1,8 +1,8 @@
-"""The names by which a client may call this node.
+"""Checks the ``Host`` header against this node's names, to prevent DNS rebinding.
 
-A web page can make its own name mean the address of this node (DNS rebinding). The browser then lets the page read the answers,
-as if they were its own site's. But it still sends the page's name as ``Host``, and such a request is refused before anything
-else is looked at.
+A web page can make its own host name resolve to this node's address. The browser then lets the page read the responses, as if
+they came from its own site. But the browser still sends the page's name as ``Host``, and such a request is rejected before any
+other processing.
 """
 
 from functools import lru_cache
@@ -16,8 +16,8 @@ from node.config import Config
 
 
 def check_host(scope: Scope, config: Config) -> None:
-    """Raises ``Problem`` (421). A client of HTTP/1.0 may send no ``Host``; browsers always do. A forwarded request
-    was checked by the node that its client called."""
+    """Raises ``Problem`` (421) for an unknown host. HTTP/1.0 clients may omit ``Host``; browsers never do. A forwarded request
+    was already checked by the node that first received it."""
     given = dict(scope["headers"]).get(b"host")
     if given is not None and not _is_known(given, config.hosts) and "forwarded" not in scope:
         said = given.decode("latin-1")[:100]

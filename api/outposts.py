@@ -13,12 +13,12 @@ _CONSISTENCY, _MIN_VERSION = CONSISTENCY_HEADER.lower().encode(), MIN_VERSION_HE
 
 
 def has_outpost_route(path: str) -> bool:
-    """The REST routes for refs and contents. Settings, history, locks and forks are home's."""
+    """Whether an outpost may serve this REST route: refs and contents, but not settings, history, locks or forks."""
     return path in _NATIVE or (path.startswith(_GITHUB) and path != f"{_GITHUB}forks")
 
 
 def nearest(access: AccessControl, name: RepositoryName, scope: Scope) -> RepositoryName:
-    """A request that itself asks for a linearizable or bounded read, or names a version, means home."""
+    """Returns the repository to use. A request for a linearizable or bounded read, or for a minimum version, uses the home."""
     if not (isinstance(name, Resolved) and name.has_outposts):
         return name
     for header, value in scope["headers"]:
@@ -28,5 +28,5 @@ def nearest(access: AccessControl, name: RepositoryName, scope: Scope) -> Reposi
 
 
 def region_of(name: RepositoryName) -> str:
-    """That of the outpost that serves a request. Empty for home."""
+    """Returns the region of the outpost that serves a request, or an empty string for the home repository."""
     return name.outpost.region if isinstance(name, Resolved) and name.outpost else ""

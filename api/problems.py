@@ -1,7 +1,7 @@
-"""Every refusal as ``application/problem+json`` (RFC 9457): the catalogue of kinds, and how to write one.
+"""The catalogue of error types, and their encoding as ``application/problem+json`` (RFC 9457).
 
-A kind has a stable URI path (``/problems/<slug>``, served and documented), a status and a title. ``detail`` says what to do
-about this occurrence. Problems never repeat long input of a client, and never show a traceback.
+Each type has a stable URI path (``/problems/<slug>``, served and documented), a status and a title. ``detail`` says what to do
+about this occurrence. Problems never echo long client input, and never show a traceback.
 """
 
 import json
@@ -23,7 +23,7 @@ _REQUEST_ID = re.compile(r"[A-Za-z0-9._-]{1,64}")
 
 @dataclass(frozen=True, slots=True)
 class ProblemType:
-    """One kind of refusal. ``advice`` is the default ``detail``: a whole sentence that says what to do."""
+    """One type of error. ``advice`` is the default ``detail``: a whole sentence that says what to do."""
 
     slug: str
     status: int
@@ -102,7 +102,7 @@ KINDS = _catalogue(
 
 @dataclass(slots=True, eq=False)
 class Problem(Exception):
-    """One occurrence. Any code below the edge may raise it; the edge writes it."""
+    """One occurrence of an error. Any handler may raise it, and ``RequestMiddleware`` turns it into a response."""
 
     kind: ProblemType
     detail: str = ""
@@ -134,12 +134,12 @@ class Problem(Exception):
 
 
 def problem(slug: str, detail: str = "", *, headers: Mapping[str, str] | None = None, **fields: Any) -> Problem:
-    """An occurrence of the kind ``slug``."""
+    """Creates a problem of the type ``slug``."""
     return Problem(KINDS[slug], detail, fields, headers or {})
 
 
 def raw_answer(slug: str, detail: str = "", *, path: str = "/", request_id: str | None = None) -> bytes:
-    """A complete HTTP/1.1 answer, for refusals below ASGI. The connection is closed afterwards."""
+    """Returns a raw HTTP/1.1 response, for errors below the ASGI layer. The connection is closed afterwards."""
     what = problem(slug, detail)
     request_id = request_id or new_request_id()
     body = what.body(path=path, request_id=request_id)

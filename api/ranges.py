@@ -10,7 +10,7 @@ _RANGE = re.compile(rb"bytes=([0-9]{1,18})-([0-9]{1,18})?")
 
 
 def range_of(header: bytes, size: int) -> tuple[int, int] | None:
-    """(first, end) of one range with a beginning. RFC 9110 allows to ignore all others. Raises ``Problem``."""
+    """Parses a single range with a start offset into (first, end). RFC 9110 allows ignoring all others. Raises ``Problem``."""
     found = _RANGE.fullmatch(header.strip())
     if found is None or (found[2] and int(found[2]) < int(found[1])):
         return None
@@ -20,7 +20,7 @@ def range_of(header: bytes, size: int) -> tuple[int, int] | None:
 
 
 def file_headers(part: tuple[int, int] | None, size: int) -> list[tuple[bytes, bytes]]:
-    """A file is anybody's bytes at the address of the web UI, so a browser must never show it."""
+    """Returns a download's headers. The file is untrusted and shares the web UI's origin, so browsers must never render it."""
     first, end = part or (0, size)
     headers = [(b"x-content-type-options", b"nosniff"), (b"content-disposition", b"attachment"), (b"accept-ranges", b"bytes")]
     headers.append((b"content-length", b"%d" % (end - first)))

@@ -1,4 +1,4 @@
-"""A rate limit against abuse: how many requests one client may send. A client below it may still have to wait for its turn
+"""Limits each client's request rate, to prevent abuse. A client below the limit may still be queued
 (``node/service/concurrency_limiter.py``)."""
 
 import time
@@ -8,7 +8,7 @@ from node.common.bounded_dict import BoundedDict
 from node.config import Config
 
 SAVED_UP_S = 10.0
-"""Requests of so many seconds may come at once."""
+"""The burst size, in seconds' worth of requests."""
 CLIENTS_MAX = 10_000
 ARCHIVES_BURST, ARCHIVE_INTERVAL_S = 30, 2
 
@@ -18,7 +18,7 @@ class TokenBuckets:
 
     def __init__(self) -> None:
         self._clients = BoundedDict[str, tuple[float, float]](CLIENTS_MAX)
-        """(tokens left, when they were counted)"""
+        """Each client's remaining tokens, and the time of that count."""
 
     def take(self, client: str, per_s: float, burst: float) -> bool:
         now = time.monotonic()
@@ -30,7 +30,7 @@ class TokenBuckets:
 
 
 class RateLimiter:
-    """Git and REST have one each."""
+    """Limits the request rate of each client. Git and REST have separate instances."""
 
     def __init__(self, config: Config) -> None:
         self._config = config
@@ -38,7 +38,7 @@ class RateLimiter:
         self._archives = TokenBuckets()
 
     def count(self, client: str) -> None:
-        """One request more. Operators have no rate limit, nor has an open cluster, where clients have no names.
+        """Counts one request. The limit does not apply to operators, or in an open cluster, where clients have no names.
 
         Raises:
             Problem: 429.

@@ -1,8 +1,8 @@
-"""``POST /replicate/{kind}``: the entrance for other nodes. ``ports.DirectEndpoint`` validates the content of the envelope.
+"""``POST /replicate/{kind}``: the endpoint for other nodes. ``ports.DirectEndpoint`` validates the content of the envelope.
 
 This module only limits the size of an envelope, and the total of all that are being read at once: any client can send one, and
-its signature can be verified only when it is complete. Not part of the public API, so not in its document, and not in FastAPI:
-every linearizable read passes through here.
+its signature can be verified only when it is complete. The endpoint is not public, so the OpenAPI document omits it. It
+bypasses FastAPI for speed, because every linearizable read passes through here.
 """
 
 import json
@@ -22,14 +22,14 @@ ENVELOPE_BYTES_MAX = 16 * 1024**2
 """RabbitMQ 4 has the same limit. Packs beyond 64 KiB never travel in envelopes."""
 
 READING_BYTES_MAX = 128 * 1024**2
-"""For all envelopes that are being read. Only what has arrived counts."""
+"""The limit on the total size of all envelopes that are being read. Only bytes that have arrived count."""
 
 SMALL_BYTES = 64 * 1024
-"""So much of each envelope is always read: questions and heartbeats must pass, whatever strangers send."""
+"""This much of each envelope is always read, so that unauthenticated clients cannot block queries and heartbeats."""
 
 
 class Replicate:
-    """An ASGI application for the paths below ``/replicate/``. ``edge`` writes the problems that it raises."""
+    """An ASGI application for the paths below ``/replicate/``. ``RequestMiddleware`` sends the problems that it raises."""
 
     def __init__(self, direct: DirectEndpoint, config: Config) -> None:
         self._direct = direct
@@ -42,7 +42,7 @@ class Replicate:
             raise problem("no-such-path")
         if scope["method"] != "POST":
             raise problem("method-not-allowed", headers={"Allow": "POST"})
-        if kind != VOUCHER:  # it comes from a node whose key this one has forgotten
+        if kind != VOUCHER:  # a voucher comes from a node whose key this node no longer has
             require_mutual_tls(scope, self._config)
         answer = await self._replicate(kind, Request(scope, receive))
         await answer(scope, receive, send)
@@ -78,6 +78,6 @@ class Replicate:
 
 
 def require_mutual_tls(scope: Scope, config: Config) -> None:
-    """For requests that claim to come from another node. Raises a problem."""
+    """Raises ``Problem`` if mutual TLS is required, and a request that claims to come from another node did not use it."""
     if config.mutual_tls == "strict" and "mutual_tls" not in scope.get("extensions", ()):
         raise problem("forbidden", "This node accepts other nodes only over mutual TLS: set mutual_tls on every node.")

@@ -1,7 +1,7 @@
-"""What each client was told, counted and logged when its answer ends.
+"""Counts and logs the result of each request when its response ends.
 
-An HTTP status does not say it (W1). Stock git hears "too busy" and "no quorum" in answers with status 200, and a clone may
-break off after a 200. So the code that writes such an answer notes its meaning in the request's ``RequestLogEntry``.
+The HTTP status does not identify the result (W1): stock git receives "too busy" and "no quorum" with status 200, and a clone
+may fail after a 200. So the code that writes such a response records its meaning in the request's ``RequestLogEntry``.
 """
 
 import re
@@ -19,14 +19,14 @@ from node.common.counts import Histogram
 from node.common.logs import Throttle
 
 Told = Literal["ok", "refused", "failed", "unknown", "left"]
-"""``refused``: the client's doing. ``failed``: ours. ``left``: the client hung up, or read too slowly."""
+"""``refused`` is a client error, and ``failed`` a server error. ``left`` means the client disconnected or read too slowly."""
 
 SLOW_S = 5.0
-"""An answer that takes longer to begin is worth a warning."""
+"""A warning is logged if a response takes longer than this to start."""
 
 TIMED = frozenset({"clone", "push", "rest", "page"})
 UNLOGGED = frozenset({"peer", "probe"})
-"""Programs ask these all the time, and tell by themselves if they fail."""
+"""Routes that are not logged: programs call them constantly, and report failures themselves."""
 
 _ABOUT = ("reason", "account", "repository", "transaction", "request_id", "alias")
 _TRANSACTION = re.compile(r"/transactions/([^/?]+)")
@@ -36,7 +36,7 @@ log = structlog.get_logger(__name__)
 
 @dataclass(slots=True)
 class RequestLogEntry:
-    """One request, as far as it is known. Only ``route`` and ``told`` become labels (W3)."""
+    """What is known about one request. Only ``route`` and ``told`` become metric labels, as clients cannot choose them (W3)."""
 
     request_id: str
     route: str = "rest"
@@ -44,35 +44,35 @@ class RequestLogEntry:
     answered_at: float = 0.0
     status: int = 0
     told: Told | None = None
-    """``None``: the status says it."""
+    """The result of the request, or ``None`` to derive it from the status."""
     reason: str = ""
     account: str = ""
     repository: str = ""
     transaction: str = ""
     alias: str = ""
-    """The event under which an earlier release logged this ending (``node.common.log_aliases``)."""
+    """The event name that an earlier release logged for this result (``node.common.log_aliases``)."""
 
     def tell(self, told: Told, reason: str = "") -> None:
-        """The first word counts: a client that hangs up after a refusal was still refused."""
+        """Records the result, unless one is already set: a client that disconnects after a refusal was still refused."""
         if self.told is None:
             self.told, self.reason = told, reason[:DETAIL_LENGTH_MAX]
 
     def refuse(self, problem: Problem) -> None:
-        """Any client can ask for a version that does not exist. That must not wake the operator."""
+        """Records a problem. An unreached version is a client error: any client can request one, so it must not alert."""
         kind = problem.kind
         self.transaction = problem.fields.get("transaction_id", self.transaction)
         ours = kind.status >= 500 and kind.slug != "version-not-reached"
         self.tell("failed" if ours else "refused", problem.detail or kind.title)
 
     def accept(self, location: str) -> None:
-        """A 202 that points at a transaction says: the outcome is unknown."""
+        """Records an unknown outcome if the ``Location`` of a 202 response refers to a transaction."""
         if found := _TRANSACTION.match(location):
             self.transaction = found[1]
             self.tell("unknown")
 
 
 def log_entry_of(scope: Scope) -> RequestLogEntry:
-    """The edge gives each request one. A part that is served without it gets one that nobody reads."""
+    """Returns the entry that ``RequestMiddleware`` attached to the request, or a throwaway one if there is none."""
     log_entry: RequestLogEntry = scope.get("state", {}).get("log_entry") or RequestLogEntry(request_id_of(scope["headers"]))
     return log_entry
 
@@ -81,20 +81,20 @@ class RequestLog:
     """Counts and logs the requests of one node."""
 
     def __init__(self, *, debug: bool = False, link: Callable[[str, str], None] | None = None) -> None:
-        """``link`` gets the transaction of a request, and its header ``traceparent``."""
+        """``link`` is called with a request's transaction ID and its ``traceparent`` header."""
         self._link = link
         self.told: Counter[tuple[str, str]] = Counter()
-        """By route, and by what the client was told."""
+        """The number of requests, by route and result."""
         self.seconds: defaultdict[str, Histogram] = defaultdict(Histogram)
         self._debug = debug
         self._refusals = Throttle("request, info")
         self._failures = Throttle("request, warning")
 
     def end(self, log_entry: RequestLogEntry, scope: Scope) -> None:
-        """The answer has ended, or never will."""
+        """Counts and logs a request whose response has ended or was abandoned."""
         status, route = log_entry.status, log_entry.route
         if status == 401 and all(name != b"authorization" for name, _ in scope["headers"]):
-            return  # git begins with such a request
+            return  # git always tries without credentials first
         told = log_entry.told or ("left" if not status else "ok" if status < 400 else "refused" if status < 500 else "failed")
         seconds = (log_entry.answered_at or monotonic()) - log_entry.began_at
         self.told[route, told] += 1
@@ -108,7 +108,7 @@ class RequestLog:
                 self._link(log_entry.transaction, given[0].decode("latin-1"))
 
     def unread(self, problem: Problem) -> None:
-        """The server refused a connection or a request before it knew what the client wanted."""
+        """Records a connection or request that the server rejected before it knew the route."""
         log_entry = RequestLogEntry("", "unread", monotonic(), status=problem.kind.status)
         log_entry.refuse(problem)
         self.end(log_entry, {})

@@ -51,7 +51,7 @@ class SearchResult(BaseModel):
 
 
 class SearchRoutes:
-    """The application includes ``router``."""
+    """Holds the route handlers, and the ``router`` that the application includes."""
 
     def __init__(self, service: Service, workers: Workers | None) -> None:
         self._service = service

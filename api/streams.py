@@ -1,4 +1,4 @@
-"""An answer that is sent while it is made."""
+"""A streaming response."""
 
 from collections.abc import AsyncIterator
 

@@ -47,7 +47,7 @@ class SubPath:
             return send
         parts, count = scope["path"].split("/"), len(self._parts)
         if parts[:count] == self._parts and not self._is_owner(scope, "".join(parts[count : count + 1])):
-            scope["path"] = "/" + "/".join(parts[count:])  # raw_path stays whole: the edge only checks its escapes
+            scope["path"] = "/" + "/".join(parts[count:])  # raw_path is left as it is: the middleware only checks its escapes
 
         async def with_root(message: Message) -> None:
             if message["type"] == "http.response.start":

@@ -1,8 +1,8 @@
-"""``ports.Transport`` over RabbitMQ: ``publisher.py`` sends messages, ``consumer.py`` receives them.
+"""Implements ``ports.Transport`` over RabbitMQ: ``publisher.py`` sends messages, and ``consumer.py`` receives them.
 
-The broker may lose, duplicate and delay anything, and this file promises no more. It keeps nothing: messages that cannot be
-sent now is refused, and an acknowledgement waits for no disk. What a crash loses is sent again by the machines that wait for an
-answer (``peers/outbox.py``), so no state lives in a queue alone.
+The broker may lose, duplicate or delay any message, and this module guarantees no more. It buffers nothing: a message that
+cannot be sent now is refused, and acknowledgements do not wait for the disk. Messages lost in a crash are resent by the state
+machines that await a reply (``peers/outbox.py``), so no state exists only in a queue.
 """
 
 import asyncio
@@ -30,7 +30,7 @@ class AmqpTransport:
     def __init__(
         self, codec: Codec, *, url: str, members: Container[NodeId], inspect_length: int, queue_type: QueueType = "classic"
     ) -> None:
-        """``url``: this node's own broker user and vhost, on one broker or, with commas, on several of one cluster.
+        """``url`` names this node's broker user and vhost. It may list several brokers of one cluster, separated by commas.
 
         Connects only in ``start``.
         """
@@ -95,7 +95,7 @@ class AmqpTransport:
             self._mailbox.undeliverable(NodeId(receiver), f"{receiver} has no queue at the broker")
 
     def _take(self, user: str | None, body: bytes) -> bool:
-        """Deliver an envelope. False: it belongs to the dead letters."""
+        """Delivers an envelope. Returns false if it should be dead-lettered."""
         try:
             opened = self._codec.open(body)
         except EnvelopeRefused as refusal:

@@ -1,4 +1,4 @@
-"""Messages ⇄ envelope: versioned, signed JSON that people can read and only its sender can have made.
+"""Encodes messages in envelopes and decodes them. An envelope is versioned, human-readable JSON, signed by its sender.
 
     {"v":5,"cluster":…,"sender":…,"receiver":…,"life":{…},"incarnations":[…],"sent_at_ms":…,
      "letters":[{"kind":"gitquorum.prepare.v1","id":…,"body":{…}}],"signature":"base64"}
@@ -8,9 +8,9 @@ signature is verified. So a message cannot be replayed to another receiver, as a
 to another request. A replay to the same receiver is harmless: it answers from its record. Clocks need not agree, so no message
 is refused for being late.
 
-Each message is validated alone (M3): one that cannot be sealed or opened is logged and left out. Only a bad signature or a
-wrong header refuses all of them. ``life`` and ``incarnations`` say who speaks (R4); they are read when the envelope is sealed
-(M5), and one place decides whether they count: ``ports.Origins``.
+Each message is validated separately: one that cannot be sealed or opened is logged and skipped (M3). Only a bad signature or a
+wrong header rejects all of them. ``life`` and ``incarnations`` identify the sender's journal epoch (R4), and are read when the
+envelope is sealed (M5). ``ports.Origins`` alone decides whether they are current.
 
 ``v`` gives the cluster level of the content: 3 is level 1, and so on. ``protocol/levels.py`` decides which versions a node
 sends and accepts.
@@ -55,7 +55,7 @@ _FROM_NEWEST_EPOCH = frozenset(name for name, kind in BY_NAME.items() if kind.fr
 
 MESSAGES_MAX = 64
 MESSAGES_BYTES_MAX = 1024 * 1024
-"""M2: an envelope is full with so many messages or bytes. A larger message travels alone."""
+"""The limits on the number and total size of an envelope's messages. A larger message is sent alone (M2)."""
 
 _log = logging.getLogger(__name__)
 log = structlog.get_logger()
@@ -70,7 +70,7 @@ class EnvelopeRefused(NodeError):
 
 
 OUTDATED = "outdated"
-"""The reason of a message from an older epoch of its sender (R4). That happens to honest nodes too, after a restart."""
+"""The reason for rejecting a message from an older epoch of its sender (R4). This is normal after a restart."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -84,7 +84,7 @@ class Sealed:
 
     @property
     def kind(self) -> Kind:
-        """Of the first message."""
+        """The kind of the first message."""
         return BY_MESSAGE[type(self.messages[0].message)]
 
 
@@ -143,7 +143,7 @@ class Codec:
         self._members = members
         self._wall_ms = wall_ms
         self._last: tuple[Message | None, bytes] = (None, b"")
-        """The last body: a prepare goes to several peers. The next heartbeat replaces it."""
+        """The last encoded message, cached because a prepare goes to several peers. The next heartbeat evicts it."""
 
     def __repr__(self) -> str:
         return f"<Codec {self.me} of {self.cluster!r}, refused {dict(self.refused)}>"
@@ -159,7 +159,7 @@ class Codec:
         return self._seal(to, [(tagged, self._item(tagged))])
 
     def seal_all(self, to: NodeId, messages: Sequence[TaggedMessage]) -> Iterator[Sealed]:
-        """Sign messages to ``to``, in their order, in as few envelopes as M2 allows."""
+        """Signs messages to ``to``, in order, in as few envelopes as the limits on count and size allow (M2)."""
         waiting: list[tuple[TaggedMessage, bytes]] = []
         size = 0
         for tagged in messages:
@@ -297,7 +297,7 @@ def _tagged(item: Item, *, outdated: bool) -> TaggedMessage:
 
 
 def _ending(signature: bytes) -> bytes:
-    """The last field of an envelope. A signature has one spelling, although base64 would allow others."""
+    """Encodes the last field of an envelope. Only this canonical base64 form of a signature is accepted."""
     return b',"signature":"%b"}' % b64encode(signature)
 
 

@@ -1,14 +1,14 @@
-"""Keeps a connection to the broker for ever: connects, sets up, uses it, loses it, waits a little, and connects again.
+"""Maintains a connection to the broker: connects, sets it up, and reconnects after a short pause whenever it is lost.
 
-The URL may name several brokers of one RabbitMQ cluster, separated by commas. They are tried in turn with a short pause. Only
-when all of them have refused does the next pause get longer.
+The URL may name several brokers of one RabbitMQ cluster, separated by commas. They are tried in turn with a short pause. The
+pause grows only after all of them have failed.
 
 pika works with callbacks. This file turns them into futures, and is the only one that knows pika's adapter. It handles three of
 pika's properties: a connection that is built outside a running loop never opens and reports nothing (so ``Link`` builds it
 inside its task); an exception in a callback aborts the connection (so every callback is ``guarded``); no deadline covers the
 whole of connecting (so there is one here).
 
-``Link`` decides nothing: its ``set_up`` declares and consumes on a fresh channel, every time.
+``Link`` knows nothing about the topology: after each connect, its ``set_up`` callback declares and consumes on a new channel.
 """
 
 import asyncio
@@ -35,10 +35,10 @@ PROBE_S = 5.0
 """Interval between probes. Heartbeats come from the connection's own process in the broker, so they continue while a channel or
 a queue hangs, for example on a frozen member of a RabbitMQ cluster. A probe has ``CALL_TIMEOUT_S``."""
 DELIVERY_BYTES_MAX = 512 * 1024**2
-"""The most that RabbitMQ carries. pika hangs up on a larger delivery, which then comes again instead of being dead-lettered."""
+"""RabbitMQ's maximum message size. pika disconnects on a delivery above its limit, which is redelivered, not dead-lettered."""
 BACKOFF_FIRST_S = 0.1
 BACKOFF_LAST_S = 2.0
-"""So writes work again within 5 s of a broker's return."""
+"""The longest pause between attempts, chosen so that writes resume within 5 s of a broker's return."""
 
 _log = logging.getLogger(__name__)
 # pika reports one lost connection as up to ten errors with tracebacks. The callbacks get the same information.
@@ -63,8 +63,8 @@ def guarded(callback: Callable[..., None], count: Callable[[], None]) -> Callabl
 
 
 class _Lookup:
-    """A name lookup that reports nothing once it is cancelled. pika's still reports if it had just ended, and then connects
-    on behalf of a connection that is closed."""
+    """A DNS lookup that never calls back once it is cancelled. pika's own lookup does if it had just finished, and then
+    connects on behalf of a closed connection."""
 
     def __init__(self, addresses: Awaitable[Any], on_done: Callable[[Any], None]) -> None:
         self._on_done = on_done
@@ -90,7 +90,7 @@ class _Services(_AsyncioIOServicesAdapter):
         return _Lookup(coro, on_done)
 
     def create_streaming_connection(self, *arguments: Any, **named: Any) -> Any:
-        """If the broker resets a connection that it has just taken, pika raises into the loop and waits for its deadline."""
+        """Reports at once a connection that is reset on accept. pika would raise into the loop and wait for its timeout."""
         try:
             return super().create_streaming_connection(*arguments, **named)
         except ValueError as error:
@@ -98,7 +98,7 @@ class _Services(_AsyncioIOServicesAdapter):
 
 
 class Session:
-    """One connection: open until ``lost`` is done."""
+    """One connection to the broker, which is open until ``lost`` is done."""
 
     def __init__(self, parameters: pika.URLParameters, on_blocked: Callable[[str], None]) -> None:
         """Must run inside the loop."""
@@ -127,7 +127,7 @@ class Session:
 
     @property
     def unsent_bytes(self) -> int:
-        """What pika still has to write. It takes more without limit, however slowly the broker reads."""
+        """The size of pika's write buffer, which grows without limit if the broker reads slowly."""
         transport = self._connection._transport
         return 0 if transport is None else int(transport.get_write_buffer_size())
 
@@ -172,13 +172,13 @@ class Session:
         _resolve(self.lost, why)
 
     async def close(self) -> None:
-        """Closes the connection in good order and bounded time. All callbacks have run when it returns."""
+        """Closes the connection cleanly, within a time limit. All callbacks have run when it returns."""
         with suppress(ConnectionWrongStateError):  # it is closed or closing already
             if not (self._connection.is_closed or self._connection.is_closing):
                 self._connection.close()
         await asyncio.wait({self._gone}, timeout=CLOSE_TIMEOUT_S)
         if not self._gone.done():
-            # The broker is paused. It cannot be told, and pika's missed heartbeats end the socket soon.
+            # The broker is paused and cannot respond. pika will soon close the socket because of missed heartbeats.
             _log.warning("the broker did not confirm a close within %.0f s", CLOSE_TIMEOUT_S)
         self.lose("closed")
 
@@ -204,7 +204,7 @@ class Link:
         self.reconnects = 0
         self.callback_errors = 0
         self.session: Session
-        """The last one. There is one whenever the link is up."""
+        """The latest session. It always exists while the link is up."""
         self._brokers = tuple((place_of(each), _parameters(each, name)) for each in split(url))
         self._turn = 0
         self._place = self._brokers[0][0]
@@ -224,17 +224,17 @@ class Link:
 
     @property
     def problem(self) -> str:
-        """Why the link is not up; or empty."""
+        """The reason that the link is down, or an empty string."""
         return self._problem or self._blocked
 
     @property
     def place(self) -> str:
-        """The connected broker, or the one that ``problem`` is about. The next one may be being tried already."""
+        """The connected broker, or the one that ``problem`` refers to, even if the link is already trying the next one."""
         return self._place
 
     @property
     def user(self) -> str:
-        """The same for every broker: ``Config`` checks it."""
+        """The broker user's name. ``Config`` ensures that it is the same for every broker."""
         credentials = self._brokers[0][1].credentials
         assert isinstance(credentials, pika.PlainCredentials), "a URL has no others"
         return str(credentials.username)
@@ -262,7 +262,7 @@ class Link:
                 self._say(problem=f"internal error, see this node's log: {error!r}"[:300])
                 lived_s = 0.0
             self.reconnects += 1
-            # A connection that is made and lost at once, again and again, counts like one that is never made.
+            # A connection that is lost right after it was made counts as a failed attempt.
             refused = 0 if lived_s > BACKOFF_LAST_S else refused + 1
             others_left = refused % len(self._brokers)
             if not refused:
@@ -273,7 +273,7 @@ class Link:
             self._turn = (self._turn + 1) % len(self._brokers)
 
     async def _live_once(self) -> float:
-        """Runs one session from begin to end. Returns how long it was up."""
+        """Runs one session until it ends. Returns how long it was up."""
         loop = asyncio.get_running_loop()
         since: float | None = None
         why = "disconnected"
@@ -300,7 +300,7 @@ class Link:
         return 0.0 if since is None else loop.time() - since
 
     async def _watch(self, session: Session) -> str:
-        """Returns why the session is lost. A broker reads nothing from a blocked connection, so that is not probed."""
+        """Waits until the session is lost, and returns why. A blocked connection is not probed, as the broker ignores it."""
         while True:
             await asyncio.wait({session.lost}, timeout=PROBE_S)
             if session.lost.done():
@@ -326,7 +326,7 @@ def split(url: str) -> list[str]:
 
 
 def place_of(url: str) -> str:
-    """One URL without its credentials, for people."""
+    """Formats one URL for display, without its credentials."""
     parts = urlsplit(url)
     return f"{parts.hostname}:{parts.port or (5671 if parts.scheme == 'amqps' else 5672)}{parts.path or '/'}"
 

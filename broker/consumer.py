@@ -1,7 +1,7 @@
 """The receiving half: one connection that declares the topology and consumes this node's inbox and replies.
 
-One acknowledgement covers all deliveries of ``ACKNOWLEDGE_S``: each costs a write here and wakes the broker. A delivery is
-rejected to the dead-letter exchange if it is not a valid envelope. A delivery may come again after a reconnect.
+Deliveries are acknowledged in batches, every ``ACKNOWLEDGE_S``, because each acknowledgement costs a write and wakes the
+broker. A delivery that is not a valid envelope is dead-lettered. A delivery may be repeated after a reconnect.
 ``redelivered`` is ignored: it is not set on duplicates that a publisher makes.
 """
 
@@ -26,12 +26,11 @@ UNACKNOWLEDGED_MAX = PREFETCH // 4
 _log = logging.getLogger(__name__)
 
 Take = Callable[[str | None, bytes], bool]
-"""(the broker user that published it, body) → whether it was taken. If not, it goes to the dead letters."""
+"""Receives the publisher's broker user and the body, and returns whether it accepts them. If not, they are dead-lettered."""
 
 
 class Consumer:
-    """Declares ``topology``, then calls ``take`` for each delivery while ``link.up``. It runs on the loop, and must be
-    short."""
+    """Declares ``topology``, then calls ``take`` for each delivery. ``take`` runs on the event loop, and must be fast."""
 
     def __init__(self, url: str, topology: Topology, me: NodeId, take: Take, turned: asyncio.Event) -> None:
         self.link = Link(url, f"gitquorum {me} consume", self._set_up, turned, self._probe)
@@ -40,7 +39,7 @@ class Consumer:
         self._take = take
         self._channel: Any = None
         self._taken: dict[Any, int] = {}
-        """By channel: the last delivery that is taken and not acknowledged yet."""
+        """For each channel, the tag of the last delivery that was accepted but not yet acknowledged."""
         self._count = 0
         self._timer: asyncio.TimerHandle | None = None
 
@@ -49,7 +48,8 @@ class Consumer:
         await self.link.stop()
 
     async def renew_inspect(self, *, empty: bool) -> None:
-        """A node's user may delete the queue, but not purge it. The bindings of all nodes go with it. Raises ``LinkLost``."""
+        """Redeclares the inspect queue. Nodes may not purge it, so ``empty`` deletes it first, along with the bindings of all
+        nodes. Raises ``LinkLost``."""
         if not self.link.up:
             raise LinkLost(self.link.problem)
         if empty and self._topology.inspect is not None:
@@ -67,7 +67,7 @@ class Consumer:
             await self._consume(session, channel, queue, f"{self._me} {name}")
 
     async def _probe(self, session: Session) -> None:
-        """Asks this node's queues, which may live on another broker of the cluster."""
+        """Checks that this node's queues respond. They may be hosted on another broker of the cluster."""
         for queue in self._topology.queues:
             if not queue.shared:
                 await session.call(partial(_declare_queue, queue, self._channel, passive=True), what="the broker's answer")
@@ -100,7 +100,7 @@ class Consumer:
             _settle(partial(channel.basic_ack, tag, multiple=True))
 
     async def _declare_dead_letters(self, session: Session) -> None:
-        """On spare channels, like the inspect queue: the protocol works without them."""
+        """Declares the dead-letter queue. It uses spare channels, because the protocol works without that queue."""
         for queue in self._topology.queues:
             if not queue.shared:
                 continue
@@ -114,7 +114,7 @@ class Consumer:
                 _log.warning("no %s: %s", queue.name, error)
 
     async def _declare_inspect(self, session: Session) -> None:
-        """On spare channels: the protocol works without the inspect queue, whatever is wrong with it."""
+        """Declares or deletes the inspect queue. It uses spare channels, because the protocol works without that queue."""
         try:
             if self._topology.inspect is None:
                 await _delete(session, INSPECT_QUEUE)
@@ -169,7 +169,7 @@ def _put_away(channel: Any) -> None:
 
 
 async def _make_missing(session: Session, act: Callable[[Any, Any, bool], None], what: str) -> None:
-    """Declares it only if it does not exist. On spare channels: "not found" closes one.
+    """Declares an exchange or queue only if it is missing. It uses spare channels, because "not found" closes the channel.
 
     RabbitMQ 4.2.6 and 4.3.0 refuse even the check to a user without ``configure``. Such a user could not declare it either,
     and the binding that follows fails if it is missing."""
@@ -201,7 +201,7 @@ async def _delete(session: Session, queue: str) -> None:
 
 
 def _settle(how: Callable[[], None]) -> None:
-    """After a reconnect, a delivery of the old channel cannot be settled. It comes again."""
+    """Acknowledges or rejects a delivery. After a reconnect, that fails for the old channel, and the broker redelivers it."""
     try:
         how()
     except AMQPError as error:

@@ -1,11 +1,11 @@
-"""The client half of direct HTTP: envelopes by ``POST {url}/replicate/{kind}``.
+"""The client half of direct HTTP, which sends envelopes by ``POST {url}/replicate/{kind}``.
 
-``HttpPeers`` carries questions, staging and packs with every transport; the reply's envelope comes in the response.
-``DirectTransport`` adds messages, if there is no working broker. The server half is ``direct_server.py``, behind the front
-end's one port.
+``HttpPeers`` carries queries, staging requests and packs, whatever the transport; the reply's envelope is the response body.
+``DirectTransport`` also carries the protocol's messages if there is no working broker. The server half is ``direct_server.py``,
+which shares the front end's port.
 
-There are several pools of keep-alive connections: bulk requests take long, and must not keep a ping or a prepare waiting for a
-connection. Every message is safe to repeat. So if the peer was just closing the connection, the message is sent again, once.
+There are several pools of keep-alive connections, so that slow bulk requests do not keep a ping or a prepare waiting for a
+connection. Every message is idempotent, so it is resent once if the peer was just closing the connection.
 """
 
 import asyncio
@@ -33,17 +33,17 @@ OUTSTANDING_MAX = 4096
 CONNECTIONS_PER_PEER = 64
 BULK_CONNECTIONS_PER_PEER = 16
 FILE_CONNECTIONS_PER_PEER = 48
-"""Large files have connections of their own: an upload takes as long as its client likes, and no push may wait for it."""
+"""Large files have their own pool: an upload lasts as long as its client takes, and must not delay any push."""
 TURN_S = 60.0
 """How long a download waits for one of the peer's connections, if all of them are transferring packs."""
 CHUNK_BYTES = 256 * 1024
 HOLD_S = 1.0
-"""How long the response to a request waits for messages in the other direction: the reply, most likely."""
+"""How long a response is held open to carry messages in the other direction, usually the reply."""
 HELD_MAX = 8
-"""Responses to one peer that wait. More would take the connections that its questions need."""
+"""The limit on responses held open for one peer. More would use up the connections that it needs for queries."""
 SEND_TIMEOUT_S = HOLD_S + 2.0
 STOP_S = 0.5
-"""How long a stopping node goes on sending: the last votes, most likely."""
+"""How long a stopping node continues to send pending messages, usually its last votes."""
 
 _log = logging.getLogger(__name__)
 
@@ -51,12 +51,12 @@ _BULK = frozenset(("stage", "history", "make-copy", "delegate"))
 
 
 class HttpPeers:
-    """``ports.Peers``: questions to peers by direct HTTP."""
+    """Implements ``ports.Peers``: sends requests to peers by direct HTTP."""
 
     def __init__(
         self, codec: Codec, urls: Mapping[NodeId, str], budget: RetryBudget | None = None, mutual: PeerTls | None = None
     ) -> None:
-        """``urls`` by member; this node's own is ignored. Connects when first used. ``budget`` limits its own retries."""
+        """``urls`` maps members to URLs; this node's is ignored. Connects on first use. ``budget`` limits its own retries."""
         self._budget = budget
         self.codec = codec
         self._mutual, self._by_authorities = mutual, cache(peer_context)
@@ -66,7 +66,7 @@ class HttpPeers:
         self._files: dict[NodeId, HttpPeer] = {}
         self.set_urls(urls)
         self._sessions: dict[str, aiohttp.ClientSession] = {}
-        """By the kind of download."""
+        """One session for each kind of download."""
         self._outstanding = 0
         self._stopped = False
 
@@ -78,7 +78,7 @@ class HttpPeers:
         return tuple(self._urls)
 
     def tls(self, peer: NodeId) -> SSLContext:
-        """For the next connection to that peer, if its URL is ``https://``."""
+        """Returns the TLS context for the next ``https://`` connection to that peer."""
         return self._mutual.client(peer) if self._mutual else self._by_authorities()
 
     def set_urls(self, urls: Mapping[NodeId, str]) -> None:
@@ -112,7 +112,7 @@ class HttpPeers:
         return self.exchange(sealed, kind.word, len(sealed.messages) * BY_WORD[answer].bytes_max, timeout_s)
 
     async def exchange(self, sealed: Sealed, word: str, answer_bytes_max: int, timeout_s: float) -> bytes:
-        """One envelope, and the body of the response. Raises ``PeerUnreachable`` or ``NoAnswer``."""
+        """Sends one envelope, and returns the response body. Raises ``PeerUnreachable`` or ``NoAnswer``."""
         if self._stopped:
             raise PeerUnreachable("this node is stopping")
         if self._outstanding >= OUTSTANDING_MAX:
@@ -127,7 +127,7 @@ class HttpPeers:
             self._outstanding -= 1
 
     async def show_voucher(self, to: NodeId, voucher: bytes) -> bytes:
-        """``ports.ShowVoucher``. The voucher and its answer are signed and hold no secret, so any certificate will do."""
+        """Implements ``ports.ShowVoucher``. Voucher and reply are signed and hold no secret, so any certificate is accepted."""
         if to not in self._urls or self._stopped:
             raise PeerUnreachable(f"{to} is no peer")
         peer = HttpPeer(self._urls[to], 1, unverified_context)
@@ -203,7 +203,7 @@ class HttpPeers:
         return data
 
     def _open(self, sealed: Sealed, data: bytes) -> dict[str, DirectReply]:
-        """The replies by id, if all are valid."""
+        """Returns the replies by id. Raises ``NoAnswer`` if the envelope is refused or does not match the request."""
         try:
             opened = self.codec.open(data)
         except EnvelopeRefused as refusal:
@@ -214,8 +214,8 @@ class HttpPeers:
         return {tagged.id: cast(DirectReply, tagged.message) for tagged in opened.messages}
 
     async def _response(self, sealed: Sealed, stall_s: float) -> aiohttp.ClientResponse:
-        """aiohttp 3.14 may leave a download's read timer running on the idle connection. That fails the next download at once,
-        and is then closed. So a timeout that comes too early is tried again."""
+        """Starts a download, and retries if it times out too early. aiohttp 3.14 may leave a read timer running on an idle
+        connection, which fails the next download at once; that connection is then closed."""
         clock = asyncio.get_running_loop().time
         due_at = clock() + stall_s
         for _ in range(FILE_CONNECTIONS_PER_PEER):
@@ -248,13 +248,13 @@ class HttpPeers:
 
 
 class DirectTransport:
-    """``ports.Transport`` without a broker.
+    """Implements ``ports.Transport`` without a broker.
 
-    Messages travel in both directions over one request: the response to an envelope waits a moment, and takes the next envelope
-    for its sender. So a vote needs no request of its own, and reaches a peer that this node cannot connect to.
+    One request carries messages in both directions: the response is held briefly, to carry the next envelope for the sender.
+    So a vote needs no request of its own, and reaches a peer that this node cannot connect to.
 
-    Messages in a response are lost if the peer is gone by then. This node notices that only by its silence. Commits are not
-    sent again, so they never travel in a response."""
+    Messages in a response are lost if the peer has disconnected, which this node notices only by the peer's silence. Commits
+    are never resent, so they are never put in a response."""
 
     name = "direct"
 
@@ -300,7 +300,7 @@ class DirectTransport:
         await asyncio.gather(*self._sending, return_exceptions=True)
 
     async def renew_copies(self, *, empty: bool) -> None:
-        """There are none."""
+        """Does nothing, because this transport keeps no copies of messages."""
 
     def post(self, to: NodeId, messages: Sequence[TaggedMessage]) -> None:
         if not self.up:
@@ -334,7 +334,7 @@ class DirectTransport:
                 self._mailbox.deliver(opened.sender, opened.messages)
 
     async def take(self, opened: Opened) -> bytes:
-        """Deliver a peer's messages. Returns the next envelope for that peer, or nothing if there is none for ``HOLD_S``."""
+        """Delivers a peer's messages. Returns the next envelope for that peer, or empty bytes if none comes in ``HOLD_S``."""
         if self._mailbox is None:
             raise PeerUnreachable("this node is stopping")
         self._mailbox.deliver(opened.sender, opened.messages)
@@ -354,7 +354,7 @@ class DirectTransport:
 
 
 def _mismatch(sealed: Sealed, opened: Opened) -> str:
-    """Empty if it comes from the peer that was asked, replies to this very request, and is of a kind that answers it."""
+    """Returns why a reply is invalid: wrong sender, wrong request id, or wrong kind. Returns an empty string if it is valid."""
     if opened.sender != sealed.receiver:
         return f"it comes from {opened.sender}"
     asked = {tagged.id for tagged in sealed.messages}

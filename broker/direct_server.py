@@ -1,5 +1,5 @@
-"""The server half of direct HTTP: ``POST /replicate/{kind}`` in, a signed envelope, pack bytes or a refusal out. ``mail`` takes
-the place of a kind for what a transport carries.
+"""The server half of direct HTTP: answers ``POST /replicate/{kind}`` with a signed envelope, pack bytes or an error. The
+transport's messages use ``mail`` as their kind.
 
 It does not depend on a web framework: the front end reads the body (bounded by ``kinds.REQUEST_BYTES_MAX``) and sends the
 answer of ``serve``. Any client can connect. One that is not a member gets a short ``application/problem+json``; the codec
@@ -22,9 +22,9 @@ from node.ports.transport import VOUCHER, VOUCHER_BYTES_MAX, DirectAnswer, Respo
 from node.protocol.messages import AnyDownload, DirectReply, DirectRequest, HistoryPage, Query, Status
 
 SERVED_MAX = 1024
-"""Requests of peers handled at once; more get 503."""
+"""The limit on concurrent requests from peers. Further requests get 503."""
 COMPANY_S = 0.05
-"""How long the answers to queries of one request wait for each other."""
+"""How long a batch of queries waits for its slowest answer."""
 RETRY_AFTER_S = 1
 """Sent with every 503: by then this node may accept the request."""
 
@@ -40,10 +40,10 @@ _log = logging.getLogger(__name__)
 
 
 class DirectServer:
-    """``ports.DirectEndpoint``."""
+    """Implements ``ports.DirectEndpoint``: verifies a peer's request, and passes it to the respondent or the transport."""
 
     def __init__(self, codec: Codec, respondent: Respondent, *, transport: DirectTransport | None) -> None:
-        """Without a ``transport``, only questions are served."""
+        """Without a ``transport``, only direct requests are served."""
         self._codec = codec
         self._transport = transport
         self._respondent = respondent
@@ -101,7 +101,7 @@ class DirectServer:
         return DirectAnswer(HTTPStatus.OK, answer, "application/octet-stream")
 
     async def _answer_all(self, opened: Opened) -> bytes:
-        """M3: a query that fails or takes long is left out. The peer asks it again alone, and hears the reason then."""
+        """Answers a batch of queries, omitting any that fails or is slow (M3). The peer repeats it alone to get the error."""
         answers = {
             tagged.id: asyncio.create_task(self._respondent.on_question(opened.sender, cast(Query, tagged.message)))
             for tagged in opened.messages
@@ -113,7 +113,7 @@ class DirectServer:
                 task.cancel()
             replies = await asyncio.gather(*answers.values(), return_exceptions=True)
         if all(isinstance(reply, NodeError) for reply in replies):
-            raise cast(NodeError, replies[0])  # the peer's circuit breaker must not take this for a good answer
+            raise cast(NodeError, replies[0])  # the peer's circuit breaker must not count this as a success
         messages = [
             TaggedMessage(number, reply) for number, reply in zip(answers, replies, strict=True) if isinstance(reply, Status)
         ]
@@ -126,7 +126,7 @@ class DirectServer:
         return DirectAnswer(HTTPStatus.OK, chunks, "application/octet-stream")
 
     def _seal(self, opened: Opened, reply: DirectReply) -> DirectAnswer:
-        """If a page of history is too large, its first half is sent: the peer continues from its end."""
+        """Signs the reply. A history page that is too large is halved until it fits; the peer continues from its end."""
         while True:
             try:
                 sealed = self._codec.seal(opened.sender, TaggedMessage(opened.messages[0].id, reply))
@@ -136,13 +136,13 @@ class DirectServer:
                     continue
                 _log.error("%s to %s not sent: %s", type(reply).__name__, opened.sender, refusal)
                 asked = BY_MESSAGE[type(opened.messages[0].message)].word
-                _log.error("reply to %s of %s not sent: %s", asked, opened.sender, refusal)  # its name in c5eb477
+                _log.error("reply to %s of %s not sent: %s", asked, opened.sender, refusal)  # as logged by c5eb477
                 return problem(HTTPStatus.INTERNAL_SERVER_ERROR, f"the answer cannot be sent: {refusal}")
             return DirectAnswer(HTTPStatus.OK, sealed.data)
 
 
 def problem(status: HTTPStatus, detail: str) -> DirectAnswer:
-    """RFC 9457."""
+    """Builds an RFC 9457 error response."""
     body = {"type": "about:blank", "title": status.phrase, "status": int(status), "detail": detail[:500]}
     retry_after_s = RETRY_AFTER_S if status is HTTPStatus.SERVICE_UNAVAILABLE else None
     return DirectAnswer(int(status), msgspec.json.encode(body), "application/problem+json", retry_after_s)

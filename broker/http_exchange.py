@@ -1,4 +1,4 @@
-"""One ``POST`` and its answer, over keep-alive HTTP/1.1 connections to one peer, for questions between nodes.
+"""A minimal HTTP/1.1 client that sends ``POST`` requests to one peer over keep-alive connections.
 
 Every linearizable read makes such an exchange, and with aiohttp a REST read is more than 5 % slower (``bench/peer_client.py``).
 So this module has only what a small exchange needs. aiohttp handles streams (``direct.py``), and llhttp parses (httptools,
@@ -26,11 +26,11 @@ IDLE_S = 12.0
 PIECE_BYTES = 256 * 1024
 """Larger requests are written in pieces of this size, as fast as the peer reads them."""
 OVERHEAD_BYTES_MAX = 64 * 1024
-"""Status line, headers, chunk sizes and trailers, beyond twice the allowed size of the answer."""
+"""The allowance for status line, headers, chunk sizes and trailers, on top of twice the body's size limit."""
 REFUSAL_BYTES_MAX = 4096
 """How much is read of an answer that is not 200."""
 _HAPPY_EYEBALLS_S = 0.25
-"""RFC 8305."""
+"""The delay between connection attempts to a host's addresses (RFC 8305)."""
 
 _log = logging.getLogger(__name__)
 
@@ -40,7 +40,7 @@ class Unreachable(Exception):
 
 
 class Dropped(Exception):
-    """The connection ended before the answer did; ``silent``: before any of it."""
+    """The connection closed before the response was complete. ``silent`` is true if none of it had arrived."""
 
     def __init__(self, reason: str, *, silent: bool) -> None:
         super().__init__(reason)
@@ -70,8 +70,8 @@ class HttpPeer:
         self._expired = ""
 
     async def post(self, path: str, body: bytes, *, answer_bytes_max: int) -> tuple[int, bytes]:
-        """Status and body of the answer; if it is not 200, only the first ``REFUSAL_BYTES_MAX``. The caller sets the time
-        limit, and may cancel at any moment.
+        """Returns the response's status and body; unless the status is 200, reading stops after ``REFUSAL_BYTES_MAX``. The
+        caller sets the time limit, and may cancel at any moment.
 
         Raises:
             Unreachable: nothing was sent.
@@ -93,7 +93,7 @@ class HttpPeer:
             return answer
 
     def close(self) -> None:
-        """Cuts all connections. Running exchanges end in ``Dropped``."""
+        """Aborts all connections. Running exchanges raise ``Dropped``."""
         self._stopped = True
         for connection in list(self._open):
             connection.cut()
@@ -105,7 +105,7 @@ class HttpPeer:
     # ------------------------------------------------------------ connections
 
     def _kept(self) -> "_Connection | None":
-        """The connection that was used last, so that surplus ones expire."""
+        """Returns the most recently used idle connection, so that surplus ones expire."""
         now = asyncio.get_running_loop().time()
         while self._idle:
             connection = self._idle.pop()
@@ -149,7 +149,7 @@ class HttpPeer:
         return connection
 
     def _check_certificate(self, connection: "_Connection") -> None:
-        """An expired one is accepted, and logged once."""
+        """Logs an error, once, if the peer's certificate has expired. The certificate is still accepted."""
         expired = expired_on(connection.certificate)
         if expired and expired != self._expired:
             _log.error("the certificate of %s expired on %s", self._host, expired)
@@ -171,7 +171,7 @@ class _Connection(asyncio.Protocol):
 
     @property
     def certificate(self) -> Mapping[str, Any]:
-        """The peer's, as ``ssl`` shows it; empty without TLS."""
+        """The peer's certificate as ``ssl`` decodes it, or an empty mapping without TLS."""
         return self._transport.get_extra_info("peercert") or {}
 
     async def exchange(self, head: bytes, body: bytes, answer_bytes_max: int) -> tuple[int, bytes]:
@@ -183,7 +183,7 @@ class _Connection(asyncio.Protocol):
         self._parts: list[bytes] = []
         try:
             if len(body) <= PIECE_BYTES:
-                self._transport.write(head + body)  # together: two writes wake the peer twice
+                self._transport.write(head + body)  # in one write, because two would wake the peer twice
             else:
                 await self._send(head, body)
             return await self._answer
@@ -198,7 +198,7 @@ class _Connection(asyncio.Protocol):
         self._transport.abort()
 
     async def _send(self, head: bytes, body: bytes) -> None:
-        """Stops as soon as there is an answer: a refusal does not wait for the end of the refused request."""
+        """Sends a large request in chunks. Stops once there is a response, as a peer may reject a request before its end."""
         assert self._answer is not None
         self._transport.write(head)
         for start in range(0, len(body), PIECE_BYTES):

@@ -13,9 +13,9 @@ from node.protocol.locations import Latest, LatestPage, Locate, Locations
 _KIB, _MIB = 1024, 1024 * 1024
 
 OBJECTS_BYTES_MAX = 12 * _MIB
-"""For messages that carry a change and its small packs. RabbitMQ 4 refuses bodies above 16 MiB."""
+"""The size limit for messages that carry a change and its small packs. RabbitMQ 4 refuses bodies above 16 MiB."""
 PAGE_BYTES_MAX = 48 * _MIB
-"""A page of history; never goes through the broker."""
+"""The size limit for a page of history, which never goes through the broker."""
 HEADER_BYTES_MAX = 64 * _KIB
 """What an envelope adds to its messages."""
 ENVELOPE_BYTES_MAX = max(OBJECTS_BYTES_MAX, PAGE_BYTES_MAX) + HEADER_BYTES_MAX
@@ -25,7 +25,7 @@ REQUEST_BYTES_MAX = OBJECTS_BYTES_MAX + HEADER_BYTES_MAX
 
 REQUESTS = "mail"
 REPLIES = "answers"
-"""Words in the place of a kind's, for an envelope with several requests or several replies."""
+"""Used instead of a kind's ``word`` for an envelope with several requests or several replies."""
 MANY = "gitquorum.mail.v1"
 """The AMQP property ``type`` of such an envelope."""
 
@@ -41,8 +41,8 @@ class Kind:
     answers: tuple[str, ...] = ()
     """Words of the kinds that may answer it; empty for a reply, and for a commit."""
     from_newest_epoch: bool = False
-    """R4: it speaks for a repository, and counts only from the newest epoch of its sender. Heartbeats and rejoining nodes
-    compare epochs; for them every epoch is worth hearing."""
+    """Whether the message reports a repository's state, and so is accepted only from its sender's newest epoch (R4). Heartbeats
+    and rejoin messages are used to compare epochs, so they are accepted from any epoch."""
 
     @cached_property
     def name(self) -> str:

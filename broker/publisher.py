@@ -29,11 +29,11 @@ EXPIRATION_MS = 24 * 60 * 60 * 1000
 (``topology.py``)."""
 
 VERSIONED = ("position", "base", "committed")
-"""The fields that may have the position that a message is about; the first one counts."""
+"""The fields that may hold a message's position. The first one that is set is used."""
 NAMED_MAX = 10
-"""Repositories that the headers of one envelope name."""
+"""The limit on how many repositories the headers of one envelope list."""
 UNSENT_BYTES_MAX = 64 * 1024 * 1024
-"""A broker that is paused or cut off reads nothing for several seconds, until its connection is given up."""
+"""The limit on buffered output. A paused or unreachable broker reads nothing for seconds before its connection is dropped."""
 
 
 class Publisher:
@@ -53,7 +53,7 @@ class Publisher:
         self._channel = channel
 
     async def _probe(self, session: Session) -> None:
-        """Has no effect on a channel without consumers. The answer comes after all earlier messages are routed."""
+        """Probes with ``basic.qos``, a no-op without consumers. The reply comes after all earlier messages are routed."""
         await session.call(lambda done: self._channel.basic_qos(0, 1, False, done), what="the broker's answer")
 
     def publish(self, sealed: Sealed) -> None:
@@ -89,7 +89,7 @@ class Publisher:
 
 
 def _headers(me: NodeId, to: NodeId, messages: Sequence[TaggedMessage], *, asks: bool) -> dict[str, Any]:
-    """For people who look at a queue. No node trusts the headers, since no signature covers them."""
+    """Builds headers for people who inspect a queue. No node trusts them, because no signature covers them."""
     headers: dict[str, Any] = {"sender": str(me), "receiver": str(to)}
     if len(messages) == 1:
         return headers | _about(messages[0].message)
@@ -115,7 +115,7 @@ def _about(message: Message) -> dict[str, Any]:
 
 
 def _version(message: Message) -> int | None:
-    """The version that a message is about; for a prepare without computing the position's digest."""
+    """Returns the version that a message refers to. For a prepare, it avoids computing the position's digest."""
     if isinstance(message, Prepare):
         return message.change.base.version + 1
     for name in VERSIONED:

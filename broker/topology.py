@@ -46,15 +46,15 @@ QUEUE_LENGTH_MAX = 10_000
 QUEUE_BYTES_MAX = 256 * _MIB
 DEAD_LENGTH_MAX = 1_000
 SHELF_BYTES_MAX = 64 * _MIB
-"""For the two queues that only people read."""
+"""The size limit of the inspect queue and the dead-letter queue, which only people read."""
 
 QueueType = Literal["classic", "quorum"]
 QUORUM_MEMBERS = 3
 """Replicas of a quorum queue. RabbitMQ 3.10 defaults to five, 4.x to three."""
 DELIVERIES_MAX = 20
-"""How often a message may come back unsettled before it is dead-lettered: one that crashes its node each time."""
+"""How often an unacknowledged message is redelivered before it is dead-lettered, in case it crashes its node each time."""
 LOOKS_MAX = 1_000_000
-"""The same for the queues that people inspect. Every check puts all messages back, and must not use up their limit."""
+"""The delivery limit of the queues that people inspect. It is high, because every inspection requeues all messages."""
 
 NODE_CONNECTIONS_MAX = 16
 """A node has two. The connections of a node that was cut off stay until the broker misses their heartbeats (about 18 s), and by
@@ -63,7 +63,7 @@ NODE_CHANNELS_MAX = 64
 """A node has two, and three more for a moment while it declares; four for each connection."""
 OPERATOR_CONNECTIONS_MAX = 16
 OPERATOR_CHANNELS_MAX = 64
-"""The management UI opens one of each for every check."""
+"""The management UI opens one connection and one channel for every inspection."""
 SPARE_QUEUES_MAX = 16
 """Queues that an operator adds by hand, beside those in ``whole``. Nodes may not declare any."""
 
@@ -76,7 +76,7 @@ class Exchange:
 
 @dataclass(frozen=True, slots=True)
 class Queue:
-    """A durable queue. It wakes nodes up, and is never the truth."""
+    """A durable queue. It only notifies nodes, and is never the source of truth."""
 
     name: str
     arguments: Mapping[str, Any]
@@ -99,7 +99,7 @@ class Topology:
     queues: tuple[Queue, ...]
     bindings: tuple[Binding, ...]
     inspect: Queue | None = None
-    """Separate from the others: its length is a setting, and the protocol never depends on it."""
+    """The inspect queue. It is kept separate, because its length is a setting and the protocol never depends on it."""
     inspect_bindings: tuple[Binding, ...] = ()
 
 
@@ -120,12 +120,12 @@ class BrokerLimits:
 
     connections: int
     channels: int | None = None
-    """For users only."""
+    """The channel limit, which applies only to users."""
     queues: int | None = None
-    """For vhosts only."""
+    """The queue limit, which applies only to vhosts."""
 
     def __iter__(self) -> Iterator[tuple[str, int]]:
-        """By RabbitMQ's names."""
+        """Yields the limits that are set, under RabbitMQ's names for them."""
         named = {"max-connections": self.connections, "max-channels": self.channels, "max-queues": self.queues}
         return iter((name, value) for name, value in named.items() if value is not None)
 
@@ -141,7 +141,7 @@ def replies(node: NodeId) -> str:
 
 
 def routing_key(sender: NodeId, receiver: NodeId, word: str) -> str:
-    """``word``: a kind's, or ``REQUESTS`` or ``REPLIES`` for several messages."""
+    """Builds a routing key. ``word`` is a kind's word, or ``REQUESTS`` or ``REPLIES`` for several messages."""
     return f"{_word(sender)}.{_word(receiver)}.{word}"
 
 
@@ -213,7 +213,7 @@ def operator_limits() -> BrokerLimits:
 
 
 def vhost_limits(members: Sequence[NodeId]) -> BrokerLimits:
-    """The connections of all users together; every queue of ``whole`` and some that are added by hand."""
+    """Returns limits that allow for all users' connections, every queue of ``whole``, and a few queues added by hand."""
     queues = len(whole(members, 1).queues) + 1
     return BrokerLimits(len(members) * NODE_CONNECTIONS_MAX + OPERATOR_CONNECTIONS_MAX, queues=queues + SPARE_QUEUES_MAX)
 
@@ -275,7 +275,7 @@ def _any_key(node: NodeId) -> str:
 
 
 def _bounds(length: int, size_bytes: int, age_ms: int) -> dict[str, Any]:
-    # drop-head: the oldest messages are worth least. Their senders are not told; they wait for votes.
+    # drop-head discards the oldest messages, which are the least useful. Their senders are not notified; they wait for votes.
     return {
         "x-max-length": length,
         "x-max-length-bytes": size_bytes,
@@ -290,7 +290,7 @@ def _kind(queue_type: QueueType, deliveries_max: int, *, dead_letters: bool = Fa
     if queue_type == "classic":
         return {"x-queue-type": "classic", **dead_lettering}
     if dead_letters:
-        # At least once is for messages that must not be lost, and needs another x-overflow.
+        # at-least-once is meant for messages that must not be lost, and requires a different x-overflow.
         dead_lettering["x-dead-letter-strategy"] = "at-most-once"
     return {
         "x-queue-type": "quorum",

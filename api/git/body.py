@@ -1,14 +1,14 @@
-"""A request body as it comes in: decompressed, bounded in time, in size and in what a byte may grow to; never gathered.
+"""Streams and decompresses a request body, with limits on time, size and compression ratio.
 
-A client may be silent for ``Config.body_timeout_s`` at most, and must keep up a small pace over all: one byte every 29
-seconds would otherwise hold a push for years. Time that *we* take (back-pressure) is not counted.
-Framing (chunked, content-length, contradictions of the two) is the HTTP server's business; this reads ASGI events.
+A client may be silent for at most ``Config.body_timeout_s``, and must sustain a minimum average rate: otherwise one byte every
+29 seconds could keep a push open for years. Delays caused by this node (back-pressure) are not counted.
+This module reads ASGI events; the HTTP server handles framing (chunked, content-length, and conflicts between the two).
 
     BodyRefused
-    ├── ClientGone          it hung up; nobody is there to be told
-    ├── BodyTimeout         silent, or far too slow
+    ├── ClientGone          the client disconnected, so no response can be sent
+    ├── BodyTimeout         the client is silent, or far too slow
     ├── BodyTooLarge
-    └── BodyMalformed       broken gzip, or an encoding that is not known
+    └── BodyMalformed       corrupt gzip, or an unknown encoding
 """
 
 import asyncio
@@ -24,14 +24,14 @@ PIECE_BYTES_MAX = 256 * 1024
 """Compressed bodies are inflated in pieces of at most this size."""
 
 RATIO_FREE_BYTES = 1024**2
-"""What a compressed body may become before its ratio is looked at."""
+"""The decompressed size up to which the compression ratio is not checked."""
 
 PACE_BYTES_S = 256
-"""Slower than this over all, beyond the first ``body_timeout_s``, is too slow: a tenth of a 2G telephone."""
+"""The minimum average rate after the first ``body_timeout_s``: a tenth of the speed of a 2G connection."""
 
 
 class BodyRefused(Exception):
-    """The body cannot be taken; nothing of it was used, and a retry of the same body cannot help but for timeouts."""
+    """The body was rejected, and none of it was used. Resending the same body can help only after a timeout."""
 
 
 class ClientGone(BodyRefused):
@@ -39,19 +39,19 @@ class ClientGone(BodyRefused):
 
 
 class BodyTimeout(BodyRefused):
-    """The client sent nothing for too long, or next to nothing over all."""
+    """The client was silent for too long, or its average rate was too low."""
 
 
 class BodyTooLarge(BodyRefused):
-    """A stated bound is exceeded."""
+    """The body exceeds a size limit."""
 
 
 class BodyMalformed(BodyRefused):
-    """Not in the encoding that its headers announce."""
+    """The body is not in the encoding that its headers declare."""
 
 
 class RequestBody:
-    """Iterate over it once; pieces are as large as the connection brought them."""
+    """A request body that can be read once, in the chunks in which it arrived."""
 
     def __init__(self, receive: Receive, headers: Mapping[bytes, bytes], config: Config) -> None:
         self._receive = receive
@@ -61,13 +61,13 @@ class RequestBody:
         self._waited_s = 0.0
         self._received = 0
         self.ended = not self._declared.strip(b"0") and b"transfer-encoding" not in headers
-        """Whether nothing more will come."""
+        """Whether the body has ended."""
 
     async def pieces(self, bytes_max: int, what: str) -> AsyncGenerator[bytes, None]:
-        """The decoded body, up to ``bytes_max`` of ``what``.
+        """Yields the decoded body, up to ``bytes_max``. ``what`` names the body in error messages.
 
         Raises:
-            BodyRefused: one of its kinds.
+            BodyRefused: one of its subclasses.
         """
         if not self._encoding and self._declared.isdigit() and int(self._declared) > bytes_max:
             raise BodyTooLarge(f"{what} is larger than {bytes_max} bytes")
@@ -85,7 +85,7 @@ class RequestBody:
             inflate.finish()
 
     async def whole(self, bytes_max: int, what: str, share: Share) -> bytes:
-        """The decoded body in one piece; ``share`` pays for it."""
+        """Returns the whole decoded body, and charges its memory to ``share``."""
         body = bytearray()
         async for piece in self.pieces(bytes_max, what):
             await share.take(len(piece))
@@ -94,7 +94,7 @@ class RequestBody:
         return bytes(body)
 
     async def skip(self, bytes_max: int, time_s: float) -> None:
-        """Read on without looking, until the end or a bound; the client may be gone."""
+        """Discards the rest of the body, until it ends, a limit is reached, or the client disconnects."""
         if self.ended:
             return
         skipped = 0
@@ -106,7 +106,7 @@ class RequestBody:
             return  # the connection is closed after this answer anyway
 
     async def gone(self) -> None:
-        """Return when the client hangs up; only once the body has ended."""
+        """Waits until the client disconnects. Call it only after the body has ended."""
         while (await self._receive())["type"] != "http.disconnect":
             pass
 
@@ -141,7 +141,7 @@ class RequestBody:
 
 
 class _Inflater:
-    """One gzip or zlib stream, in bounded steps."""
+    """Decompresses one gzip or zlib stream in chunks of bounded size."""
 
     def __init__(self, window_bits: int, ratio_max: int) -> None:
         self._stream = zlib.decompressobj(window_bits)

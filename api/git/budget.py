@@ -1,13 +1,13 @@
-"""Memory for the parts of requests that are gathered before use: lists of wants and haves, and the commands of pushes.
+"""A memory budget for the parts of requests that must be buffered: lists of wants and haves, and push commands.
 
-Each request has its own bound, but five hundred large ones at once would still be too many. So all share one budget:
+Each request has its own limit, but five hundred large ones at once would still use too much. So all share one budget:
 
-- A small request is not counted. The limit on connections bounds these, and large requests cannot keep them out.
-- A request that grows large waits, in order of arrival, until there is room for the most that it may become. It never waits a
-  second time, so half-read requests cannot block each other. It gives back the rest when it is complete.
-- Equal requests keep one copy. A crowd that clones a repository with 20,000 tags costs 1 MB, not 1 MB for each client.
+- Small requests are not counted. The connection limit bounds them, and large requests cannot starve them.
+- A request that grows large waits, in order of arrival, until it can reserve its maximum size. It never waits a second time,
+  so half-read requests cannot deadlock. It releases the unused part when it is complete.
+- Identical requests share one copy. Concurrent clones of a repository with 20,000 tags cost 1 MB in total, not 1 MB each.
 
-Not guaranteed: four clients that send large requests very slowly keep other large requests out.
+Limitation: four clients that send large requests very slowly can block all other large requests.
 """
 
 import asyncio
@@ -17,14 +17,14 @@ from dataclasses import dataclass
 from node.ports.errors import Busy
 
 SMALL_BYTES = 64 * 1024
-"""Some 1,300 wants, or 600 ref updates."""
+"""The size up to which a request is not counted: about 1,300 wants, or 600 ref updates."""
 
 BYTES_MAX = 64 * 1024**2
 AT_ONCE_MIN = 4
 """If the settings allow larger requests, the budget has room for this many of them."""
 
 WAIT_S = 45.0
-"""How long a request waits for room. It cannot be told anything yet, and proxies close after 60 silent seconds."""
+"""How long a request waits for memory. No keepalive can be sent yet, and proxies disconnect after 60 idle seconds."""
 
 _BUSY = "too many large requests at this moment"
 
@@ -39,7 +39,7 @@ class Budget:
     """The memory that all large requests share."""
 
     def __init__(self, request_bytes_max: int, waiting_max: int) -> None:
-        """``waiting_max``: a request that waits does not notice that its client has gone, so connections do not bound them."""
+        """``waiting_max`` bounds the queue. The connection limit does not, because a waiter cannot detect a disconnect."""
         self.held = 0
         self._bytes_max = max(BYTES_MAX, AT_ONCE_MIN * request_bytes_max)
         self._places = waiting_max
@@ -48,7 +48,7 @@ class Budget:
         self._copies: dict[Hashable, _Copy] = {}
 
     async def reserve(self, size: int) -> None:
-        """Raises ``Busy``: at once if too many wait, or after ``WAIT_S``."""
+        """Reserves ``size`` bytes. Raises ``Busy`` at once if too many requests are waiting, or else after ``WAIT_S``."""
         if not self._places:
             raise Busy(_BUSY)
         self._places -= 1
@@ -68,7 +68,7 @@ class Budget:
         self._freed.set()
 
     def keep(self, key: Hashable, body: bytes) -> bytes:
-        """Takes over a body that is paid for. Returns the first one with this key, which is kept until the last ``drop``."""
+        """Takes over a body and its reservation. Returns the first body with this key, kept until the last ``drop``."""
         if key in self._copies:
             self.give_back(len(body))
         copy = self._copies.setdefault(key, _Copy(body))
@@ -83,10 +83,10 @@ class Budget:
 
 
 class Share:
-    """One request's part of the budget. A context manager: all is given back at its end."""
+    """One request's share of the budget. As a context manager, it releases the whole share on exit."""
 
     def __init__(self, budget: Budget, bytes_max: int) -> None:
-        """``bytes_max``: the most that the request may become."""
+        """``bytes_max`` is the request's maximum size."""
         self._budget = budget
         self._bytes_max = bytes_max
         self._size = 0
@@ -102,18 +102,18 @@ class Share:
             self._budget.drop(self._key)
 
     async def take(self, size: int) -> None:
-        """The request has grown by ``size``. Raises ``Busy``."""
+        """Records that the request has grown by ``size``, and reserves memory once it is large. Raises ``Busy``."""
         self._size += size
         if self._size > SMALL_BYTES and not self._held:
             await self._budget.reserve(self._bytes_max)
             self._held = self._bytes_max
 
     def complete(self) -> None:
-        """The request grows no more."""
+        """Marks the request as complete, and releases the unused part of its reservation."""
         self._hold(self._size)
 
     def one_copy(self, key: Hashable, body: bytes) -> bytes:
-        """The complete request, or an earlier one with the same ``key`` to use in its place."""
+        """Returns the complete request's ``body``, or an earlier one with the same ``key`` to use instead."""
         if not self._held:
             return body
         self._held, self._key = 0, key

@@ -1,10 +1,10 @@
 """Bundle URIs (git's ``Documentation/technical/bundle-uri``): a clone downloads most objects as a file that caches may keep.
 
-    command=bundle-uri                   names the newest bundle, if there is one
-    GET bundles/KEEPER-SHA256.bundle     its bytes, from the node that keeps it
+    command=bundle-uri                   returns the URL of the newest bundle, if there is one
+    GET bundles/KEEPER-SHA256.bundle     returns its bytes, from the node that stores it
 
-Voters pass the command to the first of them, so a cluster normally has one address for a repository. If the download fails, git
-warns and clones as usual; an error in the command would end the clone.
+Voters forward the command to the first voter, so a cluster normally has one bundle URL per repository. If the download fails,
+git warns and clones as usual, whereas an error in the command would abort the clone.
 """
 
 import re
@@ -29,20 +29,20 @@ from node.protocol.register import Register
 PATH = re.compile(r"bundles/([0-9a-f]{8})-([0-9a-f]{64})\.bundle")
 
 CACHED_S = 300
-"""How long a shared cache may serve a bundle before it asks whether that is still public, and not withdrawn."""
+"""How long a shared cache may serve a bundle before it checks that the bundle is still public and not withdrawn."""
 
 _SHARED: Header = (b"cache-control", b"public, max-age=%d, must-revalidate" % CACHED_S)
 _PRIVATE: Header = (b"cache-control", b"private, no-store")
 
 
 def offered(service: Service, config: Config, name: RepositoryName, register: Register) -> bool:
-    """Below level 2, nodes do not forward requests."""
+    """Whether to advertise bundles for a repository. Never below level 2, where nodes do not forward requests."""
     fits = config.bundle_bytes_min <= register.pack_bytes < config.bundles_bytes_max
     return fits and service.access.snapshot.lists.enabled and not region_of(name)
 
 
 async def bundle_list(service: Service, config: Config, name: RepositoryName, base_url: str, register: Register) -> bytes:
-    """The answer to ``bundle-uri``. A relative address would inherit the clone's password, which git prints after a failure."""
+    """Answers ``bundle-uri`` with an absolute URL. A relative one inherits the clone's password, which git prints on errors."""
     lines = ["bundle.version=1", "bundle.mode=all"]
     if offered(service, config, name, register):
         require_first(register.repository)
@@ -57,7 +57,7 @@ async def bundle_list(service: Service, config: Config, name: RepositoryName, ba
 async def send_bundle(exchange: GitExchange, service: Service, name: RepositoryName, register: Register, sha256: str) -> None:
     if (bundle := await service.bundles.find(register.repository, sha256)) is None:
         raise git_problem("bundle-absent")
-    exchange.position = exchange.consistency = None  # a cache would keep them
+    exchange.position = exchange.consistency = None  # omit these headers, because a cache would store them
     etag = f'"{sha256}"'
     headers = [_SHARED if await _is_public(service, name) else _PRIVATE, (b"etag", etag.encode())]
     if names_etag(exchange.headers.get(b"if-none-match", b"").decode("latin-1"), etag):
@@ -72,7 +72,7 @@ async def send_bundle(exchange: GitExchange, service: Service, name: RepositoryN
 async def _send_bytes(exchange: GitExchange, bundle: Bundle, part: tuple[int, int] | None, headers: list[Header]) -> None:
     first, end = part or (0, bundle.size_bytes)
     async with aclosing(bundle.read(first, first if exchange.method == "HEAD" else end)) as pieces:
-        piece = await anext(pieces, b"")  # a refusal is still possible
+        piece = await anext(pieces, b"")  # read before sending headers, so that a failure can still set the status
         status = HTTPStatus.PARTIAL_CONTENT if part else HTTPStatus.OK
         await exchange.start(status, b"application/octet-stream", [*headers, *file_headers(part, bundle.size_bytes)])
         while piece:

@@ -1,15 +1,14 @@
-"""One smart HTTP request and its answer, in raw ASGI events.
+"""One smart HTTP request and its response, as raw ASGI events.
 
-Raw, because Starlette's StreamingResponse calls ``receive()`` and would eat a request body that is still being read; a push
-is answered while its pack comes in. Sending waits only for what was sent before, and for a limited time: a client that stops
-reading does not hold a process.
-An answer that begins before the request was read to its end is not finished before the rest is read away, within bounds,
-and closes the connection: a client that is still sending would otherwise see a reset instead of the answer.
+Starlette's StreamingResponse is not used: it calls ``receive()`` and would consume a request body that is still being read,
+and a push is answered while its pack is arriving. A send waits only for earlier output, and for a limited time, so a client
+that stops reading does not tie up a process.
+If a response starts before the request has been read completely, the rest of the request is drained, within limits, before the
+response ends and the connection closes. Otherwise a client that is still sending would see a reset instead of the response.
 
-A refusal (``problems.Problem``) is what may be said instead of an answer that has not begun. A stock git client prints the
-plain text that comes with an error to its first request (``remote: …``) and ignores everything else, so it gets plain text;
-all others get RFC 9457. At a later request of a fetch git prints nothing but an ``ERR`` packet in a 200: there it hears so what
-may be tried again.
+An error (``problems.Problem``) can replace a response that has not started. Stock git prints a plain-text error to its first
+request (``remote: …``) and ignores other formats, so it gets plain text; all other clients get RFC 9457. For later requests of
+a fetch, git prints only an ``ERR`` packet in a 200 response, so retryable errors are sent in that form.
 """
 
 import asyncio
@@ -37,21 +36,21 @@ NO_CACHE: tuple[Header, ...] = (
     (b"pragma", b"no-cache"),
     (b"cache-control", b"no-cache, max-age=0, must-revalidate"),
 )
-"""As git http-backend sends them."""
+"""The same headers that git http-backend sends."""
 
 ERR_BYTES_MAX = 1000
 
 LINGER_BYTES_MAX = 1024**2
 LINGER_S = 2.0
-"""Behind a refusal; git stops sending when it sees one."""
+"""Limits on draining the request after an error response. Git stops sending when it sees one."""
 
 
 class ClientStalled(Exception):
-    """The client does not read its answer; the connection is given up."""
+    """The client is not reading the response, so the connection is abandoned."""
 
 
 class GitExchange:
-    """Reads a request, writes one answer."""
+    """Reads one request and writes its response."""
 
     def __init__(self, scope: Scope, receive: Receive, send: Send, config: Config) -> None:
         self.config = config
@@ -61,24 +60,24 @@ class GitExchange:
             self.headers[name] = self.headers[name] + b"," + value if name in self.headers else value
         self.body = RequestBody(receive, self.headers, config)
         self.position: Position | None = None
-        """Of the repository, once it was read: every answer carries it."""
+        """The repository's position, once it has been read. Every response includes it."""
         self.consistency: ReadConsistency | None = None
-        """How it was read, likewise."""
+        """The consistency of that read, which every response includes too."""
         self.client = ""
-        """Who gets the turn when many wait."""
+        """Identifies the client for fair queuing."""
         self.warning = ""
-        """What a push is told about its token."""
+        """A warning about the client's token, shown during a push."""
         self.log_entry = log_entry_of(scope)
         self.started = False
         self.linger = (LINGER_BYTES_MAX, LINGER_S)
-        """How much of the request, and for how long, is read on behind an answer."""
+        """How many bytes of the request are drained after the response, and for how long."""
         self._scope = scope
         self._send = send
 
     async def answer(self, status: HTTPStatus, content_type: bytes, body: bytes, headers: Sequence[Header] = NO_CACHE) -> None:
-        """The whole answer at once."""
+        """Sends a complete response."""
         if not self.body.ended:
-            # curl stops sending once an answer is whole, and git would send what is left as another request.
+            # curl stops sending once a response is complete, and git would send the remainder as another request.
             await self.start(status, content_type, headers)
             await self.write(body)
             await self.end()
@@ -87,7 +86,7 @@ class GitExchange:
         await self._send({"type": "http.response.body", "body": body, "more_body": False})
 
     async def start(self, status: HTTPStatus, content_type: bytes, headers: Sequence[Header] = NO_CACHE) -> None:
-        """Status and headers; without ``content-length`` the body is chunked."""
+        """Sends the status and headers. Without ``content-length``, the body is chunked."""
         sent = [(b"content-type", content_type), *headers]
         told = position_headers(self.position) | (consistency_headers(self.consistency) if self.consistency else {})
         sent += [(name.lower().encode(), value.encode()) for name, value in told.items()]
@@ -97,16 +96,16 @@ class GitExchange:
         await self._send({"type": "http.response.start", "status": int(status), "headers": sent})
 
     async def write(self, data: bytes | Stored) -> None:
-        """Part of the body; returns when the connection takes more."""
+        """Sends part of the body, and returns when the connection can accept more."""
         if isinstance(data, Stored):
-            # As ASGI's extension has it. The connection itself sees whether the client reads.
+            # Use ASGI's zero-copy send extension. The connection itself detects a stalled client.
             file = {"file": data.file, "offset": data.at, "count": data.size}
             await self._send({"type": "http.response.zerocopysend", **file, "more_body": True})
             return
         await self._bounded({"type": "http.response.body", "body": data, "more_body": True})
 
     async def end(self) -> None:
-        """The answer is complete."""
+        """Drains the request, and ends the response."""
         await self.body.skip(*self.linger)
         await self._bounded({"type": "http.response.body", "body": b"", "more_body": False})
 
@@ -129,7 +128,7 @@ class GitExchange:
         return self.headers.get(b"user-agent", b"").startswith(b"git/")
 
     async def refuse(self, problem: Problem, *, in_band: bytes = b"") -> None:
-        """Say why there is no answer. ``in_band``: the content type in which git looks for an ``ERR`` packet."""
+        """Sends an error response. ``in_band`` is the content type in which git expects an ``ERR`` packet."""
         kind = problem.kind
         self.log_entry.refuse(problem)
         request_id = self.log_entry.request_id

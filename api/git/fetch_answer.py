@@ -1,4 +1,4 @@
-"""The answer to a fetch as the client receives it: progress messages while it waits for its turn, then git's output.
+"""The response to a fetch: progress messages while the client is queued, then git's output.
 
 Messages travel in side-band 2 (``remote: …``), which the protocol allows only after the answer's opening (``Objects.opening``).
 So this module sends the opening itself and strips it from git's output. A waiting client gets a packet every few seconds, so
@@ -36,7 +36,7 @@ class FetchAnswer:
         """Whether any of git's output has been sent."""
 
     async def wait(self, waiting: Waiting) -> None:
-        """A client that wants no progress is told once."""
+        """Reports the client's position in the queue. A client that disabled progress gets the message only once."""
         opening, again = self._asked.opening, self.waited
         if opening is None:
             return
@@ -48,12 +48,12 @@ class FetchAnswer:
         await self._exchange.write((b"" if again else opening) + pkt(b"\x02" + words))
 
     async def write(self, piece: bytes | Stored) -> None:
-        """Part of git's answer; the first is ``bytes``."""
+        """Sends part of git's output. The first part must be ``bytes``."""
         if not self._exchange.started:
             await self._exchange.start(HTTPStatus.OK, RESULT)
         if not self.begun and self._left_out:
             assert isinstance(piece, bytes), "an answer begins with bytes"
-            if not piece.startswith(self._left_out):  # git refuses, before the point at which there are side-bands
+            if not piece.startswith(self._left_out):  # git reported an error before the side-bands began
                 await self.refuse(piece[4:].removeprefix(_ERR).decode("utf-8", "replace").strip())
                 return
             piece = piece.removeprefix(self._left_out)

@@ -1,7 +1,7 @@
-"""A fetch's request body, looked at before anything is spawned: v0's want/have list, or one protocol v2 command.
+"""Validates a fetch's request body before any process is spawned: v0's want/have list, or one protocol v2 command.
 
-Only the shape is validated, so that garbage costs nothing: what is wanted and whether it is there is git's own business, in
-``git upload-pack``. ``ls-refs`` is read in full, since it is answered in process (``advertise.py``).
+Only the syntax is validated, so that garbage is cheap to reject; ``git upload-pack`` checks whether the wanted objects exist.
+``ls-refs`` is parsed in full, because it is answered in process (``advertise.py``).
 Reference: gitprotocol-v2(5), gitprotocol-http(5).
 """
 
@@ -21,30 +21,30 @@ if TYPE_CHECKING:
     from hashlib import _Hash
 
 REF_PREFIXES_MAX = 65_536
-"""As git: with more of them a client means "all"."""
+"""As in git, a request with this many prefixes or more matches all refs."""
 
 _V0_WORDS = (b"want ", b"have ", b"shallow ", b"deepen ", b"deepen-since ", b"deepen-not ", b"deepen-relative", b"filter ")
 _MALFORMED = re.compile(rb"shallow (?![0-9a-f]{40}\Z)|deepen(-since)? (?![0-9]+\Z)")
-"""git repeats such a line in its error, where a client's words would look like git's own."""
+"""Lines that git would echo in an error message, where the client's text would look like git's own."""
 _V2_CAPABILITIES = (b"agent", b"object-format", b"server-option")
 _WHO_ASKS = re.compile(rb"(agent|session-id)=[!-~]*")
-"""Without other bytes: after a NUL git sees no more capabilities, and after a tab it sees another one."""
+"""Matches printable ASCII only: git ignores the capabilities after a NUL, and treats a tab as a separator."""
 _PACK_AT_ONCE = {b"want", b"have", b"done", b"thin-pack", b"no-progress", b"include-tag", b"ofs-delta", b"filter"}
 """Arguments of a v2 fetch after which the pack is the only section of the answer."""
 
 
 class BadFetchRequest(ValueError):
-    """No git client sends this."""
+    """The fetch request is malformed; no git client would send it."""
 
 
 @dataclass(frozen=True, slots=True)
 class Nothing:
-    """A lone flush packet, by which a client tries out whether it may post (git's ``probe_rpc``)."""
+    """A lone flush packet, with which a client tests whether it may POST (git's ``probe_rpc``)."""
 
 
 @dataclass(frozen=True, slots=True)
 class BundleUri:
-    """The v2 command for the addresses of bundles."""
+    """The v2 command that lists bundle URLs."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -55,10 +55,10 @@ class LsRefs:
     symrefs: bool = False
     unborn: bool = False
     prefixes: tuple[str, ...] = ()
-    """Only refs that begin with one of these; empty means all. Invariant: sorted, and none begins with another one."""
+    """Selects refs that start with one of these, or all refs if empty. Invariant: sorted, and none is a prefix of another."""
 
     def wanted(self, names: Sequence[RefName]) -> Sequence[RefName]:
-        """Those of these sorted names that were asked for. By bisection: there may be 65,000 prefixes."""
+        """Returns the requested refs among the sorted ``names``. Uses bisection, because there may be 65,000 prefixes."""
         found: list[RefName] = []
         for prefix in self.prefixes:
             at = bisect_left(names, prefix)
@@ -72,9 +72,9 @@ class Objects:
     """A well-formed request for ``git upload-pack``."""
 
     same: bytes
-    """Equal for requests that differ only in their sender."""
+    """A digest that is equal for requests that differ only in their sender."""
     opening: bytes | None
-    """What git's answer begins with, for certain, before it may tell the person anything; ``None`` where that is not known."""
+    """The exact bytes that git's response starts with, before progress messages are allowed; ``None`` if unknown."""
     quiet: bool
     """Whether the client asked for no progress."""
 
@@ -83,11 +83,11 @@ FetchRequest = Nothing | BundleUri | LsRefs | Objects
 
 
 def read_request(body: bytes, version: int) -> FetchRequest:
-    """What ``body`` asks for.
+    """Parses the body of a fetch request.
 
     Raises:
         BadPktLine: it is not framed as pkt-lines.
-        BadFetchRequest: the lines are no fetch.
+        BadFetchRequest: the lines are not a valid fetch request.
     """
     lines = packets(body)
     first = next(lines, None)
@@ -99,7 +99,7 @@ def read_request(body: bytes, version: int) -> FetchRequest:
 
 
 def _v0(first: bytes | Special, lines: Iterator[bytes | Special]) -> Objects:
-    """After ``done`` without anything in common, git says NAK and goes on in side-bands, if the client knows them."""
+    """Parses a v0 request. After ``done`` without haves, git sends NAK and then uses side-bands, if the client supports it."""
     if not (isinstance(first, bytes) and first.startswith(b"want ")):
         raise BadFetchRequest("a fetch begins with what it wants")
     want, oid, *capabilities = first.split(b" ")
@@ -138,8 +138,8 @@ def _v2(first: bytes | Special, lines: Iterator[bytes | Special]) -> BundleUri |
 
 
 def _fetch(arguments: list[bytes]) -> Objects:
-    """With ``sideband-all`` the person may be told something at any time; else when the pack is announced, which comes first if
-    the client needs to know nothing else (gitprotocol-v2(5), "output = …")."""
+    """Parses a v2 fetch. With ``sideband-all``, progress may be sent at any time. Otherwise it must follow the ``packfile``
+    line, which comes first if the response needs no other section (gitprotocol-v2(5), "output = …")."""
     asked, words = sha256(), set[bytes]()
     for line in arguments:
         if _MALFORMED.match(line):
@@ -152,13 +152,13 @@ def _fetch(arguments: list[bytes]) -> Objects:
 
 
 def _add(asked: "_Hash", line: bytes | Special) -> None:
-    """Framed, so that no two lists of lines are the same bytes."""
+    """Hashes the line with its framing, so that different lists of lines never produce the same bytes."""
     asked.update(framed(line))
 
 
 def _v2_head(lines: Iterator[bytes | Special]) -> tuple[bytes, Special | None]:
-    """The command among its capabilities, and the packet that ends them. The order is free: git 2.30 names the object
-    format before the command, against gitprotocol-v2(5), and git's own server takes it (``serve.c``, ``process_request``)."""
+    """Returns the command, and the packet that ends the capabilities. Any order is accepted: git 2.30 sends the object format
+    before the command, contrary to gitprotocol-v2(5), and git's own server allows it (``serve.c``, ``process_request``)."""
     command = b""
     end: Special | None = None
     for line in lines:
@@ -194,7 +194,7 @@ def _ls_refs(arguments: list[bytes]) -> LsRefs:
 
 
 def _shortest(prefixes: list[str]) -> tuple[str, ...]:
-    """Sorted, without those that a shorter one covers."""
+    """Returns the prefixes sorted, without those that a shorter one covers."""
     kept: list[str] = []
     for prefix in sorted(prefixes):
         if not kept or not prefix.startswith(kept[-1]):

@@ -1,7 +1,7 @@
-"""pkt-lines, git's framing: four hexadecimal digits of length (their own four included), then that many bytes.
+"""pkt-lines, git's framing: a length of four hexadecimal digits, which counts itself, followed by the payload.
 
-Sans-IO: bytes are fed in, packets are taken out, whatever is left belongs to the next reader (of a push: its pack). Bounded:
-no packet is longer than git allows, and a parser takes no more bytes in packets than it was told.
+The parser is sans-IO: the caller feeds it bytes and takes packets. Leftover bytes, such as a push's pack, belong to the next
+reader. No packet may be longer than git allows, and each parser has a limit on the total size of its packets.
 Reference: gitprotocol-common(5).
 """
 
@@ -11,7 +11,7 @@ from collections.abc import Iterator
 from enum import Enum
 
 PACKET_BYTES_MAX = 65_520
-"""git's LARGE_PACKET_MAX: with a longer length a stock client gives up."""
+"""git's LARGE_PACKET_MAX. A stock client aborts on a longer packet."""
 
 FLUSH_PKT = b"0000"
 
@@ -22,17 +22,17 @@ class Special(Enum):
     FLUSH = 0
     """End of a section."""
     DELIM = 1
-    """Between the parts of a protocol v2 message."""
+    """Separator between the parts of a protocol v2 message."""
     RESPONSE_END = 2
     """End of a stateless v2 answer; no client sends it."""
 
 
 class BadPktLine(ValueError):
-    """Not pkt-lines."""
+    """The input is not valid pkt-line framing."""
 
 
 class TooManyBytes(BadPktLine):
-    """More bytes in packets than the parser was told to take."""
+    """The total size of the packets exceeds the parser's limit."""
 
 
 def pkt(payload: bytes) -> bytes:
@@ -41,7 +41,7 @@ def pkt(payload: bytes) -> bytes:
 
 
 def framed(packet: bytes | Special) -> bytes:
-    """What a parser has taken, as a packet again. The newline, which is optional, stays away."""
+    """Frames a parsed packet again, without the optional trailing newline."""
     return pkt(packet) if isinstance(packet, bytes) else b"000%d" % packet.value
 
 
@@ -51,7 +51,7 @@ def pkt_lines(lines: list[str]) -> bytes:
 
 
 class PktParser:
-    """Feed bytes, take packets until there is none, feed again."""
+    """An incremental parser: call ``feed``, then ``take`` until it returns ``None``, and repeat."""
 
     __slots__ = ("_buffer", "_bytes_max", "_taken")
 
@@ -61,15 +61,15 @@ class PktParser:
         self._taken = 0
 
     def feed(self, data: bytes) -> None:
-        """Add bytes. The caller takes packets until ``None`` before it feeds again, so less than a packet is kept."""
+        """Adds bytes. The caller takes all complete packets before it feeds again, so less than one packet carries over."""
         self._buffer += data
 
     def take(self) -> bytes | Special | None:
-        """The next packet, without a trailing newline; ``None`` if it is not complete yet.
+        """Returns the next packet without its trailing newline, or ``None`` if it is incomplete.
 
         Raises:
-            BadPktLine: if no continuation can make it a packet.
-            TooManyBytes: if it goes beyond what was agreed.
+            BadPktLine: the input cannot be the start of a valid packet.
+            TooManyBytes: the packet would exceed the parser's limit.
         """
         buffer = self._buffer
         if len(buffer) < 4:
@@ -89,15 +89,15 @@ class PktParser:
         return payload[:-1] if payload.endswith(b"\n") else payload
 
     def rest(self) -> bytes:
-        """Bytes fed and not taken."""
+        """Returns the bytes that have not been parsed."""
         return bytes(self._buffer)
 
 
 def packets(body: bytes) -> Iterator[bytes | Special]:
-    """All packets of a complete body.
+    """Yields all packets of a complete body.
 
     Raises:
-        BadPktLine: as soon as something is no packet, or the last one is cut short.
+        BadPktLine: a packet is invalid, or the last one is truncated.
     """
     at, end = 0, len(body)
     while at < end:

@@ -1,4 +1,4 @@
-"""Which refusal a git client gets for which error. Some kinds are its own; the others it shares with REST (``KINDS``)."""
+"""Maps errors to the problems that git clients receive. Some types are specific to git; the rest are REST's (``KINDS``)."""
 
 from collections.abc import Mapping
 from dataclasses import replace
@@ -42,12 +42,12 @@ GIT_KINDS: Mapping[str, ProblemType] = MappingProxyType(
 
 
 def git_problem(slug: str, detail: str = "") -> Problem:
-    """An occurrence of one of these kinds."""
+    """Creates a problem of one of the types in ``GIT_KINDS``."""
     return Problem(GIT_KINDS[slug], detail)
 
 
 def problem_of(error: Exception) -> Problem:
-    """For one of ``FAILURES``."""
+    """Converts one of ``FAILURES`` to a problem."""
     match error:
         case Problem():
             return error

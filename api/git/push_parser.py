@@ -1,7 +1,7 @@
-"""The head of a push, before its pack: shallow lines, ref commands with the client's capabilities, push options.
+"""Parses the part of a push before its pack: shallow lines, ref commands with the client's capabilities, and push options.
 
-Sans-IO, as ``pkt.py``: feed bytes until a ``PushRequest`` comes out; ``rest()`` is where the pack begins. Only the shape is
-validated here; which refs may be written is for the node to say (``node/service/push.py``).
+It is sans-IO, like ``pkt.py``: feed bytes until it returns a ``PushRequest``; ``rest()`` is then the start of the pack. Only
+the syntax is validated here; ``node/service/push.py`` decides which refs may be written.
 Reference: gitprotocol-pack(5), "Reference Update Request".
 """
 
@@ -15,26 +15,26 @@ from node.protocol.ids import Oid
 PUSH_OPTIONS_MAX = 256
 PUSH_OPTION_BYTES_MAX = 4096
 SHALLOW_LINES_MAX = 20_000
-"""Far beyond any honest clone: each is a commit where its history was cut."""
+"""Far more than any real shallow clone sends. Each line names a commit at which the client's history is cut off."""
 
 _COMMAND = re.compile(rb"([0-9a-f]{40}) ([0-9a-f]{40}) ([^\x00\n]+)(?:\x00(.*))?", re.DOTALL)
 _SHALLOW = re.compile(rb"shallow ([0-9a-f]{40})")
 
 
 class BadPushRequest(ValueError):
-    """No git client sends this."""
+    """The push request is malformed; no git client would send it."""
 
 
 @dataclass(frozen=True, slots=True)
 class PushRequest:
-    """What a client wants done, and how it wants to hear about it."""
+    """A push's ref updates and options, and the client's capabilities."""
 
     commands: tuple[Command, ...]
     capabilities: frozenset[bytes] = frozenset()
     shallow: tuple[Oid, ...] = ()
     options: tuple[bytes, ...] = ()
     refusal: str = ""
-    """The limit that the request exceeds. It belongs in the report: git shows only the number of an HTTP status."""
+    """The limit that the request exceeds, if any. It goes in the report, because git shows only an HTTP error's number."""
 
     @property
     def atomic(self) -> bool:
@@ -59,7 +59,7 @@ class PushRequest:
 
 
 class PushRequestParser:
-    """Feed bytes until the request comes out."""
+    """An incremental parser: call ``feed`` until it returns the request."""
 
     def __init__(self, bytes_max: int) -> None:
         self._packets = PktParser(bytes_max)
@@ -71,11 +71,11 @@ class PushRequestParser:
         self._refusal = ""
 
     def feed(self, data: bytes) -> PushRequest | None:
-        """The request, once its last flush packet is here.
+        """Adds bytes. Returns the request once its last flush packet has arrived.
 
         Raises:
             BadPktLine: it is not framed as pkt-lines, or is too long.
-            BadPushRequest: the lines are no push.
+            BadPushRequest: the lines are not a valid push request.
         """
         self._packets.feed(data)
         while (packet := self._packets.take()) is not None:
@@ -92,7 +92,7 @@ class PushRequestParser:
         return None
 
     def rest(self) -> bytes:
-        """The bytes after the request: the beginning of the pack."""
+        """Returns the bytes after the request, which are the start of the pack."""
         return self._packets.rest()
 
     def _on_line(self, line: bytes) -> None:

@@ -1,9 +1,9 @@
-"""The answer to a push while it is made: progress lines, signs of life, and last the report.
+"""Streams the response to a push: progress lines, keepalives, and finally the report.
 
-git's side-band-64k: packets that begin with 1 carry the report, with 2 lines for the person (``remote: …``). Nothing is sent
-before there is something to say, so a quick push is answered in one piece; a long one gets an empty packet every few seconds,
-as git's own ``receive.keepAlive``, so that clients and proxies stay. A client that does not read its answer loses it; the
-push goes on without it.
+In git's side-band-64k, band 1 carries the report and band 2 carries messages for the user (``remote: …``). Nothing is sent
+until there is output, so a quick push is answered in one piece. A slow one gets an empty packet every few seconds, as with
+git's ``receive.keepAlive``, so that clients and proxies stay connected. If the client stops reading, the response is dropped
+and the push continues.
 """
 
 import asyncio
@@ -19,15 +19,15 @@ KEEPALIVE_S = 5.0
 KEEPALIVE_PKT = b"0005\x01"
 LINE_BYTES_MAX = 1000
 PENDING_BYTES_MAX = 64 * 1024
-"""Lines that a client does not take in time are dropped; the report is not."""
+"""Messages are dropped once this much output is waiting for a slow client. The report is never dropped."""
 
 _DATA_MAX = PACKET_BYTES_MAX - 5
 _COLOR = re.compile(r"(\x1b\[[0-9;]*m)")
-"""The only control sequences that pass: an operator's ``pre_receive`` program may color its output."""
+"""The only control sequences that are allowed, so that an operator's ``pre_receive`` program can color its output."""
 
 
 class SideBand:
-    """One push's answer. ``enabled`` says whether the client asked for side-bands; without, it gets the report, plain."""
+    """The response to one push. If the client did not request side-bands (``enabled``), it gets only the plain report."""
 
     def __init__(self, exchange: GitExchange, *, enabled: bool, quiet: bool) -> None:
         self._exchange = exchange
@@ -39,22 +39,22 @@ class SideBand:
         self._timer: asyncio.TimerHandle | None = None
 
     def progress(self, text: str) -> None:
-        """Tell the person at once how it goes, unless the client asked for quiet; does not wait."""
+        """Sends a progress message without blocking, unless the client requested ``quiet``."""
         if not self._quiet:
             self.say(text)
 
     def say(self, text: str) -> None:
-        """Tell the person in any case."""
+        """Sends a message, even if the client requested ``quiet``."""
         self._add(text)
         self._flush_soon()
 
     def keep_alive(self) -> None:
-        """From now on the client waits for us."""
+        """Starts sending keepalive packets."""
         if self._enabled and self._timer is None:
             self._timer = asyncio.get_running_loop().call_later(KEEPALIVE_S, self._tick)
 
     async def finish(self, report: bytes, remark: str) -> None:
-        """Send what is left: ``remark`` as a hook's words, which git shows also where it asked for quiet, and last the report.
+        """Sends pending output, then ``remark`` as hook output, which git shows even in quiet mode, and then the report.
 
         Raises:
             ClientStalled: the client does not read it.
@@ -73,7 +73,7 @@ class SideBand:
             await self._exchange.end()
 
     async def close(self) -> None:
-        """Stop the timer, wait for lines under way."""
+        """Stops the keepalive timer, and waits for the output that is being sent."""
         if self._timer is not None:
             self._timer.cancel()
             self._timer = None
@@ -111,4 +111,4 @@ class SideBand:
                 self._pending.clear()
                 await self._exchange.write(data)
         except ClientStalled:
-            self._stalled = True  # the report will meet the same fate, and says so
+            self._stalled = True  # sending the report will fail in the same way, and raise the error then

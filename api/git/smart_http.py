@@ -6,8 +6,8 @@
     POST git-receive-pack                      receive_pack.py   the quorum decides
     GET  bundles/…                             bundles.py        files for caches
 
-This file knows paths and headers. It never touches disk or git: ``ports.Service`` does.
-Everything else under ``.git/`` is the dumb protocol, which is not served: it would show files of a repository that lags.
+This module handles paths and headers. It leaves all access to disk and git to ``ports.Service``.
+Other paths under ``.git/`` belong to the dumb protocol, which is not served: it would expose the files of a lagging replica.
 References: gitprotocol-http(5), git-http-backend(1).
 """
 
@@ -49,14 +49,14 @@ _PATH = re.compile(r"/([^/]+)/([^/]+)\.git/(.+)", re.DOTALL)
 
 
 class SmartHttp:
-    """The application."""
+    """Routes, authorizes and serves smart HTTP requests."""
 
     def __init__(self, service: Service, config: Config) -> None:
         self._service = service
         self._config = config
         self.rate_limiter = RateLimiter(config)
         self.budget = Budget(max(config.fetch_request_bytes_max, config.push_commands_bytes_max), config.connections_max)
-        """SSH shares it, and the rate limit."""
+        """The memory budget for requests. SSH shares it, and the rate limiter too."""
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         exchange = GitExchange(scope, receive, send, self._config)
@@ -67,7 +67,7 @@ class SmartHttp:
                 if isinstance(error, ClientGone):
                     exchange.log_entry.tell("left", str(error))
                     return
-                if exchange.started:  # cut short, so that the client knows
+                if exchange.started:  # leave the response truncated, so that the client detects the failure
                     exchange.log_entry.alias = "answer cut short"
                     exchange.log_entry.refuse(problem_of(error))
                     return
@@ -125,8 +125,8 @@ class SmartHttp:
     async def _admit(
         self, exchange: GitExchange, scope: Scope, name: RepositoryName, service: str, *, shows: bool = True
     ) -> tuple[RepositoryName, Credential]:
-        """Who asks. Raises ``AccessRefused``. ``shows``: the answer has refs or objects, so the log has a line for it. The
-        first question of version 2 shows neither."""
+        """Authorizes the request, and returns the resolved name and the credential. Raises ``AccessRefused``. If ``shows``,
+        the response reveals refs or objects, and the access is logged. The first response of protocol v2 reveals neither."""
         access, by = self._service.access, await self._credential(scope)
         name = nearest(access, await access.resolve(name, by), scope)
         who = await admitted(access, by, GIT[service], name, scope, self.rate_limiter)
@@ -199,6 +199,6 @@ def _service(query: bytes) -> str:
 
 
 def _protocol_version(exchange: GitExchange) -> int:
-    """Of ``Git-Protocol``, a list of words between colons; 1 only adds a line that says so, and is answered as 0."""
+    """Parses ``Git-Protocol``, a colon-separated list. Version 1 only adds a version line, and is served as version 0."""
     words = exchange.headers.get(b"git-protocol", b"").split(b":")
     return 2 if b"version=2" in words else 0

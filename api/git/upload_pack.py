@@ -1,7 +1,7 @@
-"""A fetch: look at the request, answer ``ls-refs`` in process, stream everything else from ``git upload-pack``.
+"""Serves a fetch: validates the request, answers ``ls-refs`` in process, and streams everything else from ``git upload-pack``.
 
-The request is read to its end first, within bounds, and only a well-formed one is worth a process. The answer flows as fast
-as the client reads; the process ends with the answer, or when the client hangs up.
+The whole request is read first, within limits, and a process is spawned only if it is well-formed. The response is sent as fast
+as the client reads. The process ends when the response is complete, or when the client disconnects.
 """
 
 import asyncio
@@ -37,11 +37,11 @@ async def upload_pack(
     read: Callable[[], Awaitable[Register]],
     bundle_list: BundleList,
 ) -> None:
-    """Answer ``POST …/git-upload-pack``; ``read`` brings the repository, at the consistency asked for."""
+    """Serves ``POST …/git-upload-pack``. ``read`` reads the repository at the requested consistency."""
     with Share(budget, config.fetch_request_bytes_max) as share:
         body = await exchange.body.whole(config.fetch_request_bytes_max, "the fetch request", share)
         answering = answer_fetch(exchange, service, share, version, body, read, bundle_list)
-        del body  # a crowd keeps one copy
+        del body  # drop this reference, so that identical requests can share one copy
         await answering
 
 
@@ -54,7 +54,7 @@ async def answer_fetch(
     read: Callable[[], Awaitable[Register]],
     bundle_list: BundleList | None = None,
 ) -> None:
-    """``share`` has paid for ``body``."""
+    """Answers a complete request, whose ``body`` is already charged to ``share``."""
     asked = await look_at(body, version)
     if not isinstance(asked, Objects):
         exchange.log_entry.route = "refs"
@@ -73,7 +73,7 @@ async def answer_fetch(
 
 
 async def send_pieces(exchange: GitExchange, content_type: bytes, pieces: Iterator[bytes]) -> None:
-    """An answer made here: a short one in one piece, a long one as the client takes it."""
+    """Sends a response that was built in process: a short one at once, a long one as fast as the client reads."""
     piece = next(pieces)
     following = next(pieces, None)
     if following is None:
@@ -83,21 +83,21 @@ async def send_pieces(exchange: GitExchange, content_type: bytes, pieces: Iterat
     await exchange.write(piece)
     while following is not None:
         await exchange.write(following)
-        await asyncio.sleep(0)  # a write to a fast client never waits
+        await asyncio.sleep(0)  # yield to other tasks, because writes to a fast client never block
         following = next(pieces, None)
     await exchange.end()
 
 
 async def look_at(body: bytes, version: int) -> FetchRequest:
-    """Raises as ``read_request``."""
+    """Calls ``read_request``, in a thread if the body is large, and raises the same errors."""
     if len(body) > THREAD_ABOVE_BYTES:
         return await asyncio.to_thread(read_request, body, version)
     return read_request(body, version)
 
 
 async def _stream(exchange: GitExchange, asked: Objects, answer: AsyncIterator[bytes | Stored | Waiting]) -> None:
-    """Send until the answer ends or the client hangs up, whichever is first, be it while it waits for its turn; what is behind
-    the answer ends with it."""
+    """Streams the response until it ends or the client disconnects, even while the client is still queued. Then closes the
+    source of the response."""
     try:
         await exchange.until_gone(_send_all(FetchAnswer(exchange, asked), exchange.log_entry, answer))
     finally:
@@ -113,7 +113,7 @@ async def _send_all(client: FetchAnswer, log_entry: RequestLogEntry, answer: Asy
         log_entry.tell(_told(error), f"the answer was cut short: {error}" if client.begun else str(error))
         log_entry.alias = "fetch cut short" if client.begun else ""
         if client.begun:
-            return  # so that the client knows: an answer that ended properly would look whole
+            return  # leave the response truncated: one that ended normally would look complete to the client
         if isinstance(error, FetchBroke) and error.answer:
             await client.write(error.answer)
         elif client.waited:

@@ -41,10 +41,10 @@ ROUTES = (
     Route("GET", "/users/{owner}/repos", EVERYBODY, repositories.index),
     Route("GET", "/orgs/{owner}", EVERYBODY, repositories.organization),
     Route("GET", "/orgs/{owner}/repos", EVERYBODY, repositories.index),
-    Route("POST", "/orgs/{owner}/repos", ANYBODY, repositories.create),  # the service asks for admin on the owner
+    Route("POST", "/orgs/{owner}/repos", ANYBODY, repositories.create),  # the service requires admin on the owner
     Route("GET", _ONE, FETCH, repositories.show),
     Route("DELETE", _ONE, ADMIN, repositories.delete),
-    Route("POST", _ONE + "/forks", Needs(Right.READ, On.REPOSITORY), repositories.fork),  # the service asks for more
+    Route("POST", _ONE + "/forks", Needs(Right.READ, On.REPOSITORY), repositories.fork),  # the service requires more
     Route("GET", _ONE + "/contents", FETCH, partial(contents.read_file, "contents")),
     Route("GET", _ONE + "/contents/{path:path}", FETCH, partial(contents.read_file, "contents")),
     Route("PUT", _ONE + "/contents/{path:path}", WRITE, partial(contents.write_file, "put_file")),
@@ -104,7 +104,7 @@ class GitHubApi:
         self._app = RequestMiddleware(routed(self._serve), request_log, explain=_explain)
 
     def takes(self, scope: Scope) -> bool:
-        """A repository named ``api/v3`` keeps its pages."""
+        """Whether the request is for this API. A repository named ``api/v3`` keeps its pages in the web UI."""
         path = f"{scope['path']}/"
         return path.startswith(f"{PREFIX}/") and (path.split("/")[3] in _ROOTS or not (self._web and self._web.takes(scope)))
 

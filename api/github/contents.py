@@ -110,7 +110,7 @@ async def compare(req: ApiRequest) -> Response:
 
 
 async def archive_link(form: str, req: ApiRequest) -> Response:
-    """Some clients insist on a redirect."""
+    """Redirects to the archive, because some clients require a redirect here."""
     return RedirectResponse(f"{req.api_url}/archive/{form}/{await _commit_id(req)}", 302, {"cache-control": "no-store"})
 
 

@@ -1,7 +1,7 @@
 """``POST /repos/{owner}/{repo}/commits``: commits many files in one push.
 
-The idempotency key is stored with the push. Each attempt reads the branch, looks for the key, and then compares and sets the
-branch. So of two attempts with one key, the second either finds the first or loses the race and looks again.
+The idempotency key is stored with the push. Each attempt reads the branch, searches for the key, and then updates the branch by
+compare-and-set. So of two attempts with one key, the second either finds the first, or loses the race and searches again.
 """
 
 from hashlib import sha256
@@ -32,7 +32,7 @@ _PROBLEMS = ("bad-name", "repository-absent", "content-absent", "conflict", "pus
 
 
 class CommitRoutes:
-    """The application includes ``router``."""
+    """Holds the route handlers, and the ``router`` that the application includes."""
 
     def __init__(self, backend: Backend) -> None:
         self._backend = backend
@@ -86,8 +86,8 @@ class _Commit:
         return await self._req.run("repeat_commit", Rev(update.new, update.new)), self._earlier
 
     def _key(self) -> str | None:
-        """Other clients, and earlier repositories of this name, have keys of their own. A repository that holds a token
-        counts by its id, because it may be renamed between two attempts."""
+        """Returns the idempotency key, scoped so that other clients and earlier repositories of this name cannot share it.
+        If the token belongs to a repository, its id is used, because it may be renamed between two attempts."""
         register, holder = self._req.register, self._req.who.holder
         scoped = f"{register.deleted_at_version} {register.repository if '/' in holder else holder} {self._given_key}"
         return self._given_key and f"commit {sha256(scoped.encode()).hexdigest()}"
@@ -112,7 +112,7 @@ def _update(outcome: Outcome) -> RefUpdate:
 
 
 def _schema() -> Any:
-    """That of the body, without references. JSON Schema writes the end of a string as ``$``."""
+    """Returns the body's JSON Schema, with references inlined and the end-of-string anchor written as ``$``."""
     (root,), named = msgspec.json.schema_components([CommitFiles], ref_template="{name}")
 
     def inlined(part: Any) -> Any:

@@ -18,17 +18,17 @@ from node.protocol.names import check_writable_ref
 from node.protocol.outcome import Outcome, OutcomeKind
 
 TRIES, PAUSE_S = 12, 0.01
-"""Writes to one ref take turns on each node. One that loses against another node is built again, after a random pause."""
+"""Writes to one ref are serialized on each node. One that loses a race with another node is rebuilt after a random pause."""
 HOOK_OUTPUT_MAX = 300
 CHUNK_BYTES = 256 * 1024
 
 UNKNOWN = ProblemType("outcome-unknown", 504, "Outcome unknown", "The write may have happened: see transaction_url.")
-"""GitHub's clients take the 202 of the native API for success."""
+"""Used instead of the native API's 202, which GitHub's clients would treat as success."""
 
 _STALE = ("fetch first", "reference already exists", "reference does not exist", "it has just become the default branch")
 
 Build = Callable[[RefName, str], Awaitable[Made]]
-"""Gets a ref and its value, which is empty if it is absent. ``Made.oid`` is its next value."""
+"""Receives a ref and its current value (empty if the ref does not exist), and returns its next value as ``Made.oid``."""
 
 
 def branch_ref(name: str | None) -> RefName | None:
@@ -38,7 +38,7 @@ def branch_ref(name: str | None) -> RefName | None:
 async def update_ref(
     req: ApiRequest, ref: RefName | None, build: Build, key: Callable[[], str | None] = lambda: None
 ) -> tuple[Made, Outcome | None]:
-    """Compare-and-set on ``ref``, or on the default branch. There is no outcome if the ref has that value already."""
+    """Updates ``ref``, or the default branch, by compare-and-set. The outcome is ``None`` if it already has the new value."""
     async with req.backend.turns.turn(RepoId(f"{(await req.target()).key} {ref}"), req.client):
         for attempt in range(1, TRIES + 1):
             await req.look_up()
@@ -84,7 +84,7 @@ def require_committed(req: ApiRequest, outcome: Outcome | None) -> None:
 
 
 async def _push(req: ApiRequest, commands: Sequence[Command], made: Made, key: str | None) -> Outcome:
-    """A returned outcome is rejected only if the ref has moved. Other refusals raise ``Problem``."""
+    """Pushes the objects. Returns a rejected outcome only if the ref has moved; other rejections raise ``Problem``."""
     output = ""
 
     def hear(text: str) -> None:

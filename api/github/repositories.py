@@ -67,7 +67,7 @@ async def organization(req: ApiRequest) -> Response:
 
 
 async def index(req: ApiRequest) -> Response:
-    """Pages have numbers, so each one scans the names before it."""
+    """Lists repositories. Pages are numbered, so each request scans all names on the earlier pages too."""
     req.who = await visitor(req.service.access, req.by)
     after = prefix = f"{req.parts['owner'].lower()}/" if "owner" in req.parts else ""
     paging, count, more, shown = req.paging(), 0, True, list[Register]()
@@ -116,7 +116,7 @@ async def create(req: ApiRequest) -> Response:
 
 
 async def fork(req: ApiRequest) -> Response:
-    """The fork is complete, but clients expect 202."""
+    """Forks a repository. It answers 202 although the fork is complete, because clients expect that."""
     asked = req.asked(_NewFork | None) or _NewFork()  # type: ignore[arg-type]
     owner = asked.organization or req.query("organization") or req.query("org")
     name = RepositoryName.new(f"{owner or _own_name(req)}/{asked.name or req.parts['repo']}")
@@ -140,7 +140,7 @@ def _own_name(req: ApiRequest) -> str:
 
 
 def _created(req: ApiRequest, name: RepositoryName, outcome: Outcome) -> ApiRequest:
-    """The same request, about the new repository."""
+    """Checks that the creation is committed, and returns a copy of the request that refers to the new repository."""
     if outcome.kind is OutcomeKind.REJECTED:
         error = {"resource": "Repository", "code": "custom", "field": "name", "message": "name already exists on this account"}
         raise problem("invalid-request", f"Repository creation failed: {outcome.reason}.", errors=[error])
@@ -162,5 +162,5 @@ def _shown(req: ApiRequest, register: Register) -> Json:
 
 
 def _config(req: ApiRequest) -> Config:
-    """For the links in what webhooks send too."""
+    """Returns the configuration with this request's site URL, for the JSON builders that are shared with webhooks."""
     return req.config.model_copy(update={"public_url": req.site_url})

@@ -1,4 +1,4 @@
-"""One admitted request: its repository, its body, its work in a worker process, and its answer."""
+"""An authorized request to the GitHub API: reads its body and repository, runs it in a worker, and builds the response."""
 
 import gzip
 import re
@@ -39,7 +39,7 @@ JSON = "application/json; charset=utf-8"
 NOT_OFFERED = "Not Found: gitquorum offers only the Git part of GitHub's API, and not this endpoint."
 BODY_BYTES_MAX = 8 * 1024**2
 BODY_COPIES = 3
-"""In memory at once: the body, the job and the pack."""
+"""How many copies of a body are in memory at once: the body itself, the job and the pack."""
 PAGES_MAX = 100_000
 NO_REV = Rev("", "")
 LATEST = Freshness(Consistency.LINEARIZABLE)
@@ -59,16 +59,16 @@ class Paging(NamedTuple):
 
 
 def rest_workers(environment: Mapping[str, str]) -> Workers:
-    """Apart from those of pages: programs send many requests at once, and a commit must not wait for a blame."""
+    """Creates a pool separate from the web UI's: programs send many requests at once, and commits must not wait for blames."""
     limiter = ConcurrencyLimiter("REST requests", at_once=3, at_once_each=2, waiting=512, wait_s=10.0, each="client")
     return Workers(environment, nice=0, limiter=limiter)
 
 
 class Backend:
-    """What the requests of one node share."""
+    """The state that a node's API requests share."""
 
     def __init__(self, service: Service, config: Config, workers: Workers | None, readable: Lister) -> None:
-        """``workers`` is ``None`` only in an application without a disk behind it."""
+        """``workers`` is ``None`` only in an application that has no storage."""
         self.service, self.config, self.workers, self.readable = service, config, workers, readable
         self.turns = ConcurrencyLimiter("REST writes", at_once=64, at_once_each=1, waiting=512, wait_s=10.0, each="ref")
         self._budget = Budget(BODY_BYTES_MAX, waiting_max=128)
@@ -96,12 +96,12 @@ class ApiRequest(PageRequest):
     backend: Backend
     body: bytes = b""
     headers: dict[str, str] = field(default_factory=dict)
-    """Of the answer."""
+    """The response headers."""
     created: RepositoryName | None = None
-    """The repository that this request has made. It takes the place of the one in the path."""
+    """The repository that this request has created. It replaces the one in the path."""
 
     async def target(self) -> RepositoryName:
-        """The repository that the path names, as the service knows it."""
+        """Returns the resolved name of the repository in the path."""
         return self.created or named(self.request)
 
     def full_name(self, register: Register) -> str:
@@ -112,7 +112,7 @@ class ApiRequest(PageRequest):
         return self.service.access.snapshot.repository(register.repository)
 
     async def look_up(self, fresh: Freshness = LATEST) -> None:
-        """Sets ``register``. The right is checked again, because a body or a turn may have taken long."""
+        """Sets ``register``, and checks permission again, because reading the body or queuing may have taken a long time."""
         name = await self.target()
         self.found = await self.service.read(name, fresh.consistency, fresh.at_least, client=self.client)
         await self.service.access.require(self.by, Right.FETCH, name)
@@ -128,7 +128,7 @@ class ApiRequest(PageRequest):
 
     @property
     def site_url(self) -> str:
-        """Clients follow links only to the host that they were given."""
+        """The base URL for links. Clients follow links only to the host that they were configured with."""
         host = self.request.headers.get("host")
         if self.config.public_url or not host:
             return self.config.client_url.rstrip("/")
@@ -156,7 +156,7 @@ class ApiRequest(PageRequest):
             raise problem(refused.problem, str(refused)) from refused
 
     def rev(self, word: str) -> Rev:
-        """Empty means the default branch."""
+        """Resolves a revision. An empty string means the default branch."""
         return rev_of(self.register, word or "HEAD")
 
     def paging(self, default: int = 30) -> Paging:
@@ -177,7 +177,7 @@ class ApiRequest(PageRequest):
         return made
 
     def link(self, paging: Paging, total: int | None) -> None:
-        """``total`` is ``None`` if an unknown number of items follows."""
+        """Sets the ``Link`` header for paging. ``total`` is ``None`` if an unknown number of items follows."""
         pages = {"prev": paging.page - 1, "first": 1} if paging.page > 1 else {}
         if total is None:
             pages["next"] = paging.page + 1
@@ -189,7 +189,7 @@ class ApiRequest(PageRequest):
             self.headers["link"] = ", ".join(links)
 
     def answer(self, content: object, status: int = 200, media_type: str = JSON) -> Response:
-        """``content`` is what a worker has made, or a value for JSON."""
+        """Builds the response. ``content`` is a worker's result, or a value to encode as JSON."""
         made = content if isinstance(content, Made) else Made(html=msgspec.json.encode(content))
         headers = {**self.headers, "cache-control": ASK_AGAIN, "vary": "Accept", "x-content-type-options": "nosniff"}
         if status == 204:

@@ -1,4 +1,4 @@
-"""Git LFS as an ASGI application: ``/{owner}/{repo}.git/info/lfs/…``. Each handler asks for its right first."""
+"""Git LFS as an ASGI application: ``/{owner}/{repo}.git/info/lfs/…``. Each handler checks permissions first."""
 
 import re
 from collections.abc import Awaitable, Callable, Mapping
@@ -35,7 +35,7 @@ ROUTES: Mapping[str, Mapping[str, Callable[..., Awaitable[None]]]] = {
 
 
 class Lfs:
-    """The application."""
+    """Routes Git LFS requests to their handlers, and reports their errors."""
 
     def __init__(self, service: Service, config: Config) -> None:
         self._service = service
@@ -51,7 +51,7 @@ class Lfs:
                 exchange.log_entry.tell("left", str(gone))
             except FAILURES as error:
                 exchange.log_entry.refuse(what := problem_of(error))
-                if not exchange.started:  # else it is cut short, so that the client knows
+                if not exchange.started:  # otherwise leave it truncated, so that the client detects the failure
                     await _refuse(exchange, for_batch(error) if scope["path"].endswith("/objects/batch") else what)
         except ClientStalled as stalled:
             exchange.log_entry.tell("left", str(stalled))
@@ -67,7 +67,7 @@ class Lfs:
                     raise problem("method-not-allowed", headers={"Allow": ", ".join(handlers)})
                 by = await self._service.access.credential(secret_of(shown(scope), basic=True), tickets=True)
                 name = await self._service.access.resolve(name, by)
-                if pattern.startswith("objects/"):  # locks are home's
+                if pattern.startswith("objects/"):  # only the home repository has locks
                     name = nearest(self._service.access, name, scope)
                 call = Call(self._service, self._config, self._rate_limiter, scope, exchange, name, by)
                 return await handlers[exchange.method](call, *found.groups())

@@ -1,4 +1,4 @@
-"""``POST objects/batch``: git-lfs names files, and hears where to send or fetch each.
+"""``POST objects/batch``: git-lfs lists files, and receives an upload or download URL for each.
 
 Reference: https://github.com/git-lfs/git-lfs/blob/main/docs/api/batch.md
 """
@@ -18,7 +18,7 @@ from node.protocol.lfs import LargeFile
 from node.protocol.register import Register
 
 FILES_MAX = 1000
-"""git-lfs names 100."""
+"""The most files in one batch. git-lfs sends 100 at a time."""
 
 
 class _Named(msgspec.Struct, frozen=True):
@@ -61,7 +61,7 @@ async def batch(call: Call) -> None:
 
 
 async def _uploads(call: Call, register: Register, files: list[LargeFile]) -> dict[LargeFile, tuple[int, str] | None]:
-    """Without those that are here already."""
+    """Maps each file to an error, or to ``None`` if it may be uploaded. Files that are already stored are omitted."""
     problems = {file: error and problem_of(error) for file, error in (await call.service.files.offer(register, files)).items()}
     return {file: (what.kind.status, what.detail) if what else None for file, what in problems.items()}
 

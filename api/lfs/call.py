@@ -1,4 +1,4 @@
-"""One request of git-lfs: who asks for which repository, its JSON, and its answer."""
+"""One git-lfs request: its caller, its repository, its JSON body, and its response."""
 
 from dataclasses import dataclass
 from http import HTTPStatus
@@ -38,7 +38,7 @@ class Call:
     by: Credential
 
     async def admit(self, right: Right, what: str = "", *, read: bool = False) -> Who:
-        """Before a body is read, or the repository is looked up. ``what`` is for the log of reads."""
+        """Authorizes the request. Call it before reading the body or the repository. ``what`` names it in the log."""
         access = self.service.access
         who = await admitted(access, self.by, right, self.name, self.scope, self.rate_limiter, read=read)
         self.exchange.client = client_of(access, who, self.scope)
@@ -51,7 +51,7 @@ class Call:
         return await reads.read(self.service, self.exchange, self.name, reads.freshness(self.exchange))
 
     async def json(self, shape: type[T]) -> T:
-        """No form of a web page can send this type, so a password that a browser has stored is of no use to a page."""
+        """Decodes the body. It requires a media type that HTML forms cannot send, so other sites cannot use saved passwords."""
         if self.exchange.headers.get(b"content-type", b"").partition(b";")[0].strip().lower() != MEDIA_TYPE:
             raise problem("unsupported-media-type", f"send {MEDIA_TYPE.decode()}")
         body = b"".join([piece async for piece in self.exchange.body.pieces(JSON_BYTES_MAX, "the request")])
@@ -66,7 +66,7 @@ class Call:
         await self.exchange.answer(status, MEDIA_TYPE, msgspec.json.encode(document))
 
     def committed(self, outcome: Outcome) -> None:
-        """Raises unless it is. git-lfs knows no outcome ``unknown``: it hears 503, and asks again."""
+        """Raises unless the change is committed. git-lfs has no ``unknown`` outcome, so it gets a 503 and retries."""
         self.exchange.log_entry.transaction = outcome.txn
         self.exchange.position = outcome.position or self.exchange.position
         match outcome.kind:

@@ -1,4 +1,4 @@
-"""Where git-lfs is sent, and what it shows there."""
+"""Builds the URLs and authorization headers that git-lfs uses for transfers."""
 
 from typing import Any
 
@@ -8,13 +8,13 @@ from node.ports.service import AccessControl
 from node.protocol.names import RepositoryName
 
 RIGHTS = {"download": Right.FETCH, "upload": Right.WRITE}
-"""What each direction needs."""
+"""The permission that each direction requires."""
 
 
 def action(
     access: AccessControl, by: Credential, name: RepositoryName, direction: str, url: str, shown: str = ""
 ) -> dict[str, Any]:
-    """For the repository at the node ``url``. A client that gets no ticket shows again what it has ``shown``."""
+    """Returns the action for a repository on the node at ``url``. Without a ticket, the client reuses its header ``shown``."""
     ticket = access.ticket(by, name.key, max(RIGHTS[direction], Right.READ))
     secret = f"Bearer {ticket}" if ticket else shown
     header = {"header": {"Authorization": secret}} if secret else {}

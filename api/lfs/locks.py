@@ -1,4 +1,4 @@
-"""``locks``: who is editing which path.
+"""The ``locks`` endpoints, which record who is editing which path.
 
 Reference: https://github.com/git-lfs/git-lfs/blob/main/docs/api/locking.md
 """
@@ -64,7 +64,7 @@ async def unlock(call: Call, number: str) -> None:
 
 
 async def index(call: Call) -> None:
-    """Locks name people, so a stranger does not see those of a public repository."""
+    """Lists locks. They contain user names, so anonymous users cannot see them even in a public repository."""
     await call.admit(Right.READ, "locks")
     try:
         asked = msgspec.convert(dict(parse_qsl(call.scope["query_string"].decode(), max_num_fields=16)), _Page, strict=False)
@@ -75,7 +75,7 @@ async def index(call: Call) -> None:
 
 
 async def verify(call: Call) -> None:
-    """Before a push. After a 404 or 501 git-lfs would turn its check off in that clone for good."""
+    """Lists the caller's and others' locks before a push. A 404 or 501 would disable this check in that clone for good."""
     me = holder_of_locks(await call.admit(Right.WRITE))
     asked = await call.json(_Page)
     locks, following = _page((await call.register()).locks.values(), asked)

@@ -1,4 +1,4 @@
-"""Which refusal git-lfs gets for which error. It prints ``message``."""
+"""Maps errors to the problems that git-lfs receives. It prints their ``message``."""
 
 from collections.abc import Mapping
 from dataclasses import replace
@@ -14,7 +14,7 @@ FAILURES = (*git.FAILURES, FileRefused, QuotaExceeded, BadIdentifier)
 LFS_KINDS = {
     kind.slug: kind
     for kind in (
-        # Never 422: after that git-lfs says that all is well, and the push goes on without the file.
+        # Never use 422: git-lfs treats it as success, and the push continues without the file.
         ProblemType("not-taken", 400, "Not taken", "nothing was changed"),
         ProblemType("file-absent", 404, "Large file does not exist", "the repository does not have this large file"),
         ProblemType("lock-absent", 404, "Lock does not exist", "there is no such lock: see git lfs locks"),
@@ -31,7 +31,7 @@ def lfs_problem(slug: str, detail: str = "", headers: Mapping[str, str] | None =
 
 
 def problem_of(error: Exception) -> Problem:
-    """For one of ``FAILURES``. ``LFS-Authenticate`` makes no browser ask for a password."""
+    """Converts one of ``FAILURES`` to a problem. A 401 uses ``LFS-Authenticate``, so browsers do not prompt for a password."""
     match error:
         case FileTooLarge():
             return problem("body-too-large", str(error))
@@ -48,7 +48,7 @@ def problem_of(error: Exception) -> Problem:
 
 
 def for_batch(error: Exception) -> Problem:
-    """git-lfs repeats a batch request after 429, but never after 503. So a failure that is likely to pass becomes 429."""
+    """Turns transient failures into 429, because git-lfs retries a batch request after 429, but never after 503."""
     what = problem_of(error)
     supervisor = isinstance(error, StorageError) and not isinstance(error, BucketUnavailable)
     return lfs_problem("retry-later", what.detail) if what.kind.status == 503 and not supervisor else what

@@ -16,7 +16,7 @@ from node.protocol.lfs import LargeFile
 
 
 async def upload(call: Call, sha256: str) -> None:
-    """200 means what ``ok`` means to git."""
+    """Stores a large file. A 200 response gives the same guarantee as ``ok`` does for a push."""
     await call.admit(Right.WRITE)
     exchange = call.exchange
     length = exchange.headers.get(b"content-length", b"")
@@ -31,7 +31,7 @@ async def upload(call: Call, sha256: str) -> None:
 async def download(call: Call, sha256: str) -> None:
     await call.admit(Right.FETCH)
     exchange, listed = call.exchange, (await call.register()).files.get(Digest(sha256))
-    if listed is None:  # L3
+    if listed is None:  # knowing the hash of another repository's file must not be enough to download it (L3)
         raise lfs_problem("file-absent")
     size = listed.file.size_bytes
     part = range_of(exchange.headers.get(b"range", b""), size)
@@ -39,7 +39,7 @@ async def download(call: Call, sha256: str) -> None:
     headers = [*NO_CACHE, *file_headers(part, size)]
     left = 0 if exchange.method == "HEAD" else end - first
     async with aclosing(call.service.files.download(listed.file, first)) as pieces:
-        piece = await anext(pieces, b"") if left else b""  # a refusal is still possible
+        piece = await anext(pieces, b"") if left else b""  # read first, so that a failure can still set the status
         await exchange.start(HTTPStatus.PARTIAL_CONTENT if part else HTTPStatus.OK, b"application/octet-stream", headers)
         while piece:
             await exchange.write(piece[:left])

@@ -108,7 +108,7 @@ PATCH_BODY = {
 
 
 class AccessRoutes:
-    """The routes; ``router`` is what the application includes."""
+    """Holds the route handlers, and the ``router`` that the application includes."""
 
     def __init__(self, service: Service, config: Config) -> None:
         self._service = service
@@ -204,7 +204,7 @@ class AccessRoutes:
     async def show(self, request: Request, cursor: Cursor = None, limit: Limit = 100) -> Response:
         """The records that the caller may edit."""
         access, after = self._service.access, read_cursor(cursor)
-        await access.ask()  # without a majority, what this node knows is still of use
+        await access.ask()  # refresh if possible; without a majority, local records are still useful
         who = await visitor(access, by(request))
         records = access.snapshot.records
         async with self._listing:
@@ -237,7 +237,7 @@ class AccessRoutes:
         return answer(shown, headers=headers)
 
     async def _created_ms(self, name: RecordName) -> float:
-        """Since when the record refers to the current bearer of its name. An earlier repository may have had another owner."""
+        """Returns when the name began to refer to its current repository. An earlier one may have had another owner."""
         if "/" not in name:
             return 0
         lists = self._service.access.snapshot.lists
@@ -299,13 +299,13 @@ class AccessRoutes:
 
 
 def _editable(access: Snapshot, who: Who, after: str, count: int) -> list[str]:
-    """The next records that the caller may edit. In a thread: there may be 100,000."""
+    """Returns the next records that the caller may edit. It runs in a thread, because there may be 100,000."""
     names = (name for name in sorted(access.records) if name > after)
     return list(islice((name for name in names if right_to_record(access, who, check_name(name)) >= Right.ADMIN), count))
 
 
 def _fitting(records: Mapping[str, Record], names: Sequence[str]) -> Sequence[str]:
-    """As many as one answer may have; one at least."""
+    """Returns as many names as fit in one response, and at least one."""
     size = 0
     for count, name in enumerate(names):
         size += len(encode(records[name]))
@@ -315,7 +315,7 @@ def _fitting(records: Mapping[str, Record], names: Sequence[str]) -> Sequence[st
 
 
 def changed_answer(outcome: Outcome | None) -> Response:
-    """The answer for a change of records. ``None``: everything was so already."""
+    """Builds the response to a change of records. ``outcome`` is ``None`` if nothing needed to change."""
     if outcome is None:
         return answer(AccessChanged(changed=False, version=0, transaction_id="", committed_on=[], quorum=0))
     if refused := not_committed(outcome):
@@ -331,7 +331,7 @@ def changed_answer(outcome: Outcome | None) -> Response:
 
 
 def not_committed(outcome: Outcome) -> Response | None:
-    """The answer for a change that is not committed."""
+    """Returns ``None`` for a committed change, and a 202 response for an unknown outcome. Otherwise raises ``Problem``."""
     match outcome.kind:
         case OutcomeKind.COMMITTED:
             return None

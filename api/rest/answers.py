@@ -14,7 +14,7 @@ from node.protocol.register import Register
 def answer(
     model: BaseModel, status: int = 200, headers: Mapping[str, str] | None = None, *, given_only: bool = False
 ) -> Response:
-    """``given_only``: leave out the fields that have their defaults."""
+    """Builds a JSON response. With ``given_only``, fields that were not set explicitly are omitted."""
     return Response(
         model.model_dump_json(exclude_unset=given_only).encode(),
         status_code=status,
@@ -24,7 +24,7 @@ def answer(
 
 
 def read_headers(register: Register | None, consistency: ReadConsistency) -> dict[str, str]:
-    """Headers of every read answer. ``None``: an answer about many repositories, each with its own version."""
+    """Returns the headers of a read. ``register`` is ``None`` for a list of repositories, each with its own version."""
     headers = consistency_headers(consistency)
     if register is not None:
         headers |= position_headers(register.position)

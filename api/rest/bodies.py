@@ -21,7 +21,7 @@ T = TypeVar("T")
 async def read_body(
     request: Request, *, bytes_max: int, timeout_s: float, arrived: Callable[[int], None] = lambda count: None
 ) -> bytes:
-    """Reads the whole body. ``arrived`` is told the size of each part, and may refuse more.
+    """Reads the whole body. ``arrived`` is called with the size of each chunk, and may raise to stop the read.
 
     Raises:
         Problem: 413 as soon as it is known to be longer than ``bytes_max``, 408 after ``timeout_s``.

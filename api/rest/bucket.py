@@ -1,4 +1,4 @@
-"""``/-/bucket/unneeded``: for ``gitquorum lfs prune``. Not part of the public API, so not in its document."""
+"""``/-/bucket/unneeded``, used by ``gitquorum lfs prune``. It is not public, so the OpenAPI document omits it."""
 
 import re
 
@@ -12,7 +12,7 @@ from node.ports.service import Service
 
 
 class BucketRoutes:
-    """The routes; ``router`` is what the application includes."""
+    """Holds the route handlers, and the ``router`` that the application includes."""
 
     def __init__(self, service: Service) -> None:
         self._service = service
@@ -23,7 +23,7 @@ class BucketRoutes:
             )
 
     async def unneeded(self, request: Request, prefix: str) -> Response:
-        """The files in the bucket that no repository has, of those whose names begin with these two digits."""
+        """Lists or deletes the bucket's files that no repository uses and whose names start with these two hex digits."""
         if not re.fullmatch("[0-9a-f]{2}", prefix):
             raise problem("no-such-path")
         try:

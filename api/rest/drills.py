@@ -1,7 +1,7 @@
 """``/drill/isolation``: cuts this node off from its peers for a while, to see how the cluster reacts.
 
 The path exists only if the setting ``drills`` or ``drill_token`` is set. It is not in the OpenAPI document.
-``node/peers/partition.py`` says what is cut, and that it ends by itself.
+``node/peers/partition.py`` describes which traffic is blocked, and how the isolation expires.
 """
 
 import hmac
@@ -25,13 +25,13 @@ class _IsolationBody(msgspec.Struct, forbid_unknown_fields=True):
 
 
 class Isolated(BaseModel):
-    """The answer."""
+    """The response: the remaining time of the isolation."""
 
     isolated_for_s: float
 
 
 class DrillRoutes:
-    """The routes; ``router`` is what the application includes."""
+    """Holds the route handlers, and the ``router`` that the application includes."""
 
     def __init__(self, isolation: Isolation, config: Config) -> None:
         self._isolation = isolation

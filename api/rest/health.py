@@ -1,8 +1,8 @@
-"""``/health``, ``/livez``, ``/readyz``: for people, for supervisors, for load balancers.
+"""Health checks: ``/health`` for people, ``/livez`` for supervisors, and ``/readyz`` for load balancers.
 
-``/livez`` says only that the event loop runs. ``/readyz`` says whether this node serves (``role=read``), or whether a quorum
-for writes is reachable (``role=write``). ``/health`` is a report and always 200; its reader draws the conclusions.
-Other nodes are asked only for access rights, as for any request.
+``/livez`` shows only that the event loop is running. ``/readyz`` shows whether this node serves reads (``role=read``), or can
+reach a write quorum (``role=write``). ``/health`` always returns 200, with a report for the caller to interpret.
+Other nodes are contacted only to check access rights, as for any request.
 """
 
 from datetime import UTC, datetime
@@ -26,7 +26,7 @@ Role = Annotated[Literal["read", "write"], Query(description="read: this node se
 
 
 class HealthRoutes:
-    """The routes; ``router`` is what the application includes."""
+    """Holds the route handlers, and the ``router`` that the application includes."""
 
     def __init__(self, service: Service, sampler: Sampler) -> None:
         self._service = service
@@ -143,7 +143,7 @@ class HealthRoutes:
             return answer(Ready(role=role))
         else:
             kind, reason = "access-unknown", "this node cannot ask the others for access rights"
-        if state.problem and await sees_all(access, by(request)):  # it may name a repository
+        if state.problem and await sees_all(access, by(request)):  # the problem may name a private repository
             reason = state.problem
         raise problem(kind, f"{reason[:1].upper()}{reason[1:]}. Try again, or ask another node.", role=role)
 

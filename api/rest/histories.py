@@ -16,7 +16,7 @@ UPDATES_PER_PAGE_SHOWN = 10_000
 
 
 def history_page(register: Register, entries: Sequence[HistoryEntry]) -> HistoryAnswer:
-    """The answer of ``GET …/history``. ``next`` is set while the register has newer changes than the last one shown."""
+    """Builds the response to ``GET …/history``. ``next`` is set if there are changes newer than the last one shown."""
     shown: list[Entry] = []
     updates = 0
     for entry in entries:

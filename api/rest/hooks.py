@@ -1,4 +1,4 @@
-"""``/hooks``: webhooks over REST. No answer has the path of a hook's URL, which may be a secret."""
+"""``/hooks``: webhooks over REST. Responses never include the path of a hook's URL, which may be a secret."""
 
 from typing import Annotated, Literal
 
@@ -57,7 +57,7 @@ HOOK_BODY = {
 
 
 class HookRoutes:
-    """The routes; ``router`` is what the application includes."""
+    """Holds the route handlers, and the ``router`` that the application includes."""
 
     def __init__(self, service: Service, config: Config) -> None:
         self._service = service

@@ -1,9 +1,9 @@
 """``Idempotency-Key``: the same key and content gets the original answer, the same key with other content is refused.
 
-The original answer comes from history: a change carries its request's key, so every node recognises a repetition, for ever, and
+The original answer comes from history: a change stores its request's key, so every node recognizes a retry, indefinitely and
 across restarts (``Service.create`` and ``delete`` look it up). History is kept per repository, so it cannot show that a key was
-used for *another repository*. For that this node remembers its recent keys. That memory is bounded and local: it catches a
-client's mistake, and guarantees nothing.
+used for *another repository*. To detect that, each node caches its recent keys. The cache is bounded and local: it catches
+client mistakes, but guarantees nothing.
 """
 
 from collections import OrderedDict
@@ -45,12 +45,12 @@ class KeyMemory:
 
 
 def check_outcome(key: str | None, content: Content, outcome: Outcome) -> None:
-    """Raises ``Problem`` (422) if history answered ``key`` with a change whose request was different."""
+    """Raises ``Problem`` (422) if the change that history has for ``key`` came from a different request."""
     if key is None or outcome.change is None:
         return
     asked = [request for request in outcome.change.requests if request.key == key]
     if not asked:
         return
-    kind = ChangeKind.DELETE if outcome.change.kind is ChangeKind.LABEL else outcome.change.kind  # into the trash
+    kind = ChangeKind.DELETE if outcome.change.kind is ChangeKind.LABEL else outcome.change.kind  # a move to the trash
     if Content(kind, content.repository, asked[0].head) != content:
         raise problem("key-reused")

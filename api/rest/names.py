@@ -53,7 +53,7 @@ SETTINGS_BODY = _body("EditTrash", {"days": 7}, days={"type": "integer", "minimu
 
 
 class NameRoutes:
-    """The routes; ``router`` is what the application includes."""
+    """Holds the route handlers, and the ``router`` that the application includes."""
 
     def __init__(self, service: Service, config: Config) -> None:
         self._service = service

@@ -1,4 +1,4 @@
-"""``/-/nodes``: the list of nodes. Admins may read it; only operators change it, because a new node's key is an operator's."""
+"""``/-/nodes``: the node list. Admins may read it. Only operators may change it, as a new node's key grants operator rights."""
 
 from base64 import b64encode
 from collections.abc import Callable, Iterator
@@ -83,7 +83,7 @@ _EXAMPLES: dict[type, dict[str, Any]] = {
 
 
 class NodeRoutes:
-    """The routes; ``router`` is what the application includes."""
+    """Holds the route handlers, and the ``router`` that the application includes."""
 
     def __init__(self, service: Service, config: Config) -> None:
         self._service = service

@@ -23,7 +23,7 @@ COMMON_PROBLEMS += ("wrong-host", "headers-too-large", "internal-error", "busy")
 COMMON_PROBLEMS += ("bad-header", "unauthenticated", "forbidden", "access-unknown", "too-many-requests")
 READ_PROBLEMS = ("read-unavailable", "no-answer", "storage-failed", *COMMON_PROBLEMS)
 FRESHNESS_PROBLEMS = ("version-not-reached", *READ_PROBLEMS)
-"""For reads that accept the two headers of ``freshness``."""
+"""The problems of reads that accept the two ``freshness`` headers."""
 WRITE_PROBLEMS = ("quorum-not-reached", "no-answer", "storage-failed", *COMMON_PROBLEMS)
 BODY_PROBLEMS = ("malformed-json", "body-too-large", "unsupported-media-type", "key-reused")
 
@@ -62,7 +62,7 @@ def documented(
     *,
     headers: Mapping[int, tuple[str, ...]] | None = None,
 ) -> Responses:
-    """FastAPI's ``responses``: models by status, then the problems by status, one example for each kind."""
+    """Builds FastAPI's ``responses``: the models and problems by status, with one example for each problem type."""
     found: Responses = {}
     for status, model in models.items():
         named = ("X-Request-Id", *(headers or {}).get(status, ()))
@@ -91,14 +91,14 @@ def documented(
 
 
 def with_etag(responses: Responses) -> Responses:
-    """Those of a read that a client may keep."""
+    """Adds the caching headers and the 304 response to the ``responses`` of a cacheable read."""
     headers = responses[200]["headers"] | {name: _header(name) for name in ("ETag", "Cache-Control")}
     unchanged = {"description": "The body is the one that If-None-Match names.", "headers": headers}
     return {**responses, 200: {**responses[200], "headers": headers}, 304: unchanged}
 
 
 def body_of(schema: Mapping[str, Any]) -> dict[str, Any]:
-    """A request body that msgspec reads, so that FastAPI does not know it."""
+    """Describes a request body that FastAPI cannot infer, because msgspec decodes it."""
     return {"requestBody": {"required": True, "content": {"application/json": {"schema": schema}}}}
 
 
@@ -144,7 +144,7 @@ def example_of(model: type[BaseModel]) -> Any:
 
 
 def document(app: FastAPI) -> dict[str, Any]:
-    """The whole document; generated once per application."""
+    """Returns the whole document, which is generated once per application."""
     if app.openapi_schema is None:
         made = get_openapi(
             title=app.title, version=app.version, description=app.description, routes=app.routes, tags=app.openapi_tags
@@ -159,7 +159,7 @@ def document(app: FastAPI) -> dict[str, Any]:
 
 
 def _restore_examples(made: dict[str, Any]) -> None:
-    """FastAPI drops every null, also from examples, where it has a meaning."""
+    """Restores the nulls that FastAPI drops from examples, where they are meaningful."""
     models: list[type[BaseModel]] = [ProblemDocument, *BaseModel.__subclasses__(), *CommittedChange.__subclasses__()]
     examples = {
         model.__name__: model.model_config.get("json_schema_extra")

@@ -16,7 +16,7 @@ from node.protocol.outcome import Outcome, VoterReport
 
 
 def note(request: Request, outcome: Outcome | None) -> None:
-    """The request's line in the log, and its ``traceparent``, belong to this transaction."""
+    """Associates the request's log entry and its ``traceparent`` with the outcome's transaction."""
     if outcome is not None:
         log_entry_of(request.scope).transaction = outcome.txn
 
@@ -57,13 +57,13 @@ def votes_of(reports: tuple[VoterReport, ...]) -> list[NodeVote]:
 
 
 def unsettled(name: RepositoryName, outcome: Outcome) -> Response:
-    """202: the change may have happened. Never "failed"."""
+    """Builds the 202 response for an unknown outcome. The change may have happened, so it is never reported as failed."""
     shown = Unsettled(repo_id=str(name), transaction_id=outcome.txn, detail=outcome.reason, votes=votes_of(outcome.votes))
     return answer(shown, 202, {"Location": transaction_path(outcome), "Retry-After": "1"})
 
 
 def raise_aborted(outcome: Outcome) -> NoReturn:
-    """503: the change has not happened and never will; a retry is safe."""
+    """Raises the 503 for an aborted change. It has not happened and never will, so a retry is safe."""
     reason = outcome.reason or "quorum not reached"
     raise problem(
         "quorum-not-reached",

@@ -37,7 +37,7 @@ async def repository_name(
     owner: Annotated[str, Path(examples=["alice"], **_name_schema("Owner of the repository."))],
     repo: Annotated[str, Path(examples=["project"], **_name_schema("Name of the repository, in any case.", REPO_PATTERN))],
 ) -> RepositoryName:
-    """Both parts of the path; ``NameRefused`` becomes 422."""
+    """Returns the repository named by the two path parameters. ``NameRefused`` becomes 422."""
     return named(request)
 
 

@@ -28,7 +28,7 @@ class Quota(BaseModel):
 
 
 class QuotaRoutes:
-    """The application includes ``router``."""
+    """Holds the route handlers, and the ``router`` that the application includes."""
 
     def __init__(self, service: Service) -> None:
         self._service = service

@@ -1,7 +1,7 @@
-"""``/rejoin``: an operator's decision about a node that cannot rejoin by itself; for ``gitquorum rejoin``.
+"""``/rejoin``, used by ``gitquorum rejoin``: lets an operator decide for a node that cannot rejoin by itself.
 
-In an open cluster the path exists only for requests from the node's own machine. It is not part of the public API, so it is not
-in its document.
+In an open cluster, the path exists only for requests from the node's own machine. It is not public, so the OpenAPI document
+omits it.
 """
 
 import json
@@ -21,7 +21,7 @@ from node.protocol.ids import NodeId
 
 
 class _RejoinBody(msgspec.Struct, forbid_unknown_fields=True):
-    """The body: the members to learn from, and whether to do it."""
+    """The request body: the members to rejoin from, and whether this is a dry run."""
 
     sources: Annotated[list[str], msgspec.Meta(max_length=64)]
     accept_loss: bool
@@ -29,7 +29,7 @@ class _RejoinBody(msgspec.Struct, forbid_unknown_fields=True):
 
 
 class RejoinRoutes:
-    """The routes; ``router`` is what the application includes."""
+    """Holds the route handlers, and the ``router`` that the application includes."""
 
     def __init__(self, rejoins: Rejoins, config: Config) -> None:
         self._rejoins = rejoins
@@ -38,7 +38,7 @@ class RejoinRoutes:
         self.router.add_api_route("/rejoin", self.begin, methods=["POST"])
 
     async def begin(self, request: Request) -> Response:
-        """The plan, or 202 if the rejoin has begun; 409 with the reason if it is not allowed."""
+        """Returns the plan, with status 202 if the rejoin has started, or 409 and the reason if it is not allowed."""
         if self._config.access == "open" and (request.client is None or not _loopback(request.client.host)):
             raise problem("no-such-path")
         check_media_type(request)

@@ -96,7 +96,7 @@ SWEEP_BODY = {
 
 
 class RepositoryRoutes:
-    """The routes; ``router`` is what the application includes."""
+    """Holds the route handlers, and the ``router`` that the application includes."""
 
     def __init__(self, service: Service, config: Config) -> None:
         self._service = service
@@ -333,8 +333,8 @@ class RepositoryRoutes:
             return await self._readable(who, after, count)
 
     async def _readable(self, who: Who, after: str, count: int) -> list[Register]:
-        """The next repositories that the caller may read. The others are skipped here: a page that ended at one of them would
-        give its name away."""
+        """Returns the next repositories that the caller may read. The others are skipped here, because the cursor of a page
+        that ended at one of them would reveal its name."""
 
         def readable(repository: RepoId) -> bool:
             access = self._service.access
@@ -454,7 +454,7 @@ class RepositoryRoutes:
 
 
 def _of(request: Request, key: str | None) -> str | None:
-    """Keys of different clients have nothing to do with each other."""
+    """Scopes an idempotency key to its client, so that the keys of different clients never collide."""
     return key and f"{request.state.who.holder} {key}"
 
 

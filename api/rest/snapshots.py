@@ -1,6 +1,6 @@
-"""``/snapshots``: all that a cluster stores, with its proofs; for ``gitquorum backup`` and ``gitquorum restore``.
+"""``/snapshots``: exports everything that a cluster stores, with proofs, for ``gitquorum backup`` and ``gitquorum restore``.
 
-Not part of the public API, so not in its document: the answers are the protocol's own values. Only a cluster admin may ask.
+The responses are internal protocol values, so the OpenAPI document omits these routes. Only cluster admins may call them.
 Repositories are given by id. ``/-/copies`` maps ids to names, and shows this node's own copies to ``gitquorum dataloss``.
 With ``X-Gitquorum-Consistency: local``, a repository's routes also answer from this node's own copy, for ``repo recover``.
 """
@@ -37,7 +37,7 @@ Local = Annotated[bool, Depends(_route)]
 
 
 class SnapshotRoutes:
-    """The routes; ``router`` is what the application includes."""
+    """Holds the route handlers, and the ``router`` that the application includes."""
 
     def __init__(self, service: Service) -> None:
         self._service = service
@@ -71,13 +71,13 @@ class SnapshotRoutes:
         return await asyncio.to_thread(lambda: _json({ref: value.oid for ref, value in refs.items()}))
 
     async def known(self, member: str, since: Since = 0) -> Response:
-        """A page of all ids. Without a list of repositories, only of those that this member knows."""
+        """Returns a page of all repository ids or, if the cluster has no list of them, of those that this member knows."""
         if member not in self._service.snapshots.signers.keys:
             raise problem("no-such-path")
         return _json(await self._service.snapshots.known(NodeId(member), since))
 
     async def snapshot(self, name: Name, local: Local, unless: str = "") -> Response:
-        """The present value, one page a line; 204 if ``unless`` is the digest of its position. Capitals do not count."""
+        """Streams the current state, one page per line; 204 if its digest equals ``unless``. The name is case-insensitive."""
         snapshots = self._service.snapshots
         register = await snapshots.present(name.key, local=local)
         if register.position.digest == unless:
@@ -85,19 +85,19 @@ class SnapshotRoutes:
         return _stream(_pages(await snapshots.proof(register)), LINES)
 
     async def changes(self, name: Name, local: Local, since: Since = 0, limit: HistoryLimit = 16) -> Response:
-        """Whole changes in this node's history, one a line."""
+        """Streams complete changes from this node's history, one per line."""
         entries = await self._service.history(name, since, limit, earlier=True)
         return _stream(_lines(entry.change for entry in entries), LINES)
 
     async def pack(self, name: Name, local: Local, pack: str) -> Response:
-        """A pack, and then its index."""
+        """Streams a pack, followed by its index."""
         chunks = await self._service.snapshots.pack(name.key, pack)
         if chunks is None:
             raise problem("no-such-path", "The repository has no such pack any more: take a newer snapshot.")
         return _stream(chunks, "application/octet-stream")
 
     async def file(self, name: Name, local: Local, sha256: str) -> Response:
-        """A large file. It ends early if it cannot be had: the reader knows the size."""
+        """Streams a large file. On failure the body is truncated, which the client detects by its size."""
         listed = (await self._service.snapshots.present(name.key, local=local)).files.get(Digest(sha256))
         if listed is None:
             raise problem("no-such-path", "The repository has no such file any more: take a newer snapshot.")

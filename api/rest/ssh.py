@@ -1,4 +1,4 @@
-"""``/-/ssh``: the host keys, for everybody. Over TLS that is a safe way to learn them."""
+"""``/-/ssh``: publishes the SSH host keys without authentication. Over TLS, this is a safe way to obtain them."""
 
 from urllib.parse import urlsplit
 

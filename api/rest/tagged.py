@@ -1,4 +1,4 @@
-"""Gives the reads of a router an ``ETag``, answers 304 to a client that has the body, and says so in the OpenAPI document.
+"""Adds an ``ETag`` to a router's reads, answers 304 if the client's copy is current, and describes both in OpenAPI.
 
 The authorizer and the handler run first, as for any request. So a 304 is as fresh as a 200, and needs the same right.
 """
@@ -14,7 +14,7 @@ from api.rest.openapi import IF_NONE_MATCH, with_etag
 
 
 class TaggedRoute(APIRoute):
-    """A ``route_class``. Other methods than GET stay as they are."""
+    """A ``route_class`` that adds ETags to GET routes, and leaves other methods unchanged."""
 
     def __init__(self, path: str, endpoint: Callable[..., Any], **options: Any) -> None:
         if "GET" in options["methods"]:

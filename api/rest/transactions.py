@@ -38,7 +38,7 @@ BaseQuery = Annotated[
 
 
 class TransactionRoutes:
-    """The route; ``router`` is what the application includes."""
+    """Holds the route handlers, and the ``router`` that the application includes."""
 
     def __init__(self, service: Service) -> None:
         self._service = service
@@ -75,8 +75,8 @@ def is_outposts(access: AccessControl, record: TransactionRecord) -> bool:
 
 
 async def find(service: Service, by: Credential, txn: TxnId, base: Base | None, *, admin: bool) -> TransactionRecord | None:
-    """For REST and the page. ``None``: there is none, or ``by`` may not see it. Both take the same steps.
-    Raises as ``Service.outcome_at``."""
+    """Finds a transaction, for REST and the web UI. Returns ``None`` if it does not exist or ``by`` may not see it; both cases
+    follow the same steps. Raises the same errors as ``Service.outcome_at``."""
     judged_by = service.access.snapshot
     record = await service.transaction(txn, by=by, earlier=admin)
     if base is not None:
@@ -90,7 +90,7 @@ async def find(service: Service, by: Credential, txn: TxnId, base: Base | None, 
 
 
 async def _confirm_rights(access: AccessControl, by: Credential) -> None:
-    """A right may just have been granted. ``decide`` asks a majority for everybody but a cluster admin, who has all."""
+    """Picks up newly granted rights. ``decide`` queries a majority, except for cluster admins, who already have all rights."""
     decision = await access.decide(by, Right.ADMIN)
     if decision.answer is Ruling.UNKNOWN:
         raise AccessRefused(decision)
@@ -105,7 +105,7 @@ def base_of(repo: str | None, version: int | None) -> Base | None:
 
 
 def _together(record: TransactionRecord | None, told: TransactionRecord | None) -> TransactionRecord | None:
-    """The record of an unknown outcome, with what its base has told."""
+    """Completes the record of an unknown outcome with the outcome that was derived from its base."""
     if record is None or told is None or told.outcome is OutcomeKind.UNKNOWN:
         return record or told
     return replace(record, outcome=told.outcome, position=told.position, reason=told.reason, settled_by=told.settled_by)

@@ -28,7 +28,7 @@ Until = Annotated[int, Query(ge=0, le=VERSION_MAX, description="The newest versi
 
 
 class UndoRoutes:
-    """The application includes ``router``."""
+    """Holds the route handlers, and the ``router`` that the application includes."""
 
     def __init__(self, service: Service, config: Config) -> None:
         self._service = service

@@ -37,7 +37,7 @@ FINALIZE_BODY = {
 
 
 class UpgradeRoutes:
-    """The routes; ``router`` is what the application includes."""
+    """Holds the route handlers, and the ``router`` that the application includes."""
 
     def __init__(self, service: Service, config: Config) -> None:
         self._service = service

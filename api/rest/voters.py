@@ -37,7 +37,7 @@ class Voters(BaseModel):
 
 
 class VoterRoutes:
-    """The route; ``router`` is what the application includes."""
+    """Holds the route handlers, and the ``router`` that the application includes."""
 
     def __init__(self, service: Service) -> None:
         self._service = service

@@ -1,12 +1,12 @@
-"""The socket of one client, as the protocol sees it: closing is patient, and both closing and writing have deadlines.
+"""Wraps a client's socket transport, to add a lingering close and deadlines for closing and writing.
 
-asyncio's transport has three habits that a public server cannot afford. ``close`` with unread input in the kernel makes TCP
-send a reset, which destroys the answer on its way to the client (RFC 9112, 9.6 asks servers to linger). ``close`` with unsent
-output waits for the client for ever. And so does a paused write. This wrapper keeps a deadline for each; ``overdue`` is asked
-by the one sweep over all connections (``connection.Connections``), so that no timer has to be made or cancelled per request.
+asyncio's transport has three behaviors that a public server cannot afford. ``close`` with unread input in the kernel makes TCP
+send a reset, which destroys the response in flight (RFC 9112, 9.6 asks servers to linger). ``close`` with unsent output waits
+for the client forever, and so does a paused write. This wrapper keeps a deadline for each. One periodic scan of all connections
+(``connection.Connections``) calls ``overdue``, so that no timer has to be created or cancelled per request.
 
-And it corks: uvicorn writes an answer's head and its body one after the other, which is two system calls here, two packets
-without Nagle's delay, and for a client that waits two awakenings (a quarter of what a question between nodes took).
+It also corks output. uvicorn writes a response's head and body separately, which costs two system calls, two packets without
+Nagle's delay, and two wakeups of a waiting client (measured as a quarter of the time of a query between nodes).
 """
 
 import asyncio
@@ -16,7 +16,7 @@ from api.server.limits import Limits
 
 
 class ClientTransport(asyncio.Transport):
-    """Wraps the transport that asyncio made; everything not named here is passed through."""
+    """Wraps an asyncio transport, and passes through the calls that need no change."""
 
     def __init__(self, inner: asyncio.Transport, loop: asyncio.AbstractEventLoop, limits: Limits) -> None:
         super().__init__()
@@ -29,20 +29,20 @@ class ClientTransport(asyncio.Transport):
         self._stalled_bytes = 0
         self._corked: bytes | None = None
         self.expects_input = False
-        """Whether the client may still be sending: then closing lingers."""
+        """Whether the client may still be sending, in which case ``close`` lingers."""
 
     def cork(self) -> None:
-        """Keep the next write, the head of an answer, for the one that follows it."""
+        """Buffers the next write, a response head, to send it together with the write that follows."""
         self._corked = b""
 
     def uncork(self) -> None:
-        """No more is coming that the head should wait for."""
+        """Sends the buffered head, if there is one, without waiting for another write."""
         head, self._corked = self._corked, None
         if head:
             self._inner.write(head)
 
     def close(self) -> None:
-        """Stop: at once for the caller (``is_closing``), patiently for the client."""
+        """Closes the connection gracefully. ``is_closing`` is true at once, but the client gets time to finish."""
         if self._close_by is not None:
             return
         self.uncork()
@@ -84,22 +84,22 @@ class ClientTransport(asyncio.Transport):
             self._inner.abort()
 
     def end_of_input(self) -> None:
-        """The client has said all it will: lingering is over."""
+        """Handles the end of the client's input, which ends any lingering."""
         self.expects_input = False
         if self._close_by is not None:
             self._inner.close()
 
     def stalled(self) -> None:
-        """Output piles up (``pause_writing``)."""
+        """Records that output is backing up (``pause_writing``)."""
         self._stalled_since = self._loop.time()
         self._stalled_bytes = self._inner.get_write_buffer_size()
 
     def flowing(self) -> None:
-        """The client reads again (``resume_writing``)."""
+        """Records that the client is reading again (``resume_writing``)."""
         self._stalled_since = None
 
     def overdue(self, now: float) -> bool:
-        """Whether patience is at an end: then ``abort``."""
+        """Whether a close or write deadline has passed, so that the caller should ``abort``."""
         if self._close_by is not None:
             return now >= self._close_by
         if self._stalled_since is None or now - self._stalled_since < self._limits.write_stall_s:

@@ -1,8 +1,8 @@
-"""The outermost middleware of every application part, pure ASGI: request ids, the last word on every failure, the count.
+"""The outermost ASGI middleware of every sub-application. It assigns request ids, handles errors, and counts requests.
 
-Everything that is answered passes here once, so here every answer gets its ``X-Request-Id`` and is counted, and
-whatever an application part raised becomes a problem document. No ``BaseHTTPMiddleware``: it buffers and breaks streaming.
-What is below HTTP semantics (framing, slow clients, crowds) was validated before, by ``connection``.
+Every response passes through here once, gets its ``X-Request-Id``, and is counted. Any exception from a sub-application becomes
+a problem document. ``BaseHTTPMiddleware`` is not used, because it buffers and breaks streaming.
+``connection`` has already dealt with the lower levels: framing, slow clients, and too many connections.
 """
 
 import asyncio
@@ -46,8 +46,8 @@ _HEADER = b"x-request-id"
 
 
 class RequestMiddleware:
-    """Wraps one application. With ``rest``, the node's configuration, it is one that answers in JSON only: who accepts none is
-    refused, and who calls the node by a strange name."""
+    """Wraps one application. If ``rest``, the node's configuration, is given, the application serves only JSON, and requests
+    are rejected if they do not accept JSON or have an unknown ``Host``."""
 
     def __init__(
         self,
@@ -58,7 +58,7 @@ class RequestMiddleware:
         rest: Config | None = None,
         explain: Callable[[Exception, Scope], Response] | None = None,
     ) -> None:
-        """``route``: what its requests count as, unless the application knows better."""
+        """``route`` is the label under which requests are counted, unless the application overrides it."""
         self._app = app
         self._request_log = request_log
         self._route = route
@@ -89,14 +89,14 @@ class RequestMiddleware:
         except Exception as error:
             if log_entry.status:
                 log_entry.tell("failed", "the answer broke off")
-                raise  # half an answer is out: uvicorn logs, and cuts the connection
+                raise  # the response has started, so let uvicorn log the error and drop the connection
             await self._explain(error, scope)(scope, receive, answer)
         finally:
             self._request_log.end(log_entry, scope)
 
 
 class _Answer:
-    """``send``, with the request id put on the answer. The log entry learns how and when the answer began."""
+    """Wraps ``send`` to add the request id to the response, and to record its status and start time in the log entry."""
 
     def __init__(self, send: Send, log_entry: RequestLogEntry) -> None:
         self._send = send
@@ -114,12 +114,12 @@ class _Answer:
 
 
 def explained(error: Exception, scope: Scope) -> Response:
-    """The answer to a request that ended with this exception."""
+    """Builds the response to a request that failed with this exception."""
     return noted(error, scope).response(path=scope["path"], request_id=log_entry_of(scope).request_id)
 
 
 def noted(error: Exception, scope: Scope) -> Problem:
-    """What the client is told of it. The log entry and the log learn it too."""
+    """Converts an exception to a problem and records it in the log entry. Internal and storage errors are also logged."""
     what, log_entry = as_problem(error), log_entry_of(scope)
     if what.kind.slug == "internal-error":
         log.error("internal error", path=scope["path"], request_id=log_entry.request_id, exc_info=error)
@@ -130,7 +130,7 @@ def noted(error: Exception, scope: Scope) -> Problem:
 
 
 def as_problem(error: Exception) -> Problem:
-    """What a client may know of an exception."""
+    """Converts an exception to a problem that is safe to show to the client."""
     match error:
         case Problem():
             return error
@@ -164,8 +164,8 @@ def as_problem(error: Exception) -> Problem:
 
 
 def check_path(scope: Scope) -> None:
-    """Escapes that hide a slash, a control character or bytes that are no UTF-8 would name one thing to a proxy and another
-    here. No name has them, so: a bad name."""
+    """Rejects paths with an escaped slash, an escaped control character or invalid UTF-8, which a proxy could interpret
+    differently from this node. No valid name contains them, so the problem is ``bad-name``."""
     raw: bytes = scope.get("raw_path") or scope["path"].encode("utf-8", "surrogateescape")
     if b"%" not in raw:
         return

@@ -1,8 +1,8 @@
-"""TLS between a client's socket and its ``Connection``: to the socket it is a protocol, to the connection a transport.
+"""A TLS layer between a client's socket and its ``Connection``: a protocol to the socket, and a transport to the connection.
 
-Not asyncio's own TLS. That one shows a connection only after the handshake, so a client that never ends it would take no place
-and meet no deadline. It also hides how much is left to be sent, by which a slow reader differs from one that has stopped. Here
-both are as without TLS: the socket's own transport says when to wait, and the sweep over all connections covers the handshake.
+asyncio's own TLS is not used. It reveals a connection only after the handshake, so a client that never finishes one would evade
+the connection limit and all deadlines. It also hides the amount of unsent output, which distinguishes a slow reader from a
+stalled one. Here, as without TLS, the socket's transport does flow control, and the scan of all connections covers handshakes.
 """
 
 import asyncio
@@ -17,20 +17,20 @@ from node.crypto.peer_tls import ALPN, PeerTls
 
 HANDSHAKE_RECORD = 22
 RECORD_BYTES_MAX = 16 * 1024
-"""More than that is never in one TLS record."""
+"""The maximum payload of one TLS record."""
 UNREAD_BYTES_MAX = 1024**2
-"""A client can make TLS answer by itself (KeyUpdate). One that does, and leaves this much unread, is cut off."""
+"""A client can trigger TLS-level replies (KeyUpdate). One that does so while this much output is unread is disconnected."""
 
 log = structlog.get_logger(__name__)
 
 
 class TlsLayer(asyncio.Protocol, asyncio.Transport):
-    """One connection's."""
+    """The TLS state of one connection."""
 
     def __init__(self, context: ssl.SSLContext, connection: asyncio.Protocol, peers: PeerTls | None = None) -> None:
         super().__init__()
         self._peers = peers
-        """Until the client's first message is complete."""
+        """The TLS contexts for peers. Cleared once the client's first message is complete."""
         self._hello = bytearray()
         self._mutual = False
         self._context = context
@@ -39,13 +39,13 @@ class TlsLayer(asyncio.Protocol, asyncio.Transport):
         self._tls = context.wrap_bio(self._incoming, self._outgoing, server_side=True)
         self._inner: asyncio.Transport
         self._greeted = False
-        """The handshake is over."""
+        """Whether the handshake is complete."""
         self._early = bytearray()
-        """Written before that: a refusal."""
+        """Output that was written before the handshake completed, which is an error response."""
         self._ending = False
-        """Nothing more is written."""
+        """Whether ``write_eof`` was called."""
         self._heard_all: bool | None = None
-        """The client has said all it will; whether the connection stays open for the answer."""
+        """``None`` until the client's input ends; then whether the connection stays open for the response."""
 
     # ------------------------------------------------------------ the socket's events
 
@@ -76,7 +76,7 @@ class TlsLayer(asyncio.Protocol, asyncio.Transport):
             self.close()
 
     def eof_received(self) -> bool:
-        """Said by TLS or by TCP alone: HTTP knows by itself whether a message is whole."""
+        """Handles the end of input, whether signaled by TLS or only by TCP. HTTP itself detects truncated messages."""
         if self._heard_all is None:
             self._heard_all = bool(self._connection.eof_received())
         return self._heard_all
@@ -104,7 +104,7 @@ class TlsLayer(asyncio.Protocol, asyncio.Transport):
         return True
 
     def _greet(self) -> bool:
-        """Go on with the handshake. Returns whether it is over."""
+        """Continues the handshake. Returns whether it is complete."""
         try:
             self._tls.do_handshake()
         except ssl.SSLWantReadError:
@@ -116,7 +116,7 @@ class TlsLayer(asyncio.Protocol, asyncio.Transport):
         return True
 
     def _decrypted(self) -> tuple[bytes, bool]:
-        """What came in, and whether the client has said that nothing follows."""
+        """Returns the decrypted input, and whether the client has signaled its end."""
         pieces = []
         try:
             while piece := self._tls.read(RECORD_BYTES_MAX):
@@ -124,7 +124,7 @@ class TlsLayer(asyncio.Protocol, asyncio.Transport):
         except ssl.SSLWantReadError:
             return b"".join(pieces), False
         except ssl.SSLZeroReturnError:
-            pass  # the same as an empty piece, when this side has finished, too
+            pass  # equivalent to an empty read; raised if this side has shut down too
         return b"".join(pieces), True
 
     def _give_up(self, error: ssl.SSLError) -> None:
@@ -132,7 +132,7 @@ class TlsLayer(asyncio.Protocol, asyncio.Transport):
         if error.reason == "HTTP_REQUEST":
             self._inner.write(raw_answer("bad-framing", "This port speaks TLS: use https:// instead of http://."))
         else:
-            self._flush()  # it tells the client why
+            self._flush()  # send the TLS alert, which gives the client the reason
         self._inner.close()
 
     def _flush(self) -> None:
@@ -165,8 +165,8 @@ class TlsLayer(asyncio.Protocol, asyncio.Transport):
         self._inner.close()
 
     def _say_goodbye(self) -> None:
-        """Without it a client cannot tell an end from a connection that was cut."""
-        with suppress(ssl.SSLError):  # the client has not said it yet, and need not
+        """Sends close_notify, without which a client cannot distinguish a clean end from a broken connection."""
+        with suppress(ssl.SSLError):  # the client has not sent its own close_notify, and does not have to
             self._tls.unwrap()
         self._flush()
 

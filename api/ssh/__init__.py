@@ -1,1 +1,1 @@
-"""Git over SSH: the port, who gets in, and what commands do. `node/ssh` speaks SSH itself."""
+"""Git over SSH: the listening port, authentication, and commands. `node/ssh` implements the SSH protocol itself."""

@@ -1,4 +1,4 @@
-"""``git archive --remote``. git looks up only names of refs for it, and gets only options that read no file of this machine."""
+"""Serves ``git archive --remote``. Git resolves only ref names for it, and options that read local files are rejected."""
 
 import re
 from contextlib import aclosing
@@ -34,5 +34,5 @@ async def archive(call: Call) -> None:
         try:
             await exchange.until_gone(send())
         except FetchBroke as broke:
-            await call.channel.write([broke.answer])  # git's own words
+            await call.channel.write([broke.answer])  # pass on git's own error message
             raise

@@ -1,4 +1,4 @@
-"""One command's input and output. It lends them to ``api/git`` as requests, so SSH has the limits and words of HTTP."""
+"""The I/O of one SSH command, presented to ``api/git`` as HTTP requests, so that SSH has the same limits and messages."""
 
 import asyncio
 import os
@@ -28,14 +28,14 @@ _OPEN_ENDED = {b"transfer-encoding": b"chunked"}
 
 
 class Channel:
-    """``exits`` takes the exit code, and closes when the client has gone. The end of ``data`` ends only its input."""
+    """A command's sockets. ``exits`` carries the exit code, and closes on disconnect. EOF on ``data`` only ends the input."""
 
     def __init__(self, data: socket.socket, exits: socket.socket, address: str, config: Config) -> None:
         data.setblocking(False)
         exits.setblocking(False)
         self.address = address
         self.client_url = config.client_url
-        """Of the node that the client connected to."""
+        """The URL of the node that the client connected to."""
         self._data = data
         self._exits = exits
         self._config = config
@@ -50,7 +50,7 @@ class Channel:
         ipc.say(self._exits, ipc.Exit(code, printable_lines(errors)[: ipc.TEXT_MAX]))
 
     async def delivered(self) -> None:
-        """After ``exit``: megabytes may still be on their way to a slow client."""
+        """Waits after ``exit`` for the client to leave, because megabytes may still be in flight to a slow client."""
         self.when_gone = None
         self._stop_polling()
         self._data.close()
@@ -73,14 +73,14 @@ class Channel:
     # ------------------------------------------------------------ input
 
     async def more(self, silent_s: float) -> bool:
-        """Whether the client sends anything within so long."""
+        """Waits up to ``silent_s`` for input, and returns whether any arrived."""
         with suppress(TimeoutError):
             async with asyncio.timeout(silent_s):
                 self._unread = await self._read()
         return bool(self._unread)
 
     async def poll(self, bytes_max: int, until_at: float) -> bytes | None:
-        """Raw input; empty at its end, ``None`` if none comes in time. A cancelled ``sock_recv`` could lose bytes."""
+        """Returns raw input: empty at EOF, ``None`` on timeout. Avoids ``sock_recv``, which can lose bytes if cancelled."""
         readable = asyncio.Event()
         self._loop.add_reader(self._data, readable.set)
         try:
@@ -99,18 +99,18 @@ class Channel:
             self._loop.remove_reader(self._data)
 
     def ends(self) -> bool:
-        """Whether a flush packet is next: so a client says that it wants nothing more."""
+        """Whether the next input is a flush packet, which means that the client wants nothing more."""
         return self._unread.startswith(FLUSH_PKT)
 
     def unread(self, data: bytes) -> None:
         self._unread = data + self._unread
 
     def pieces(self, bytes_max: int, what: str) -> AsyncGenerator[bytes, None]:
-        """The input, at the pace of a request's body. The caller knows where it ends. Raises ``BodyRefused``."""
+        """Yields the input, with a request body's time limits. The caller must detect its end. Raises ``BodyRefused``."""
         return RequestBody(self._receive, _OPEN_ENDED, self._config).pieces(bytes_max + READ_BYTES, what)
 
     async def packets(self, bytes_max: int, what: str, share: Share) -> AsyncGenerator[bytes | Special, None]:
-        """The same in packets, which ``share`` pays for. The caller closes the iterator; what follows stays unread."""
+        """Yields the input as packets, charged to ``share``. The caller closes the iterator; later input stays unread."""
         parser = PktParser(bytes_max)
         try:
             async with aclosing(self.pieces(bytes_max, what)) as pieces:
@@ -123,7 +123,7 @@ class Channel:
             self.unread(parser.rest())
 
     async def section(self, bytes_max: int, what: str, share: Share) -> bytes:
-        """The packets up to the next flush packet, with that."""
+        """Returns the packets up to and including the next flush packet."""
         section = bytearray()
         async with aclosing(self.packets(bytes_max, what, share)) as packets:
             async for packet in packets:
@@ -133,7 +133,7 @@ class Channel:
         return bytes(section)
 
     async def _read(self) -> bytes:
-        await asyncio.sleep(0)  # a read from a fast client never waits
+        await asyncio.sleep(0)  # yield to other tasks, because reads from a fast client never block
         piece, self._unread = self._unread, b""
         with suppress(ConnectionError):
             return piece or await self._loop.sock_recv(self._data, READ_BYTES)
@@ -148,7 +148,7 @@ class Channel:
         return {"type": "http.disconnect"}
 
     def _pack(self) -> Receive:
-        """S5: JGit and libgit2 keep their side open until they have the report. A pack ends with the SHA-1 of all before."""
+        """Returns a ``receive`` that ends at the pack's SHA-1 trailer: JGit and libgit2 send no EOF before the report (S5)."""
         before, last = sha1(usedforsecurity=False), b""
 
         async def receive() -> Message:
@@ -166,7 +166,7 @@ class Channel:
     # ------------------------------------------------------------ output
 
     async def write(self, pieces: Iterable[bytes]) -> None:
-        """Raises ``ClientStalled``, also if the client has gone."""
+        """Sends output. Raises ``ClientStalled`` if the client stops reading or has disconnected."""
         for piece in pieces:
             try:
                 async with asyncio.timeout(self._config.body_timeout_s):
@@ -178,7 +178,7 @@ class Channel:
             await asyncio.sleep(0)
 
     def skip_section(self) -> None:
-        """The client has the next output already, up to its first flush packet."""
+        """Drops the next output up to its first flush packet, because the client has already received it."""
         self._skipping = PktParser(self._config.fetch_request_bytes_max)
 
     def _behind_skipped(self, piece: bytes) -> bytes:
@@ -204,12 +204,12 @@ class Channel:
     # ------------------------------------------------------------ as requests
 
     def scope(self, log_entry: RequestLogEntry) -> Scope:
-        """It counts as stock git's, which hears in its answer what others learn from a status."""
+        """Builds an ASGI scope that looks like stock git's, so that errors are sent in the body instead of the status."""
         headers = [(b"user-agent", b"git/ssh")]
         return {"method": "POST", "headers": headers, "client": (self.address, 0), "state": {"log_entry": log_entry}}
 
     def exchange(self, scope: Scope, *, pack: bool = False) -> GitExchange:
-        """Its body is the pack that follows, or empty."""
+        """Creates an exchange whose request body is the pack that follows if ``pack`` is set, and otherwise empty."""
         if pack:
             scope = {**scope, "headers": [*scope["headers"], *_OPEN_ENDED.items()]}
         return GitExchange(scope, self._pack() if pack else self._gone, partial(self._send, log_entry_of(scope)), self._config)

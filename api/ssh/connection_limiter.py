@@ -14,7 +14,7 @@ Who = TypeVar("Who", bound=Evictable)
 
 
 class ConnectionLimiter(Generic[Who]):
-    """``lead``: how many slots more than a newcomer a client must have to lose one. After ``sure_s`` it needs no lead."""
+    """Evicts a connection if its client has ``lead`` more slots than the newcomer, or if it is older than ``sure_s``."""
 
     def __init__(self, count: int, *, lead: int, sure_s: float = inf) -> None:
         self._sure_s = sure_s
@@ -22,9 +22,9 @@ class ConnectionLimiter(Generic[Who]):
         self._count = count
         self._lead = lead
         self._clients: dict[Who, tuple[str, float]] = {}
-        """Whose each one is, and since when."""
+        """Each connection's client and start time."""
         self._taken: dict[str, list[Who]] = {}
-        """By client, the oldest first."""
+        """Each client's connections, oldest first."""
 
     def __len__(self) -> int:
         return len(self._clients)
@@ -47,7 +47,7 @@ class ConnectionLimiter(Generic[Who]):
         self._taken.setdefault(client, []).append(who)
 
     def leave(self, who: Who) -> None:
-        """May be called again."""
+        """Releases a connection's slot. It is idempotent."""
         if who in self._clients:
             client, _ = self._clients.pop(who)
             self._taken[client].remove(who)
@@ -56,7 +56,7 @@ class ConnectionLimiter(Generic[Who]):
 
 
 def network_of(address: str) -> str:
-    """One machine may have all addresses of an IPv6 network."""
+    """Returns the address, or for IPv6 its /64 network, because one machine may own all of those addresses."""
     found = ip_address(address.partition("%")[0])
     if not isinstance(found, IPv6Address):
         return address

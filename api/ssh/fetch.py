@@ -1,6 +1,6 @@
-"""A fetch, as the requests that HTTP would bring. So clones over HTTP and SSH share their answers and their turns.
+"""Translates an SSH fetch into the equivalent HTTP requests, so that clones over both share responses and one queue.
 
-S7: no git process waits for a client. One that thinks between two requests costs only its connection.
+No git process waits for a client, so a client that is idle between two requests costs only its connection.
 """
 
 from functools import partial
@@ -13,13 +13,13 @@ from api.ssh.call import Call, Failed
 from api.ssh.negotiation import negotiate
 
 SILENT_S = 600.0
-"""Then the command ends, and without an error: with protocol v2, git stays until it has resolved its deltas."""
+"""An idle fetch ends after this time, without an error: in protocol v2, git stays connected while it resolves deltas (S7)."""
 
 _WHAT = "the fetch request"
 
 
 async def fetch_v2(call: Call) -> None:
-    """Each request stands for itself."""
+    """Serves a protocol v2 fetch, in which each request is independent."""
     ssh_context, channel, bytes_max = call.ssh_context, call.channel, call.ssh_context.config.fetch_request_bytes_max
     async with call.request("refs", shows=False) as exchange:
         await reads.look(ssh_context.service, exchange, call.name, call.fresh)
@@ -31,7 +31,7 @@ async def fetch_v2(call: Call) -> None:
 
 
 async def fetch_v0(call: Call) -> None:
-    """For git with plink, JGit and libgit2."""
+    """Serves a protocol v0 fetch, as used by JGit, libgit2, and git with plink."""
     ssh_context, channel = call.ssh_context, call.channel
     async with call.request("refs") as exchange:
         register = await reads.read(ssh_context.service, exchange, call.name, call.fresh)
@@ -45,7 +45,7 @@ async def fetch_v0(call: Call) -> None:
 async def _answer(call: Call, exchange: GitExchange, share: Share, version: int, body: bytes) -> None:
     share.complete()
     answering = answer_fetch(exchange, call.ssh_context.service, share, version, body, partial(call.read, exchange))
-    del body  # a crowd keeps one copy
+    del body  # drop this reference, so that identical requests can share one copy
     await answering
     if exchange.log_entry.told:
         raise Failed(exchange.log_entry.reason)

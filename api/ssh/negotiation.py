@@ -1,5 +1,5 @@
-"""Protocol v0 over SSH is a dialogue: the client says what it wants, then what it has, round by round. The node holds that
-dialogue, and asks git as a client over HTTP does: each question repeats what is wanted, and what was found in common.
+"""Protocol v0 negotiation over SSH is stateful: the client sends its wants, and then its haves in rounds. The node keeps that
+state, and calls git statelessly, as an HTTP client would: each call repeats the wants and the common commits found so far.
 
 Reference: gitprotocol-pack(5), "Packfile Negotiation".
 """
@@ -22,16 +22,16 @@ from node.protocol.register import Register
 
 NAK = pkt(b"NAK\n")
 ASKED_SHARE = 8
-"""git is asked when this share of all haves is new. Clients send 32 a round, and a process for each round would cost too much
-if they have 100,000 commits that are not here. An answer may come in a later round."""
+"""git is called once 1/ASKED_SHARE of all haves are new. Clients send 32 per round, and a process per round would cost too much
+if they have 100,000 commits that this node lacks. So a have may be acknowledged in a later round."""
 HAVES_MAX = 4096
-"""Of those that git was not asked about, and of those that are common. More are ignored: the pack is then only larger."""
+"""The limit on unchecked haves, and on common ones. Further haves are ignored, which only makes the pack larger."""
 
 _HAVE = re.compile(rb"have [0-9a-f]{40}")
 
 
 async def negotiate(call: Call, exchange: GitExchange, register: Register, share: Share) -> bytes:
-    """Reads up to ``done``. Returns the request whose answer the client waits for then."""
+    """Negotiates until the client sends ``done``. Returns the final request, whose response the client then expects."""
     dialogue, channel = _Dialogue(call, exchange, register), call.channel
     async with aclosing(
         channel.packets(call.ssh_context.config.fetch_request_bytes_max, "the fetch request", share)
@@ -53,14 +53,14 @@ async def negotiate(call: Call, exchange: GitExchange, register: Register, share
 class _Dialogue:
     def __init__(self, call: Call, exchange: GitExchange, register: Register) -> None:
         self.deepens = False
-        """Then each of git's answers begins with the commits at which history is cut."""
+        """Whether the fetch sets a depth. If so, each of git's responses starts with the list of shallow commits."""
         self._call = call
         self._exchange = exchange
         self._register = register
         self._wants = bytearray()
         self._wanting = True
         self._acknowledges = False
-        """A client without ``multi_ack`` hears only at the end what is common."""
+        """Whether the client supports ``multi_ack``. Without it, common commits are acknowledged only at the end."""
         self._common: dict[bytes, None] = {}
         self._unasked: list[bytes] = []
         self._haves = 0
@@ -84,7 +84,7 @@ class _Dialogue:
         return b"".join((self._wants, FLUSH_PKT, *map(pkt, (*self._common, *self._unasked)), end))
 
     async def flush(self) -> bytes:
-        """What the client hears at the end of its wants, or of a round."""
+        """Returns the reply to a flush packet, which ends either the wants or a round of haves."""
         if self._wanting:
             self._wanting = False
             return b"".join(map(pkt, (await self._ask(b""))[0])) + FLUSH_PKT if self.deepens else b""
@@ -97,7 +97,7 @@ class _Dialogue:
         return b"".join(pkt(line + b"\n") for line in new) + NAK
 
     async def _ask(self, end: bytes) -> tuple[list[bytes], list[bytes]]:
-        """git's lines before its flush packet, and behind it."""
+        """Sends the current request to git, and returns the response's lines before and after its flush packet."""
         ssh_context, body = self._call.ssh_context, self.request(end)
         asked = await look_at(body, 0)
         assert isinstance(asked, Objects), "it begins with a want"

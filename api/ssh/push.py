@@ -1,4 +1,4 @@
-"""A push: the refs, a silence, and then the same call as over HTTP."""
+"""Serves a push over SSH: advertises the refs, waits for the client, and then uses the same code as HTTP."""
 
 from contextlib import aclosing
 
@@ -8,13 +8,13 @@ from api.git.receive_pack import answer_push, read_commands
 from api.ssh.call import Call
 
 SILENT_S = 6 * 3600.0
-"""S6: git connects first, and then runs its hooks, which may test or upload for hours."""
+"""How long to wait for the commands. Git connects before it runs its hooks, which may test or upload for hours (S6)."""
 PACKING_S = 3600.0
-"""git sends its commands first, and then looks for deltas."""
+"""How long to wait for the pack. Git sends its commands before it computes deltas."""
 
 
 async def push(call: Call) -> None:
-    """While the client is silent, it holds no turn. Its refusals are in the report, so the exit code is 0, as git's own."""
+    """Serves a push. An idle client holds no slot. Rejections go in the report, so the exit code is 0, as with git itself."""
     service, config, channel = call.ssh_context.service, call.ssh_context.config, call.channel
     async with call.request("refs") as exchange:
         service.check_push(call.name)
@@ -32,7 +32,7 @@ async def push(call: Call) -> None:
             return
         if request.sends_pack:
             await channel.more(PACKING_S)
-        channel.when_gone = None  # a pack that is cut short ends the push; a whole one is decided, and the log says how
+        channel.when_gone = None  # a truncated pack ends the push; a complete one is still decided, and the outcome logged
         async with call.request("push", pack=request.sends_pack) as exchange:
             await reads.find(service, exchange, call.name)
             async with aclosing(exchange.body.pieces(config.pack_bytes_max, "the pack")) as pack:

@@ -1,1 +1,1 @@
-"""The page: gitquorum in a browser."""
+"""The web UI."""

@@ -1,4 +1,4 @@
-"""Who the viewer is, the viewer's groups, tokens and keys. A new token is in one answer, and nowhere else."""
+"""The account page: the viewer's identity, groups, tokens and keys. A new token's secret is shown only once."""
 
 from typing import Literal
 
@@ -22,9 +22,9 @@ DAYS = {"7": "a week", "30": "30 days", "90": "90 days", "365": "a year", "never
 
 
 async def show(req: PageRequest, typed: Typed | None = None) -> Page:
-    """As in REST, only a token that may do all lists the others."""
+    """Shows the account. As in REST, only a token with full permissions can list the other tokens."""
     access, typed = req.service.access, typed or Typed()
-    await access.ask()  # without a majority, what this node knows is still of use
+    await access.ask()  # refresh if possible; without a majority, local records are still useful
     who = req.who = await access.require(req.by, Right.FETCH, SELF)
     snapshot, current = access.snapshot, who.name.rpartition("/")[2]
     user, manages = snapshot.user(who.holder), who.may >= Right.ADMIN
@@ -60,7 +60,7 @@ async def change(req: PageRequest) -> Page | Response:
 
 
 async def _make(req: PageRequest, fields: Fields) -> Page:
-    """No redirect follows: the node would have to keep the secret. Sent again, the form makes no second token."""
+    """Creates a token. There is no redirect, which would require storing the secret. Resubmitting creates no second token."""
     name, days = fields.get("name", "").strip(), fields.get("days", "")
     may = next((each for each in MAY if each == fields.get("may")), None)
     if may is None or days not in DAYS:
@@ -79,7 +79,7 @@ async def _make(req: PageRequest, fields: Fields) -> Page:
 
 
 async def _revoke(req: PageRequest, fields: Fields) -> Page | Response:
-    """With the one that it has replaced, as the command does."""
+    """Revokes a token, together with the one that it replaced in a rotation, as the CLI does."""
     name = check_token_name(fields.get("name", ""))
     own = req.who.name.rpartition("/")[2] in (name, f"{name}~")
     said = "Clients that use it lose access. That cannot be undone."

@@ -1,6 +1,6 @@
-"""Every address of the page: what it needs, and who answers it. What is not in this table is not served.
+"""The web UI's routes, each with its required permission and its handler. Paths that are not in this table are not served.
 
-``Right.READ`` on a repository takes a sign-in, also for a public one. Crawlers walk every line of every commit of what is open.
+``Right.READ`` requires sign-in even for a public repository, because crawlers visit every line of every commit that is open.
 """
 
 import re
@@ -19,7 +19,7 @@ Handler = Callable[[PageRequest], Awaitable[Page | ASGIApp]]
 FETCH, READ, ADMIN = (Needs(right, On.REPOSITORY) for right in (Right.FETCH, Right.READ, Right.ADMIN))
 WRITE = Needs(Right.WRITE, On.REPOSITORY)
 VISITOR = Needs(Right.NONE, On.SELF)
-"""With or without a sign-in, but the node must know who may see what. ``EVERYBODY`` gets the page in any case."""
+"""Needs no sign-in, but the node must know the access rights. An ``EVERYBODY`` page is served even if it does not."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -29,7 +29,7 @@ class Address:
     answer: Handler
     method: str = "GET"
     download: bool = False
-    """It answers any ``Accept``, and takes a token in a header too."""
+    """Whether the route is served regardless of ``Accept``, and also accepts a token in a header."""
 
 
 def _site(path: str, needs: Needs, answer: Handler, method: str = "GET") -> Address:
@@ -75,7 +75,7 @@ ADDRESSES = (
 
 
 def find(method: str, path: str) -> tuple[Address, dict[str, str]] | None:
-    """The first that fits, and its named parts."""
+    """Returns the first matching route, and the named groups of its pattern."""
     for address in ADDRESSES:
         if address.method == ("GET" if method == "HEAD" else method) and (found := address.pattern.fullmatch(path)):
             return address, found.groupdict("")

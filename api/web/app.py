@@ -1,6 +1,6 @@
-"""The page as an ASGI application, beside REST and git: finds the address, asks the authorizer, frames the answer.
+"""The web UI as an ASGI application: finds the route, authorizes the request, and wraps the result in the page layout.
 
-A request is the page's if a browser asks for HTML outside of REST's paths, or if it is for a download or a file of the page.
+It handles browsers' requests for HTML outside REST's paths, and requests for downloads and static files.
 """
 
 import asyncio
@@ -28,7 +28,7 @@ _WITHOUT_DOT_GIT = re.compile(r"(/\w[\w.-]*/[\w.-]+?)(?:\.git/?|/info/refs)", re
 
 
 class Web:
-    """The application. Its owner ends ``workers``."""
+    """Serves the web UI. The caller is responsible for stopping ``workers``."""
 
     def __init__(self, service: Service, config: Config, workers: Workers) -> None:
         self._service = service
@@ -69,7 +69,7 @@ class Web:
             if req.stale_cookie:
                 answer.set_cookie(
                     sign_in.COOKIE, max_age=0, path=req.root or "/", httponly=True
-                )  # no date: all 404s stay equal
+                )  # no expiry date, so that all 404s stay identical
         await answer(scope, receive, send)
 
     async def _answer(self, req: PageRequest) -> Page | ASGIApp:
@@ -79,7 +79,7 @@ class Web:
             return static.answer(req.request)
         if name := go_import.repository_of(scope):
             return go_import.answer(req, name)
-        if moved := _WITHOUT_DOT_GIT.fullmatch(path):  # people give git the page's address, and browsers git's
+        if moved := _WITHOUT_DOT_GIT.fullmatch(path):  # users give git the web URL, and browsers the clone URL
             return RedirectResponse(req.root + moved[1] + (f".git/info/refs?{query}" if path.endswith("/refs") else ""), 301)
         address, req.parts = addresses.find(req.request.method, path) or (None, {})
         try:
@@ -94,12 +94,12 @@ class Web:
             rest = quote(path.removeprefix(f"/{req.parts['repository']}"), safe="/:")
             return RedirectResponse(f"{req.links()}{rest}?{query}".removesuffix("?"), 302)
         answer = await address.answer(req)
-        if req.found is not None and req.request.method != "POST":  # the right may have ended while the page was made
+        if req.found is not None and req.request.method != "POST":  # access may have been revoked during rendering
             await authorization.may_still_see(req, req.name)
         return answer
 
 
 def _load() -> None:
-    """A node that nobody looks at reads and compiles nothing of the page."""
+    """Loads the templates and static files. This happens on first use, so a node whose web UI is unused never pays for it."""
     templates()
     static.files()

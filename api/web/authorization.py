@@ -1,7 +1,7 @@
-"""The authorizer of the page: who looks, whether they may, and the repository that they look at.
+"""The web UI's authorizer: identifies the viewer, checks permissions, and reads the requested repository.
 
-``node/access/rules.py`` decides, as for git and REST, at every request and before any cache. Only this authorizer takes the
-cookie.
+As for git and REST, ``node/access/rules.py`` decides on every request, before any cache is used. Only this authorizer accepts
+the session cookie.
 """
 
 import asyncio
@@ -25,12 +25,12 @@ from node.ports.service import Consistency
 from node.protocol.names import BadRepositoryName, RepositoryName
 
 MAJORITY_S = 0.3
-"""A page waits so long for a majority. Then it shows what this node has, and says so."""
+"""How long a page waits for a majority. After that it shows this node's local data, with a notice."""
 WATCHING_S = 60.0
-"""The cluster's page fetches itself every 2 s. The log notes an operator who watches it once in this time."""
+"""The cluster page reloads every 2 s, so an operator's visits to it are logged only once in this interval."""
 
 Watchers = BoundedDict[tuple[str, str], float]
-"""When the log last noted an operator, by name and address."""
+"""When each operator's visit was last logged, by name and address."""
 
 
 async def admit(req: PageRequest, address: Address | None, rate_limiter: RateLimiter, watchers: Watchers) -> None:
@@ -58,7 +58,7 @@ async def admit(req: PageRequest, address: Address | None, rate_limiter: RateLim
 
 
 def _watches_on(req: PageRequest, watchers: Watchers) -> bool:
-    """Whether this look at the cluster needs no line of its own in the log."""
+    """Whether this is an operator's repeated visit to the cluster page, which need not be logged again."""
     if not req.by.operator:
         return False
     key, now = (req.who.name, req.request.client.host if req.request.client else ""), monotonic()
@@ -69,7 +69,7 @@ def _watches_on(req: PageRequest, watchers: Watchers) -> bool:
 
 
 async def _identify(req: PageRequest, address: Address | None) -> None:
-    """A session whose token has ended is none: its browser sees what everybody sees. A wrong token is refused."""
+    """Identifies the viewer. A session whose token is no longer valid is anonymous. An invalid token in a header is refused."""
     access, request = req.service.access, req.request
     secret = secret_of(authorizations(request), basic=True) if address and address.download else ""
     by = await access.credential(secret) if secret else access.session(request.cookies.get(COOKIE, ""))
@@ -85,7 +85,7 @@ async def _identify(req: PageRequest, address: Address | None) -> None:
 
 
 async def _open(req: PageRequest, right: Right) -> None:
-    """Whoever may not see the repository learns nothing else: it is looked up only afterwards."""
+    """Reads the repository. Access is checked first, so that a viewer without it learns nothing about the repository."""
     access = req.service.access
     try:
         name = await access.resolve(RepositoryName.parse(req.parts["repository"]), req.by)
@@ -117,7 +117,7 @@ async def may_still_see(req: PageRequest, name: RepositoryName) -> None:
 
 
 def _check_origin(req: PageRequest) -> None:
-    """``SameSite`` is not enough: it takes other ports of this host for the same site, and those are other programs."""
+    """Rejects cross-origin forms. ``SameSite`` is not enough: it treats other programs' ports on this host as the same site."""
     public, host = urlsplit(req.config.client_url), req.request.headers.get("host", "")
     own = (f"{public.scheme}://{public.netloc}", f"{public.scheme}://{host}", f"https://{host}")
     if req.request.headers.get("origin", "").lower() not in (each.lower() for each in own):

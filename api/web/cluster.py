@@ -1,7 +1,7 @@
-"""The cluster as this node sees it. It asks no other node, so it answers an operator when none does.
+"""The cluster page, built from this node's own view. It contacts no other node, so it works even if none is reachable.
 
-A stranger gets one sentence. An account gets the nodes, the rates, and the pushes that it may read. Whatever a node says in
-its own words may name a repository or an address, and is for admins of the cluster.
+Anonymous viewers see one sentence. Signed-in users see the nodes, the rates, and the pushes that they may read. A node's
+free-text messages may name a repository or an address, so only cluster admins see them.
 """
 
 from collections.abc import Sequence
@@ -23,7 +23,7 @@ STRANGERS_PAUSE_S = 10
 
 @dataclass(frozen=True, slots=True)
 class Line:
-    """One node. ``tone`` is good, warn or bad; ``reason`` is for admins."""
+    """One node's row. ``tone`` is good, warn or bad; ``reason`` is shown only to admins."""
 
     node: str
     tone: str
@@ -58,7 +58,7 @@ def _page(req: PageRequest, state: NodeState, **values: Any) -> Page:
 
 
 async def _activity(req: PageRequest) -> tuple[Activity | None, str]:
-    """Or why there is none. Rights are looked at again afterwards: one may have ended while the journal was read."""
+    """Returns recent activity, or an error message. It rechecks permissions, which may be revoked while the journal is read."""
     try:
         found = await req.service.overview.activity(
             lambda repository: req.may(Right.READ, repository), SHOWN, earlier=req.may(Right.ADMIN, CLUSTER)
@@ -76,7 +76,7 @@ def _absent(activity: Activity) -> set[str]:
 
 
 def _of_outposts(req: PageRequest, activity: Activity) -> set[str]:
-    """They have no page either."""
+    """Returns the listed outposts, which have no page to link to."""
     home_id = req.service.access.snapshot.lists.home_id
     return {push.repository for push in activity.pushes if home_id(push.repository) != push.repository}
 

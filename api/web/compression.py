@@ -1,4 +1,4 @@
-"""gzip for pages (RFC 1951, 1952). The frame differs with each viewer. A large middle is compressed and hashed once."""
+"""gzip for pages (RFC 1951, 1952). The layout differs for each viewer, but a large body is compressed and hashed only once."""
 
 import gzip
 import struct
@@ -8,7 +8,7 @@ from hashlib import blake2b
 
 LEVEL = 3
 KEPT_BYTES = range(64 * 1024, 1024**2)
-"""Middles of such a size are kept, the last ``KEPT_MAX``."""
+"""Page bodies in this size range are cached, up to the ``KEPT_MAX`` most recently used."""
 KEPT_MAX = 16
 
 _HEADER = gzip.compress(b"", mtime=0)[:10]
@@ -31,7 +31,7 @@ def _digest(data: bytes) -> bytes:
 
 
 def _blocks(data: bytes, end: int = zlib.Z_SYNC_FLUSH) -> bytes:
-    """They end at a whole byte, and refer to nothing before them. So they can follow any others."""
+    """Returns deflate blocks that end on a byte boundary and refer to no earlier data, so that they can be concatenated."""
     deflater = zlib.compressobj(LEVEL, wbits=-zlib.MAX_WBITS)
     return deflater.compress(data) + deflater.flush(end)
 

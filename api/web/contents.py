@@ -1,4 +1,4 @@
-"""Pages that show the content of a repository. Each names a job; a worker process makes the middle (``node/pages``)."""
+"""Pages that show a repository's content. Each handler defines a job, and a worker renders the body (``node/pages``)."""
 
 import asyncio
 from typing import Any
@@ -68,7 +68,7 @@ async def blame(req: PageRequest) -> Page | Response:
 
 
 async def commit(req: PageRequest) -> Page:
-    """It names the branches that have the commit, so it depends on the version."""
+    """Shows a commit. The page lists the branches that contain it, so it depends on the repository's version."""
     rev = rev_of(req.register, req.parts["rev"])
     return _page(await make(req, "commit", rev, version=req.register.position.version, **_diff_options(req)), "log")
 
@@ -84,7 +84,7 @@ async def refs(req: PageRequest) -> Page:
 
 
 async def make(req: PageRequest, kind: str, rev: Rev, path: str = "", **options: Any) -> Made:
-    """Raises ``Busy``, ``ReadRefused``, ``FetchBroke``."""
+    """Runs a job for this repository in a worker process. Raises ``Busy``, ``ReadRefused``, ``FetchBroke``."""
     contents, register = req.service.contents, req.register
     folder = await contents.folder(register)
     job = Job(kind, str(folder.path), str(req.name), folder.copy, rev.word, rev.oid, path, root=req.root, **options)
@@ -97,7 +97,7 @@ async def make(req: PageRequest, kind: str, rev: Rev, path: str = "", **options:
 
 
 async def _unless_gone(req: PageRequest, job: Job) -> Made:
-    """A reader who hangs up loses his place in the queue. A page that is begun is finished: a new process costs more."""
+    """Runs the job, or dequeues it if the client disconnects. A started job finishes, as replacing its worker costs more."""
 
     async def watch() -> None:
         while (await req.request.receive())["type"] != "http.disconnect":
@@ -133,7 +133,7 @@ def _page(made: Made, tab: str) -> Page:
 async def _with_bar(
     req: PageRequest, kind: str, rev: Rev, path: str, *, front: bool = False, **options: Any
 ) -> Page | Response:
-    """The bar has the menu of branches, which changes while the middle stays.
+    """Renders a page with its navigation bar. The bar is built separately, as its branch menu changes when the body does not.
 
     The bar does not know whether another branch has the path. Such links carry ``or=top``, and fall back to the top folder.
     """

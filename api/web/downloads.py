@@ -1,6 +1,6 @@
-"""Files, patches and archives as they are, streamed in a fetch's turn.
+"""Streams raw files, patches and archives. Downloads share the concurrency limit of fetches.
 
-A file may be hostile, and has the page's origin. So it is an image, plain text or a download, and always sandboxed.
+A file may be malicious and has the web UI's origin, so it is served as an image, plain text or an attachment, always sandboxed.
 """
 
 import asyncio
@@ -31,7 +31,7 @@ TEXT = "text/plain; charset=utf-8"
 POLICY = "default-src 'none'; style-src 'unsafe-inline'; sandbox; frame-ancestors 'none'"
 ARCHIVES = {"tar.gz": "application/gzip", "zip": "application/zip"}
 BEGIN_S = 30.0
-"""For a turn and git's first piece. Until something is written, a client that has hung up looks like one that waits."""
+"""The timeout for queuing and for git's first output. A disconnect cannot be detected until something is written."""
 
 
 async def raw(req: PageRequest) -> Page | ASGIApp:
@@ -40,7 +40,7 @@ async def raw(req: PageRequest) -> Page | ASGIApp:
     if not made.oid:
         return _absent(made)
     file = PurePosixPath(path or made.oid)
-    large = req.register.files.get(Digest(made.large_file))  # L3
+    large = req.register.files.get(Digest(made.large_file))  # a pointer must not expose another repository's file (L3)
     if made.large_file and not large:
         said = "This file is stored by Git LFS, and was not uploaded here. In a clone that has it, run:"
         return req.page(
@@ -69,7 +69,7 @@ async def archive(req: PageRequest) -> Page | ASGIApp:
 
 
 def _attachment(name: str) -> str:
-    """RFC 6266. curl reads only ``filename``. Control and bidi characters could disguise the type of the saved file."""
+    """Builds an RFC 6266 header. curl reads only ``filename``. Control and bidi characters could disguise the file's type."""
     name = "".join(each if each.isprintable() else "_" for each in name)
     fallback = re.sub(r"[^A-Za-z0-9.+-]", "_", name)
     return f"attachment; filename=\"{fallback}\"; filename*=UTF-8''{quote(name, safe='')}"
@@ -80,7 +80,7 @@ def _absent(made: Made) -> Page:
 
 
 async def download(req: PageRequest, wanted: Export | LargeFile, media_type: str, save_as: str = "") -> ASGIApp:
-    """An id names its content, so it is the ``ETag``."""
+    """Returns a response that streams the download. The object id or hash identifies the content, so it is the ``ETag``."""
     name = wanted.oid if isinstance(wanted, Export) else wanted.sha256
     headers = {**GUARDS, "content-security-policy": POLICY, "etag": f'W/"{name}"'}
     if is_kept(req.request, headers["etag"]):
@@ -94,7 +94,7 @@ async def download(req: PageRequest, wanted: Export | LargeFile, media_type: str
         await exchange.until_gone(answer(exchange))
 
     async def answer(exchange: GitExchange) -> None:
-        """It begins with git's first piece. Until then the edge can still say why there is none."""
+        """Starts the response only with git's first output, so that an earlier failure can still become an error response."""
         try:
             if exchange.method != "HEAD":
                 await stream_to(exchange)

@@ -1,4 +1,4 @@
-"""What a page says instead of what was asked for."""
+"""Turns exceptions into error pages."""
 
 from api.authorization import refusal
 from api.request_log import log_entry_of

@@ -1,6 +1,6 @@
-"""What all forms share: a refusal is shown beside what was typed, a question comes before what cannot be undone, and whatever
-can open something asks for the token again. The authorizer has checked where a form came from; the service decides what is
-done.
+"""Helpers for all forms. Errors are shown next to the submitted values, irreversible actions need confirmation, and actions
+that can widen access require the token again. The authorizer has already checked the form's origin, and the service decides
+whether the action is allowed.
 """
 
 from collections.abc import Iterator, Mapping
@@ -59,7 +59,7 @@ class Typed:
 
 @contextmanager
 def refusals(req: PageRequest, at: str = "") -> Iterator[None]:
-    """Raises ``NotDone`` for what the person can repair or try again. ``at`` is the field that a wrong value comes from."""
+    """Converts errors that the user can fix or retry to ``NotDone``. ``at`` is the field to blame for an invalid value."""
     try:
         yield
     except (RecordRefused, NameRefused, AccessRefused, Busy, QuotaExceeded, ReadUnavailable, UpgradeRefused, Problem) as error:
@@ -71,7 +71,7 @@ def refusals(req: PageRequest, at: str = "") -> Iterator[None]:
 
 
 def check(req: PageRequest, outcome: Outcome | None, then: str = "") -> None:
-    """Raises unless the change is committed, or everything was so already. ``then``: what to do if nobody knows."""
+    """Raises unless the change is committed or was not needed. ``then`` is the advice to show for an unknown outcome."""
     note(req.request, outcome)
     if outcome is None or outcome.kind is OutcomeKind.COMMITTED:
         return
@@ -85,7 +85,7 @@ def check(req: PageRequest, outcome: Outcome | None, then: str = "") -> None:
 
 
 def check_token(req: PageRequest, fields: Fields) -> None:
-    """A stolen cookie is not enough to open anything. Only the session's own token counts: a thief may have another one."""
+    """Requires the token again, so a stolen cookie cannot widen access. It must be the session's: a thief may own another."""
     secret = unquote(fields.get("token", "").rpartition("#")[2].strip())  # an operator may paste the whole address
     shown = req.service.access.signing_in(secret)
     if not (shown.operator if req.by.operator else shown == req.by):
@@ -94,7 +94,7 @@ def check_token(req: PageRequest, fields: Fields) -> None:
 
 
 def question(req: PageRequest, fields: Fields, title: str, said: str, *, opens: bool = False, back: str = "") -> Page | None:
-    """The page that asks, or ``None`` once it is answered. It sends the same fields again, with ``sure``."""
+    """Returns a confirmation page, or ``None`` once the user has confirmed. The page resubmits the fields, with ``sure``."""
     if req.service.access.open or ("sure" in fields and not opens):
         return None
     typed = Typed(fields)
@@ -114,17 +114,17 @@ def question(req: PageRequest, fields: Fields, title: str, said: str, *, opens: 
 
 
 def onward(address: str) -> Response:
-    """After a change. Loading that page again changes nothing."""
+    """Redirects after a change, so that reloading the resulting page does not repeat it."""
     return RedirectResponse(address, 303)
 
 
 def branch_in(fields: Fields) -> RefName:
-    """Raises ``NameRefused``."""
+    """Returns the form's branch as a full ref name. Raises ``NameRefused``."""
     return check_writable_ref(f"refs/heads/{fields.get('branch', '').strip()}")
 
 
 def about_in(fields: Fields) -> str:
-    """On one line. Raises ``NotDone``."""
+    """Returns the form's description, collapsed to one line. Raises ``NotDone``."""
     try:
         return RepositoryRecord(about=" ".join(fields.get("about", "").split())).about
     except ValueError as error:

@@ -1,6 +1,6 @@
-"""Puts the frame around the middle of a page, and makes the answer: headers, ``ETag``, compression.
+"""Wraps a page's body in the common layout, and builds the response with its headers, ``ETag`` and compression.
 
-A browser may keep a page, but asks again each time. So Back is quick, and a right that was lost counts at once.
+Browsers may cache a page, but must revalidate it. So Back is fast, and a revoked permission takes effect at once.
 """
 
 import asyncio

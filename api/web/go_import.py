@@ -16,7 +16,7 @@ _PAGE = Markup('<!doctype html>\n<meta name="go-import" content="{module} git {u
 
 
 def repository_of(scope: Scope) -> RepositoryName | None:
-    """``None`` unless this is a request of the go command."""
+    """Returns the repository that the go command is requesting, or ``None`` for any other request."""
     if scope["method"] not in ("GET", "HEAD") or b"go-get=1" not in scope["query_string"].split(b"&"):
         return None
     try:

@@ -1,4 +1,4 @@
-"""The forms for SSH keys: of an account on its page, and deploy keys in the settings of a repository."""
+"""The forms for SSH keys: an account's keys on the account page, and deploy keys in a repository's settings."""
 
 from api.web import forms
 from api.web.forms import Fields, NotDone

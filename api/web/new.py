@@ -1,4 +1,4 @@
-"""A new repository. The form carries an idempotency key, so sending it twice creates one."""
+"""The form that creates a repository. It carries an idempotency key, so submitting it twice creates only one."""
 
 import re
 import secrets
@@ -34,7 +34,7 @@ async def create(req: PageRequest) -> Page | Response:
 
 
 def owners(req: PageRequest) -> list[str]:
-    """The viewer's account and groups, where the viewer may create. An admin of the cluster may take any other name too."""
+    """Returns the viewer's account and groups in which the viewer may create repositories. Cluster admins may use any owner."""
     snapshot, me = req.service.access.snapshot, req.who.holder
     own = (me, *snapshot.groups.get(me, ())) if snapshot.user(me) else ()
     return [name for name in own if req.may(Right.ADMIN, OwnerId(name))]
@@ -63,7 +63,7 @@ def _form(req: PageRequest, typed: Typed) -> Page:
 
 
 async def _create(req: PageRequest, fields: dict[str, str]) -> RepositoryName:
-    """Raises ``NotDone``. Then ``fields`` has the key only if sending it again can help."""
+    """Creates the repository. Raises ``NotDone``, and leaves the key in ``fields`` only if retrying with it can succeed."""
     key, about = fields.get("key", ""), forms.about_in(fields)
     if not _KEY.fullmatch(key):
         raise NotDone("Not done: the form was not complete. Send it again.")
@@ -88,9 +88,9 @@ async def _create(req: PageRequest, fields: dict[str, str]) -> RepositoryName:
 
 
 async def _describe(req: PageRequest, name: RepositoryName, about: str) -> None:
-    """A form that is sent again much later replaces no description."""
+    """Sets the description only if there is none, so that a form that is resubmitted much later cannot overwrite one."""
     access = req.service.access
     await req.service.look(name, Consistency.LINEARIZABLE, client=req.client)
     if about and not access.open and not access.snapshot.named(name.key).about:
         forms.check(req, await req.service.edit_access(req.by, {name.key: {"about": about}}))
-        await access.ask()  # the next page shows it
+        await access.ask()  # refresh the records, so that the next page shows the description

@@ -1,4 +1,4 @@
-"""One request for a page after the authorizer has let it in, and what its handler may answer."""
+"""An authorized request to the web UI, and the results that its handler can return."""
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
@@ -29,7 +29,7 @@ FIELDS_MAX = 64
 
 @cache
 def templates() -> Environment:
-    """All of them, compiled. The first call takes a tenth of a second, so it is made in a thread."""
+    """Compiles all templates. The first call takes a tenth of a second, so it is made in a thread."""
     made = environment(Path(__file__).with_name("templates"))
     for file in Path(__file__).with_name("templates").iterdir():
         made.get_template(file.name)
@@ -38,28 +38,28 @@ def templates() -> Environment:
 
 @dataclass(slots=True)
 class Page:
-    """The middle of a page. ``frame.py`` puts the rest around it."""
+    """The body of a page. ``frame.py`` wraps it in the common layout."""
 
     title: str
     html: bytes
     status: int = 200
     tab: str = ""
-    """Which entry of the menus is the current one."""
+    """The menu entry that is highlighted."""
     rev: str = ""
-    """The branch that the menu of a repository stays on."""
+    """The branch that the links in the repository's menu refer to."""
     secret: bool = False
-    """It shows a secret: no browser keeps it, and it is not compressed."""
+    """Whether the page shows a secret, and so must be neither cached nor compressed."""
     headers: dict[str, str] = field(default_factory=dict)
 
 
 @dataclass(slots=True, eq=False)
 class NotFound(Exception):
-    """There is nothing here, or the viewer may not see it. Both get the same page, byte for byte."""
+    """The page does not exist, or the viewer may not see it. Both cases get the same response, byte for byte."""
 
 
 @dataclass(slots=True)
 class PageRequest:
-    """``parts`` are the named groups of the address."""
+    """One request to the web UI. ``parts`` holds the named groups of the route's pattern."""
 
     request: Request
     service: Service
@@ -69,13 +69,13 @@ class PageRequest:
     by: Credential = field(default_factory=Credential)
     who: Who = ANONYMOUS
     stale_cookie: bool = False
-    """Its token has ended. The browser is told to drop it: each refusal costs a question to a majority."""
+    """Whether the cookie's token is no longer valid. The cookie is then deleted, as each rejection costs a majority read."""
     client: str = ""
-    """Whose turn it is when many wait."""
+    """Identifies the client for fair queuing."""
     found: Register | None = None
-    """The repository that the address names, once the viewer is known to see it."""
+    """The requested repository, once the viewer's access to it is confirmed."""
     old: bool = False
-    """No majority has confirmed ``found``."""
+    """Whether ``found`` may be stale, because no majority has confirmed it."""
 
     @property
     def register(self) -> Register:
@@ -84,7 +84,7 @@ class PageRequest:
 
     @property
     def name(self) -> RepositoryName:
-        """Its present name, with its id as ``key``."""
+        """The repository's current name, with its id as ``key``."""
         return self.service.access.snapshot.lists.named(self.register)
 
     @property
@@ -98,30 +98,30 @@ class PageRequest:
 
     @property
     def from_browser(self) -> bool:
-        """Java's HTTP client asks for HTML too."""
+        """Whether the client is a browser. Java's HTTP client also accepts HTML, so it is excluded by its user agent."""
         accept, agent = (self.request.headers.get(name, "") for name in ("accept", "user-agent"))
         return ("text/html" in accept or accept.startswith("image/")) and not agent.startswith("Java")
 
     @property
     def signed_in(self) -> bool:
-        """In an open cluster everybody is."""
+        """Whether the viewer is signed in, which is always true in an open cluster."""
         return self.who is not ANONYMOUS
 
     @property
     def clone_url(self) -> str:
-        """SSH's for a viewer who has a key."""
+        """The base URL for cloning: the SSH URL if there is one and the viewer has a key, otherwise the HTTP URL."""
         user = self.service.access.snapshot.user(self.who.holder)
         return (user and user.keys and self.config.ssh_url) or self.config.client_url
 
     def may(self, right: Right, on: Name) -> bool:
-        """For lists and links. The authorizer and the service decide what is done."""
+        """Checks a permission, only to filter lists and links. The authorizer and the service enforce permissions."""
         return right_of(self.service.access.snapshot, self.who, on) >= right
 
     def query(self, name: str) -> str:
         return self.request.query_params.get(name, "")
 
     def number(self, name: str, least: int, most: int) -> int:
-        """A parameter that counts. What is no number counts as ``least``."""
+        """Returns an integer query parameter, clamped to the range. A value that is not a number yields ``least``."""
         text = self.query(name)
         return min(max(int(text), least), most) if text.isascii() and text.isdigit() and len(text) < 10 else least
 

@@ -1,4 +1,4 @@
-"""The changes of one repository and its copies; one push and its votes. REST's functions say who sees which."""
+"""Pages for a repository's changes and replicas, and for one push and its votes. Visibility follows the REST API's rules."""
 
 from collections.abc import Sequence
 from functools import partial
@@ -29,7 +29,7 @@ REFS_SHOWN = 100
 
 
 async def of_repository(req: PageRequest) -> Page:
-    """``until`` is the newest version that is shown."""
+    """Lists a repository's pushes. The query parameter ``until`` is the newest version to show."""
     register, admin = req.register, req.may(Right.ADMIN, CLUSTER)
     newest, floor = register.position.version, 0 if admin else register.deleted_at_version
     until = req.number("until", 0, newest) or newest
@@ -54,7 +54,7 @@ async def of_repository(req: PageRequest) -> Page:
 
 
 def _restore_link(req: PageRequest, push: Push, update: RefUpdate) -> str:
-    """Empty unless the visitor may push, and the update replaced a value that the ref no longer has."""
+    """Returns a link that undoes the update, if the viewer may push and the ref no longer has the replaced value."""
     register = req.register
     current = register.refs.get(update.ref)
     if update.old in (ZERO_OID, current and current.oid) or (push.version or 0) <= register.deleted_at_version:
@@ -66,7 +66,7 @@ def _restore_link(req: PageRequest, push: Push, update: RefUpdate) -> str:
 
 
 async def _entries(req: PageRequest, until: int, admin: bool) -> Sequence[HistoryEntry]:
-    """The last ones up to this version. Of large changes the journal gives fewer at once, and so does the page."""
+    """Returns the latest entries up to ``until``. Large changes come in smaller batches, and the page then shows fewer."""
     since = max(0, until - CHANGES_SHOWN)
     entries: Sequence[HistoryEntry] = ()
     while since < until and (found := await req.service.history(req.name, since, until - since, earlier=admin)):
@@ -75,7 +75,7 @@ async def _entries(req: PageRequest, until: int, admin: bool) -> Sequence[Histor
 
 
 async def one(req: PageRequest) -> Page:
-    """With ``repo`` and ``base``, as in the address of an unknown outcome, it tells the outcome even if no record is left."""
+    """Shows one push. With ``repo`` and ``base`` from an unknown outcome's URL, it finds the outcome even without a record."""
     try:
         txn = check_txn_id(req.parts["txn"])
     except BadIdentifier:
@@ -101,14 +101,14 @@ async def one(req: PageRequest) -> Page:
 
 
 def _base(req: PageRequest) -> Base | None:
-    """Raises ``Problem``, ``NameRefused``."""
+    """Parses the query parameters ``repo`` and ``base``. Raises ``Problem``, ``NameRefused``."""
     text = req.query("base")
     version = int(text) if text.isascii() and text.isdigit() and len(text) < 20 else None
     return base_of(req.query("repo") or None, version if version is not None and version <= VERSION_MAX else None)
 
 
 async def _for_readers(req: PageRequest, record: TransactionRecord, admin: bool) -> dict[str, Any]:
-    """Refs and signatures are in history. A sender who may no longer read the repository sees only the record, as in REST."""
+    """Loads the push's refs and signatures from history. As in REST, a sender who has lost read access sees only the record."""
     found: dict[str, Any] = {"links": None, "push": None, "flaw": None}
     if record.repository == REGISTER.key or not req.may(Right.READ, record.repository):
         return found
@@ -120,13 +120,13 @@ async def _for_readers(req: PageRequest, record: TransactionRecord, admin: bool)
                 if request.txn == record.txn:
                     found["push"] = Push.of(record.repository, entry.change, request, REFS_SHOWN)
                     found["flaw"] = await req.service.overview.flaw(entry)
-    if not req.may(Right.READ, record.repository):  # the right has ended meanwhile
+    if not req.may(Right.READ, record.repository):  # access was revoked in the meantime
         raise NotFound
     return found
 
 
 async def _links(req: PageRequest, name: RepositoryName) -> Links | None:
-    """A record has the name in lower case. ``None``: there is nothing to link to now."""
+    """Returns the repository's links, or ``None`` if it has no page now. A record has only the lowercase name."""
     lists = req.service.access.snapshot.lists
     if lists.complete:
         return Links(lists.name_of(name.key), root=req.root) if lists.is_live(name.key) else None

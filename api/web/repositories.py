@@ -1,4 +1,4 @@
-"""The repositories that the viewer may read, the last changed first."""
+"""Lists the repositories that the viewer may read, most recently changed first."""
 
 from collections.abc import Callable
 from contextlib import aclosing
@@ -17,7 +17,7 @@ PAGES_MAX = 1000
 
 
 async def index(req: PageRequest) -> Page | Response:
-    """Of all owners, or of one. ``q`` narrows the list, or is the id of a push."""
+    """Lists the repositories of one owner or of all. ``q`` filters the list; a transaction ID redirects to that push."""
     owner, wanted, page = req.parts.get("owner", "").lower(), req.query("q").strip(), req.number("page", 1, PAGES_MAX)
     if looks_like_txn(wanted):
         return RedirectResponse(f"{req.root}/-/push/{wanted}", 303)
@@ -46,9 +46,9 @@ async def index(req: PageRequest) -> Page | Response:
 
 
 async def _readable(req: PageRequest, fits: Callable[[str], bool], count: int) -> list[Changed]:
-    """Pages have numbers: a cursor would tell how much has happened in the repositories that are left out.
+    """Returns the first ``count`` readable matches. Pages are numbered: a cursor would leak activity in hidden repositories.
 
-    The right is asked first: the time that ``fits`` takes would tell what their names contain."""
+    Permission is checked first, because the time that ``fits`` takes could leak what hidden names contain."""
     found: list[Changed] = []
     async with aclosing(req.service.contents.latest()) as rows:
         async for row in rows:

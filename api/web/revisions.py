@@ -1,5 +1,4 @@
-"""What ``REV:PATH`` in an address stands for. Refs are looked up in the value that the authorizer has read, never on the
-disk."""
+"""Resolves ``REV:PATH`` in a URL. Refs are looked up in the register that the authorizer has read, never on disk."""
 
 import heapq
 import re
@@ -11,27 +10,27 @@ from node.protocol.ids import Position, RefName, RepoId
 from node.protocol.register import Register
 
 MENU_MAX = 30
-"""Branches in the menu. All are on the page of refs."""
+"""How many branches the menu shows. The refs page lists all of them."""
 
 REF_DEPTH_MAX = 20
 
 _NAMESPACES = {"branch/": "refs/heads/", "tag/": "refs/tags/", "refs/heads/": "refs/heads/", "refs/tags/": "refs/tags/"}
 _SHORT = re.compile("[0-9a-fA-F]{7,39}")
-"""Fewer digits could be guessed, and would show commits that a force push has taken back."""
+"""An abbreviated id. Shorter ones could be guessed, which would expose commits that a force push has removed."""
 
 _menus = BoundedDict[tuple[RepoId, Position], list[str]](64)
 
 
 @dataclass(frozen=True, slots=True)
 class Rev:
-    """``oid`` is empty if the repository has nothing of that name. It may be abbreviated."""
+    """A resolved revision. ``oid`` may be abbreviated, and is empty if the repository has nothing of that name."""
 
     word: str
     oid: str
 
 
 def rev_of(register: Register, word: str) -> Rev:
-    """As in git: a full id comes first, so that no ref can stand in for a commit. Then a ref, then an abbreviated id."""
+    """Resolves a revision in git's order: a full id (so that no ref can shadow a commit), a ref, then an abbreviated id."""
     if FULL_ID.fullmatch(word):
         return Rev(word, word.lower())
     if word == "HEAD":
@@ -84,7 +83,7 @@ def default_branch(register: Register) -> str:
 
 
 def branches(register: Register) -> list[str]:
-    """The default branch, then the first by name. Kept, because a repository may have 100,000 refs."""
+    """Returns the default branch, then the first few by name. It is cached, because a repository may have 100,000 refs."""
     key = register.repository, register.position
     if key not in _menus:
         others = (name for name in register.refs if name.startswith("refs/heads/") and name != register.head)

@@ -1,6 +1,6 @@
-"""The settings of a repository. Each form patches only what it is about, so it keeps what others have changed meanwhile.
+"""A repository's settings page. Each form patches only its own setting, so concurrent changes to others are kept.
 
-Whatever can take a protection away asks for the token again. A new default branch can: the rule ``HEAD`` moves with it.
+Any change that can remove a protection requires the token again. That includes the default branch: the ``HEAD`` rule moves too.
 """
 
 import asyncio
@@ -25,7 +25,7 @@ HEADS = "refs/heads/"
 
 
 async def show(req: PageRequest, typed: Typed | None = None) -> Page:
-    """It lists the hooks that REST lists: the viewer's own, or all for an admin of the cluster."""
+    """Shows the settings, with the same hooks that REST lists: the viewer's own, or all for a cluster admin."""
     access, key, typed = req.service.access, req.name.key, typed or Typed()
     hooks = await req.service.hooks.states(req.by)  # this asks a majority for the newest records
     await access.require(req.by, Right.ADMIN, key)
@@ -97,7 +97,7 @@ async def _rename(req: PageRequest, fields: Fields) -> Page | None:
 
 
 async def _delete(req: PageRequest, fields: Fields) -> Page | None:
-    """Only into the trash: no form destroys a repository."""
+    """Moves the repository to the trash. The web UI never deletes one permanently."""
     if not _trash_days(req):
         raise NotDone("Not done: there is no trash for this repository.")
     said = f"Clones and pushes stop working. An admin of {req.name.owner} can undelete it."
@@ -112,7 +112,7 @@ def _trash_days(req: PageRequest) -> int:
 
 
 async def _protect(req: PageRequest, fields: Fields) -> Page | None:
-    """An empty list stays as it is, so such a patch opens nothing. Names may replace a rule, even one of a moment ago."""
+    """Sets a protection rule. Empty lists cannot widen access, but names need the token: they may replace even a new rule."""
     typed = fields.get("pattern", "").strip()
     lists = {how: names for how in ("push", "force") if (names := fields.get(how, "").lower().replace(",", " ").split())}
     try:
@@ -144,7 +144,7 @@ async def _end_hook(req: PageRequest, fields: Fields) -> Page | None:
     try:
         forms.check(req, await req.service.hooks.remove(req.by, name))
     except AccessRefused as refused:
-        if refused.decision.answer is Ruling.HIDDEN:  # somebody else was faster
+        if refused.decision.answer is Ruling.HIDDEN:  # another request has already removed it
             raise HookAbsent(name) from refused
         raise
     return None
@@ -159,7 +159,7 @@ async def _patch(req: PageRequest, patch: Mapping[str, object]) -> None:
 
 
 def _record(req: PageRequest) -> str:
-    """Settings go by name, not by id."""
+    """Returns the key of the repository's settings, which is its lowercase name, not its id."""
     return str(req.name).lower()
 
 

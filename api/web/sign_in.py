@@ -1,4 +1,4 @@
-"""Signing in and out. The form takes the token that git takes as password, or the word of ``gitquorum open``."""
+"""Signing in and out. The form accepts the token that git uses as its password, or the secret from ``gitquorum open``."""
 
 import re
 from urllib.parse import urlsplit
@@ -14,11 +14,11 @@ from node.ports.errors import AccessRefused
 COOKIE = "gitquorum"
 
 _OWN = re.compile(r"/(?![/\\])[!-~]{0,2000}")
-"""An address of this server. Browsers take ``//host`` and ``/\\host`` for another one, and drop tabs and line ends."""
+"""Matches a path on this server. Browsers treat ``//host`` and ``/\\host`` as another host, and strip tabs and newlines."""
 
 
 async def ask(req: PageRequest) -> Page | Response:
-    """Without ``next`` it returns to the page that linked here. So that page need not name itself, and all 404s are equal."""
+    """Shows the form. ``next`` defaults to the referrer, so pages need not embed their own URL, and all 404s are identical."""
     back = _own(req.query("next") or _referrer(req))
     return RedirectResponse(req.root + back, 303) if req.service.access.open else _form(req, back)
 

@@ -1,4 +1,4 @@
-"""The stylesheet, the script and the icon, as they are in the repository. Browsers keep them by their hash."""
+"""Serves the stylesheet, the script and the icon, unmodified. Their URLs contain a content hash, so browsers can cache them."""
 
 import gzip
 from collections.abc import Mapping
@@ -27,7 +27,7 @@ class File:
 
 @cache
 def files() -> Mapping[str, File]:
-    """By name. The first call reads the disk."""
+    """Returns the static files by name. The first call reads them from disk."""
     read = {path: path.read_bytes() for path in FOLDER.iterdir()}
     return {
         path.name: File(
@@ -46,7 +46,7 @@ def has(path: str) -> bool:
 
 
 def answer(request: Request) -> Response:
-    """Behind a load balancer a page of another version may ask for another hash. It gets this file, but may not keep it."""
+    """Serves a static file. It is not cacheable under a wrong hash, which a page from another node's release may request."""
     path = request.scope["path"]
     file = files().get(AT_THE_ROOT.get(path) or path.rpartition("/")[2])
     if file is None:

@@ -25,7 +25,7 @@ async def show(req: PageRequest, typed: Typed | None = None) -> Page:
 
 
 async def undelete(req: PageRequest) -> Page | Response:
-    """It brings back grants and tokens, so it asks for the token again."""
+    """Undeletes a repository. That restores its grants and tokens, so the user must enter the token again."""
     fields = await req.form()
     try:
         with forms.refusals(req):

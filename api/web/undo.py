@@ -16,7 +16,7 @@ async def ask(req: PageRequest) -> Page:
 
 
 async def restore(req: PageRequest) -> Page | Response:
-    """The form carries the value that the user saw, so a push that came since is not overwritten."""
+    """Restores the ref. The form carries the value that the user saw, so that a later push is not overwritten."""
     fields = await req.form()
     update = _update(fields, fields.get("expected", ""))
     try:

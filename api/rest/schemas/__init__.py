@@ -1,4 +1,4 @@
-"""The shapes of REST answers, as pydantic models: each field with its meaning, each model with one example.
+"""Pydantic models of REST responses, with descriptions of their fields and one example each.
 
-They have three uses: the code that answers, the OpenAPI document, and the tests that compare the two.
+They are used by the route handlers, by the OpenAPI document, and by the tests that compare the two.
 """

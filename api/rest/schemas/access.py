@@ -1,4 +1,4 @@
-"""Who asks, and who may do what."""
+"""Schemas for identities, tokens and permissions."""
 
 from datetime import date, datetime
 from typing import Any, Literal

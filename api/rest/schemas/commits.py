@@ -1,4 +1,4 @@
-"""Committing files."""
+"""Schemas for committing files."""
 
 from typing import Literal
 

@@ -1,4 +1,4 @@
-"""What all shapes share: the parts of examples, and times."""
+"""Example values and helpers that all schemas share."""
 
 from datetime import UTC, datetime
 from typing import Any

@@ -1,4 +1,4 @@
-"""What a node says of itself."""
+"""Schemas for a node's reports on its own state."""
 
 from datetime import datetime
 from typing import Literal

@@ -1,4 +1,4 @@
-"""What became of a change."""
+"""Schemas for the outcome of a change."""
 
 from datetime import datetime
 from typing import Literal
@@ -33,7 +33,7 @@ COMMITTED = {
 
 
 class Parent(BaseModel):
-    """What a fork has got."""
+    """The source of a fork, and what the fork received from it."""
 
     model_config = example(
         {"repo_id": "acme/web", "version": 42, "branches": 3, "tags": 9, "large_files": 1, "copied_bytes": 0}
@@ -79,7 +79,7 @@ class Deleted(CommittedChange):
 
 
 class Unsettled(BaseModel):
-    """It may or may not happen; it is being settled."""
+    """The outcome is not known yet: the change is being settled, and may or may not be committed."""
 
     model_config = example(
         {

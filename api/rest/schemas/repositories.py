@@ -1,4 +1,4 @@
-"""Repositories, their refs and their replicas. The shapes of requests (``msgspec``, strict) are at the end."""
+"""Schemas for repositories, their refs and their replicas. The strict ``msgspec`` request bodies are at the end."""
 
 from typing import Literal
 
