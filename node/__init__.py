@@ -1,3 +1,3 @@
-"""What a node is: the protocol core, the disk, and the runtime that drives one with the other."""
+"""A gitquorum node: the protocol core, the storage, and the runtime that connects them."""
 
 __version__ = "0.4.0"

@@ -186,7 +186,7 @@ def init(
     if compose:
         if force:
             raise CommandError("--compose never overwrites anything: omit --force", Exit.USAGE)
-        # GITQUORUM_HOME, which people export for a local cluster, says nothing about where compose.yaml is.
+        # Users export GITQUORUM_HOME for a local cluster, so it does not indicate where compose.yaml is.
         source = context.parent and context.parent.get_parameter_source("directory")
         if source and source.name == "COMMANDLINE":
             raise CommandError("--compose writes to the current folder: omit --directory", Exit.USAGE)
@@ -237,7 +237,7 @@ def serve(
     ] = None,
 ) -> None:
     """Run one node in the foreground until SIGTERM or SIGINT."""
-    # Modules live as long as the process. Searching them for garbage costs a tenth of the start, and later stalls the loop.
+    # Modules live as long as the process. Scanning them for garbage costs a tenth of startup time, and later stalls the loop.
     gc.disable()
     from node.serve import serve as run
 
@@ -537,14 +537,14 @@ def audit(
 
 
 def _program(home: Home) -> str:
-    """This command as the user typed it, so that the commands it suggests work."""
+    """Returns the program name as the user typed it, so that suggested commands work."""
     called = Path(sys.argv[0])
     program = "gitquorum" if called.name != "gitquorum" or shutil.which("gitquorum") == str(called) else sys.argv[0]
     return program if home.folder == Path(FOLDER).absolute() else f"{program} -C {home.folder}"
 
 
 def main(arguments: list[str] | None = None) -> int:
-    """Run the command; every expected failure is one line on stderr and an exit code."""
+    """Runs the command. Every expected failure becomes one line on stderr and an exit code."""
     from pydantic import ValidationError
 
     from node.command.client import NodeSilent

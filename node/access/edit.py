@@ -1,12 +1,12 @@
-"""Changes of records: any number in one step, all of them or none.
+"""Applies changes to access records. Any number of records change in one atomic step.
 
-A change is a merge patch (RFC 7396) by name. So two people who change different things of one record do not overwrite each
-other's work:
+A change is a merge patch (RFC 7396), keyed by record name. Two people who change different fields of one record therefore do
+not overwrite each other's work:
 
     {"acme/web": {"public": true, "grants": {"dave": null}}, "bob": null}
 
-The caller asks ``rules.decide`` for ``right_for`` on each name first, because a refusal from here tells what a record has. It
-stores the result only if these records have not moved since the snapshot; otherwise it starts again from a newer one.
+The caller first checks ``right_for`` on each name with ``rules.decide``, because errors from this module reveal record
+contents. It stores the result only if these records are unchanged since the snapshot; otherwise it retries with a newer one.
 """
 
 from collections import Counter
@@ -46,14 +46,14 @@ RECORD_BYTES_MAX = 48 * 1024
 TOKENS_MAX = KEYS_MAX = 100
 CHANGED_MAX = 500
 CHANGED_BYTES_MAX = 256 * 1024
-"""Of the records that one request changes: all nodes read them at the same moment."""
+"""Limits the total size of the records that one request changes, because all nodes read them at the same moment."""
 RECORDS_MAX = 100_000
 HOOKS_MAX, MAKER_HOOKS_MAX = 500, 20
-"""Of the cluster, and of one maker."""
+"""The maximum number of hooks per cluster, and per creator."""
 
 Given = TypeVar("Given", Job, Key)
 Changed = dict[str, Record | None]
-"""``None``: the tag is deleted."""
+"""The new records by name. ``None`` deletes the record's tag."""
 
 
 class TokenExists(RecordRefused):
@@ -61,22 +61,22 @@ class TokenExists(RecordRefused):
 
 
 class HookExists(RecordRefused):
-    """A hook of that name exists, whoever has made it."""
+    """A hook of that name exists, possibly created by another account."""
 
 
 class HookAbsent(RecordRefused):
-    """There is no hook of that name, or it is somebody else's."""
+    """There is no hook of that name, or it belongs to another account."""
 
     def __init__(self, name: str) -> None:
         super().__init__(f"there is no hook {name}, or it is not yours")
 
 
 class LoginTaken(RecordRefused):
-    """Says whose it is, which is only for admins of the cluster."""
+    """The login is linked to another account. The message names that account, so only cluster admins may see it."""
 
 
 class KeyTaken(RecordRefused):
-    """S3. The message does not say whose it is."""
+    """The SSH key already has a holder (S3). The message does not name the holder."""
 
     def __init__(self, holder: str) -> None:
         super().__init__("this SSH key is in use already, and a key has one holder: make another one, or ask a cluster admin")
@@ -84,7 +84,7 @@ class KeyTaken(RecordRefused):
 
 
 def edited(access: Snapshot, patch: Mapping[str, object]) -> Changed:
-    """The records that ``patch`` changes, without those that it leaves as they are.
+    """Returns the records that ``patch`` changes, omitting those that stay the same.
 
     Raises:
         RecordRefused, NameRefused: nothing may be changed; the message says what to do.
@@ -113,7 +113,7 @@ def edited(access: Snapshot, patch: Mapping[str, object]) -> Changed:
 def new_hook(
     access: Snapshot, name: HookName, url: str, repos: Sequence[str], by: str, now_ms: int, format_: Format | None = None
 ) -> Hook:
-    """The caller has asked ``rules.decide`` for ``ADMIN`` on all that ``repos`` names. Raises ``RecordRefused``."""
+    """Builds a hook. The caller has checked ``ADMIN`` on ``repos`` with ``rules.decide``. Raises ``RecordRefused``."""
     try:
         hook = Hook(url, tuple(dict.fromkeys(repos)), by, now_ms, format_)
     except ValueError as error:
@@ -145,7 +145,7 @@ def stamped(access: Snapshot, changed: Changed, by: str, *, cluster_admin: bool 
 
 
 def new_keys(access: Snapshot, changed: Changed) -> set[str]:
-    """The fingerprints that get a holder."""
+    """Returns the fingerprints of the SSH keys that the change adds to a record."""
     return {
         key for name, after in changed.items() for key in fingerprints_of(after) - fingerprints_of(access.records.get(name))
     }
@@ -161,7 +161,7 @@ def check_issuers(access: Snapshot, changed: Changed, known: Sequence[str]) -> N
 
 
 def right_for(access: Snapshot, by: Credential, patch: Mapping[str, object]) -> Right:
-    """What a patch needs on each of its names. Any token of an account may revoke itself, with the one that it has replaced."""
+    """Returns the right that a patch needs on each name. An account's token may always revoke itself and its predecessor."""
     held = access.tokens.get(by.sha256)
     if held and access.user(held.holder):
         for names in ([held.name], [held.name, f"{held.name}~"]):
@@ -171,8 +171,8 @@ def right_for(access: Snapshot, by: Credential, patch: Mapping[str, object]) -> 
 
 
 def takes_cluster_admin(access: Snapshot, changed: Changed) -> bool:
-    """Whether ``ADMIN`` on the changed names is not enough: accounts and groups come, go or get power, an account gets a login,
-    a quota changes, a token's secret was not made by this node, or a hook is written, which could name any maker."""
+    """Whether the change needs a cluster admin. It does if it adds or removes an account or group, changes an account's flags,
+    links a login, changes a quota, adds a token that this node did not generate, or writes a hook (which names any creator)."""
     return any(_takes_cluster_admin(access.records.get(name), after) for name, after in changed.items())
 
 
@@ -192,7 +192,7 @@ def _takes_cluster_admin(before: Record | None, after: Record | None) -> bool:
 
 
 def merged(target: object, patch: object) -> object:
-    """RFC 7396."""
+    """Applies a JSON merge patch (RFC 7396)."""
     if not isinstance(patch, dict):
         return patch
     result = dict(target) if isinstance(target, dict) else {}
@@ -226,7 +226,7 @@ def _patched(name: Name, before: Record | None, wish: object) -> Record:
 
 
 def _check(access: Snapshot, changed: Changed) -> None:
-    """What no record shows by itself. Only what is new is checked: it must always be possible to take a right away."""
+    """Checks constraints that span records. Only additions are checked, so that a right can always be revoked."""
     after_all = {**access.records, **changed}
     if len(after_all) > max(RECORDS_MAX, len(access.records)):
         raise RecordRefused(f"more than {RECORDS_MAX} records are not possible")
@@ -256,7 +256,7 @@ def _check_hooks(access: Snapshot, changed: Changed) -> None:
 
 
 def _check_keys(access: Snapshot, changed: Changed) -> None:
-    """S3: a key has one holder, and one name."""
+    """Checks that each SSH key has one holder and one name (S3)."""
     holders: dict[str, list[str]] = {}
     for name, after in changed.items():
         if len(keys_of(after)) > KEYS_MAX:
@@ -281,7 +281,7 @@ def _check_keys(access: Snapshot, changed: Changed) -> None:
 
 
 def _check_links(access: Snapshot, changed: Changed, name: str, subjects: set[tuple[str, str]]) -> None:
-    """A login is one account's."""
+    """Checks that each login is linked to only one account."""
     for issuer, subject in subjects:
         for other in (access.subjects.get((issuer, subject), frozenset()) | changed.keys()) - {name}:
             record = changed[other] if other in changed else access.records.get(other)
@@ -291,7 +291,7 @@ def _check_links(access: Snapshot, changed: Changed, name: str, subjects: set[tu
 
 def _check_size(name: str, record: Record | None) -> None:
     if isinstance(record, User):
-        record = msgspec.structs.replace(record, disabled=True)  # there must be room for that
+        record = msgspec.structs.replace(record, disabled=True)  # leave room to disable the account
     if record is not None and len(encode(record)) > RECORD_BYTES_MAX:
         raise RecordRefused(f"{name} has more than {RECORD_BYTES_MAX} bytes of settings: grant to groups, not to accounts")
     if len(tokens_of(record)) > TOKENS_MAX:

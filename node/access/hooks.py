@@ -1,7 +1,7 @@
-"""A webhook's record: where its events go, of which repositories, and whose rights they have.
+"""A webhook's record: its URL, the repositories that it covers, and the account whose rights it uses.
 
-A URL has to match one strict pattern, so no library can read another host out of it than this file does. Its path may be a
-secret: no message repeats it.
+A URL must match one strict pattern, so that no library can parse a different host from it than this module does. Its path may
+be a secret, so no error message includes it.
 """
 
 import re
@@ -18,7 +18,7 @@ Format = Literal["github", "slack"]
 
 PREFIX = "hook:"
 OPERATOR = "operator"
-"""The maker of a hook that was added with a node's key. No account has this name."""
+"""The creator of a hook that was added with a node's key. No account has this name."""
 ALL = "*"
 
 URL_LENGTH_MAX = 2048
@@ -38,11 +38,11 @@ class Hook(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_default
     repos: tuple[str, ...]
     """``acme/web``, ``acme/*`` or ``*``."""
     by: str
-    """The account that made it, or ``OPERATOR``. The hook hears of a repository only while its maker may read it."""
+    """The account that created it, or ``OPERATOR``. The hook gets a repository's events only while its creator may read it."""
     since: Annotated[int, msgspec.Meta(ge=0, lt=10**14)]
-    """When it was made, in milliseconds since 1970. It tells this hook from an earlier one of its name."""
+    """The creation time, in milliseconds since 1970. It distinguishes this hook from an earlier one with the same name."""
     format: Format | None = None
-    """``None``: gitquorum's own."""
+    """The payload format. ``None`` selects gitquorum's own."""
 
     def __post_init__(self) -> None:
         split_url(self.url)
@@ -54,19 +54,19 @@ class Hook(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_default
 
     @property
     def target(self) -> str:
-        """Scheme, host and port: what ``hook_targets`` lists, and what may be shown of the URL."""
+        """The scheme, host and port. ``hook_targets`` lists these, and only this part of the URL may be shown."""
         return split_url(self.url)[0]
 
 
 def hook_name(text: str) -> HookName:
-    """``hook:ci`` of ``ci``. Raises ``NameRefused``."""
+    """Returns the record name of a hook: ``hook:ci`` for ``ci``. Raises ``NameRefused``."""
     if text != text.lower():
         raise NameRefused("hooks are named in lower case")
     return HookName(PREFIX + check_owner(text))
 
 
 def split_url(url: str) -> tuple[str, str]:
-    """(the target in its one spelling, the path with the query). Raises ``ValueError``."""
+    """Returns the normalized target, and the path with its query. Raises ``ValueError``."""
     found = _URL.fullmatch(url) if len(url) <= URL_LENGTH_MAX else None
     if found is None or int(found["port"] or 0) > 65_535:
         raise ValueError(
@@ -78,7 +78,7 @@ def split_url(url: str) -> tuple[str, str]:
 
 
 def check_pattern(pattern: str) -> str:
-    """What it takes ``admin`` on: a repository, an owner, or ``*`` for the cluster. Raises ``NameRefused``."""
+    """Returns what the pattern requires ``admin`` on: a repository, an owner, or ``*`` (cluster). Raises ``NameRefused``."""
     try:
         if pattern == ALL:
             return pattern
@@ -88,5 +88,5 @@ def check_pattern(pattern: str) -> str:
 
 
 def patterns_of(repository: str) -> tuple[str, ...]:
-    """All that name it."""
+    """Returns all patterns that match the repository."""
     return repository, f"{repository.partition('/')[0]}/*", ALL

@@ -34,7 +34,7 @@ TRASH_DAYS = "trash-days"
 ENABLED_TAG, COMPLETE_TAG = RefName(CLUSTER_PREFIX + ENABLED), RefName(CLUSTER_PREFIX + COMPLETE)
 
 State = Literal["live", "trash", "outpost", "erasing", "erased", "abandoned", "recovering"]
-"""For the last two see ``service/recovery.py``. An abandoned id is neither moved nor restored."""
+"""See ``service/recovery.py`` for the last two states. An abandoned id is neither moved nor restored."""
 Action = Literal["renamed", "trashed", "undeleted", "erased"]
 
 
@@ -47,11 +47,11 @@ class Transition(_Strict, frozen=True):
 
     action: Action
     previous: str
-    """The name before it."""
+    """The name before the transition."""
     by: str
     at_ms: int
     version: int
-    """The version of the list that it was computed from. A higher label in the repository covers it."""
+    """The list version that the transition was computed from. A label with a higher version in the repository covers it."""
     key: str | None = None
     """The client's ``Idempotency-Key``."""
 
@@ -90,7 +90,7 @@ class Outpost(_Strict, frozen=True):
     writes: Writes = "cut-off"
     policy: Policy = "keep-both"
     state: Literal["starting", "active", "removing"] = "starting"
-    """Clients use it only while it is active: after it has got home's refs, and until its removal begins (H11)."""
+    """Clients use the outpost only while it is active: from when it has received home's refs until removal begins (H11)."""
 
 
 class Listing(_Strict, frozen=True):
@@ -99,19 +99,19 @@ class Listing(_Strict, frozen=True):
     nodes: tuple[NodeId, ...]
     """Its first voters."""
     name: str = ""
-    """As its owner spells it. Not stored if it equals the id."""
+    """The name as its owner spells it. It is not stored if it equals the id."""
     state: State = "live"
     placed_by: str = ""
     """The id that decides its placement, if not its own."""
     home: str = ""
     """The region that votes on it, if not the cluster's home region."""
     follows: str = ""
-    """The id that its first name led to before."""
+    """The id that its first name previously resolved to."""
     last: Transition | None = None
     pending: bool = False
-    """N5: the label for ``last`` may be missing. Until it is written, the previous name stays reserved."""
+    """Whether the label for ``last`` may be missing. Until it is written, the previous name stays reserved (N5)."""
     settings: RepositoryRecord | None = None
-    """Kept while it is in the trash."""
+    """The repository's settings, kept here while it is in the trash."""
     until_ms: int = 0
     """When it is erased, if it is in the trash."""
     outposts: tuple[Outpost, ...] = ()
@@ -132,24 +132,24 @@ class Listing(_Strict, frozen=True):
 
 
 class Entry(_Strict, frozen=True):
-    """What one ``owner/name`` means as an id, and as a name."""
+    """The list entry for one ``owner/name``, which can be both an id and a name."""
 
     listing: Listing | None = None
     leads_to: str = ""
-    """The id behind this name, if it is another one."""
+    """The id that this name resolves to, if it differs from the name."""
     revision: int = 0
     """Rises with each write, so that a compare-and-set never mistakes a later value for an earlier one."""
 
 
 @dataclass(frozen=True, slots=True)
 class Resolved(RepositoryName):
-    """What a client's name leads to: the repository's present name, with its id as ``key``."""
+    """A resolved name: the repository's current name, with its id as ``key``."""
 
     id: RepoId
     asked: RepositoryName
-    """Refusals repeat only this, because the present name may be private."""
+    """The name that the client gave. Errors mention only this name, because the current one may be private."""
     unconfirmed: bool = False
-    """The name may lead elsewhere by now, and no majority could be asked."""
+    """Whether the name may since have moved to another repository, and no majority was reachable to confirm it."""
     has_outposts: bool = False
     outpost: Outpost | None = None
     """The outpost that serves this request. ``id`` is then its id."""
@@ -160,7 +160,7 @@ class Resolved(RepositoryName):
 
 @dataclass(frozen=True, slots=True)
 class Lists:
-    """Both kinds of records at one version."""
+    """The repository entries and the cluster records at one version."""
 
     entries: Table[str, Entry] = field(default_factory=Table)
     cluster: Mapping[str, bytes] = field(default_factory=dict)
@@ -168,7 +168,7 @@ class Lists:
     complete: bool = False
 
     def updated(self, blobs: Mapping[RefName, bytes | None]) -> "Lists":
-        """With the tags that changed; ``None`` deletes. Raises ``ValueError`` for an entry that cannot be read."""
+        """Returns a copy with the changed tags applied; ``None`` deletes. Raises ``ValueError`` for an unreadable entry."""
         decode = cache(_ENTRY.decode)
         entries: dict[str, Entry | None] = {}
         records: dict[str, bytes | None] = {**self.cluster}
@@ -185,7 +185,7 @@ class Lists:
 
     @property
     def founders(self) -> VoterSet:
-        """Only if ``enabled``."""
+        """The founding members. Available only if ``enabled``."""
         return VoterSet.of(msgspec.json.decode(self.cluster[ENABLED]))
 
     @property
@@ -193,12 +193,12 @@ class Lists:
         return int(self.cluster.get(TRASH_DAYS, 0))
 
     def get(self, repository: str) -> Listing | None:
-        """By id."""
+        """Returns the listing with this id."""
         listing: Listing | None = self.entries.get(repository, NO_ENTRY).listing
         return listing if listing is None or listing.name else replace(listing, name=repository)
 
     def id_of(self, name: str) -> RepoId:
-        """Where a present or former name leads. Any other name leads to itself."""
+        """Returns the id that a current or former name resolves to. Any other name resolves to itself."""
         key = name.lower()
         return RepoId(self.entries.get(key, NO_ENTRY).leads_to or key)
 
@@ -208,11 +208,11 @@ class Lists:
         return (listing.name or repository) if listing else (default or repository)
 
     def shown(self, register: Register) -> str:
-        """The name for people. ``Register.name`` is the folder's."""
+        """Returns the display name. ``Register.name`` is the name of the folder."""
         return self.name_of(self.home_id(register.repository), register.name)
 
     def home_id(self, repository: str) -> RepoId:
-        """The repository that an outpost stands for. Any other id stands for itself."""
+        """Returns the id of an outpost's home. Any other id is returned unchanged."""
         listing = self.entries.get(repository, NO_ENTRY).listing if self.enabled else None
         return RepoId((listing and listing.outpost_of) or repository)
 
@@ -222,7 +222,7 @@ class Lists:
         return next((each for each in home.outposts if each.id == repository), None) if home else None
 
     def named(self, register: Register) -> RepositoryName:
-        """As ``resolve`` would return it for its present name."""
+        """Returns what ``resolve`` would return for the repository's current name."""
         name = RepositoryName.parse(self.shown(register))
         return Resolved(name.owner, name.name, register.repository, name) if self.enabled else name
 
@@ -237,7 +237,7 @@ class Lists:
         return listing.state == "live" if listing else not self.complete or repository == REGISTER.key
 
     def subject(self, repository: str) -> RepoId:
-        """N4: the name whose rights apply to an id. A deleted repository has only its owner's: its name may be in use again."""
+        """Returns the name whose rights apply to an id (N4). If deleted, only its owner's apply: the name may be reused."""
         listing = self.entries.get(repository, NO_ENTRY).listing
         if listing and listing.outpost_of:
             return self.subject(listing.outpost_of)
@@ -245,7 +245,7 @@ class Lists:
         return name if listing is None or listing.state == "live" else RepoId(f"{name.partition('/')[0]}/")
 
     def resolve(self, name: RepositoryName) -> RepositoryName:
-        """By this version alone. Requests go through ``Access.resolve``, which knows when to ask for a newer one."""
+        """Resolves a name at this version only. Requests use ``Access.resolve``, which fetches a newer version if needed."""
         if not self.enabled:
             return name
         asked = asked_of(name)
@@ -274,7 +274,7 @@ def is_right(tag: str) -> bool:
 
 
 def entry_tag(key: str) -> RefName:
-    """No part of a ref name may begin with a dot, and no ref may end in one."""
+    """Returns the tag of an entry. Dots are escaped, because no part of a ref may begin with one and no ref end in one."""
     escaped = key.replace("/.", "/%2E")
     return RefName(ENTRY_PREFIX + (escaped[:-1] + "%2E" if escaped.endswith(".") else escaped))
 

@@ -1,4 +1,4 @@
-"""What a change of ``gitquorum/access`` did: each record before and after.
+"""Describes a change of ``gitquorum/access`` as the state of each record before and after.
 
 The changes are the register's history, and old records stay in its packs. The caller has read them.
 """
@@ -18,17 +18,17 @@ class RecordChange(NamedTuple):
     """One record, changed by one person."""
 
     version: int
-    """Of ``gitquorum/access``. Several records can change together."""
+    """The version of ``gitquorum/access``. Several records can change in one version."""
     at_ms: int
     actor: str
     node: NodeId
-    """That took the request."""
+    """The node that received the request."""
     name: Name
     before: Record | None
-    """``None``: there was none."""
+    """The previous record, or ``None`` if there was none."""
     after: Record | None
     problem: str = ""
-    """Why one of them is not known here; or empty."""
+    """Why ``before`` or ``after`` cannot be read on this node, or empty."""
 
 
 def updates_of(change: Change) -> Iterator[RefUpdate]:
@@ -36,7 +36,7 @@ def updates_of(change: Change) -> Iterator[RefUpdate]:
 
 
 def blobs_of(change: Change) -> set[Oid]:
-    """What ``changes_of`` needs."""
+    """Returns the ids of the blobs that ``changes_of`` needs."""
     return {oid for update in updates_of(change) for oid in (update.old, update.new)} - {ZERO_OID}
 
 
@@ -54,7 +54,7 @@ def changes_of(change: Change, blobs: Mapping[Oid, bytes]) -> Iterator[RecordCha
 
 
 def holder_of(actor: str) -> str:
-    """``ada`` of ``ada/laptop``, ``acme/web`` of ``acme/web/ci``."""
+    """Returns the holder of a credential: ``ada`` for ``ada/laptop``, ``acme/web`` for ``acme/web/ci``."""
     return actor.rpartition("/")[0]
 
 
@@ -66,7 +66,7 @@ def concerns(change: RecordChange, account: str) -> bool:
 
 
 def makers_of(change: RecordChange) -> set[str]:
-    """Of a hook, before and after."""
+    """Returns the creators of a hook before and after the change."""
     return {record.by for record in (change.before, change.after) if isinstance(record, Hook)}
 
 

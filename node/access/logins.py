@@ -1,6 +1,6 @@
 """Company logins and CI jobs: JWTs that an issuer has signed for this cluster (RFC 7519), checked as RFC 8725 advises.
 
-The caller brings the issuer's keys and the time. Nothing in a JWT chooses how it is checked, but for the name of the key.
+The caller supplies the issuer's keys and the time. Apart from its key id, a JWT has no influence on how it is checked.
 """
 
 import json
@@ -13,31 +13,31 @@ from cryptography.exceptions import UnsupportedAlgorithm
 from node.access.rules import Credential, Login
 
 ALGORITHMS = frozenset(["RS256", "RS384", "RS512", "PS256", "PS384", "PS512", "ES256", "ES384", "ES512", "EdDSA"])
-"""All have a private key: what an issuer publishes signs nothing."""
+"""Only asymmetric algorithms are allowed, so the keys that an issuer publishes cannot be used to sign."""
 LIFETIME_S_MAX = 24 * 3600 + 600
 """A JWT cannot be revoked, so a user who leaves the company stays signed in for up to this long. A day and ten minutes:
 Entra backdates the 24-hour tokens of managed identities by five minutes."""
 CLOCKS_S = 60
-"""What two clocks may differ by."""
+"""The tolerated clock skew."""
 
 Keys = Mapping[str, jwt.PyJWK]
-"""By key id; empty for a key that has none."""
+"""An issuer's keys by key id. A key without an id is stored under the empty string."""
 
 
 class Claimed(NamedTuple):
-    """What a JWT says before anything is checked."""
+    """The unverified issuer and key id of a JWT."""
 
     issuer: object
     key_id: str
 
 
 def is_jwt(secret: str) -> bool:
-    """No other credential has dots."""
+    """Recognizes a JWT by its dots, which no other credential contains."""
     return secret.count(".") == 2
 
 
 def claimed(secret: str) -> Claimed | None:
-    """``None`` if it is no JWT."""
+    """Reads the issuer and key id without verifying them. Returns ``None`` if the secret is not a JWT."""
     try:
         parts = jwt.decode_complete(secret, options={"verify_signature": False})
     except (jwt.PyJWTError, ValueError, RecursionError):
@@ -46,7 +46,7 @@ def claimed(secret: str) -> Claimed | None:
 
 
 def usable(key_set: Iterable[Mapping[str, Any]]) -> Keys:
-    """Each key is read by itself: an issuer may have some that this library does not know."""
+    """Returns the usable signing keys. Each is parsed separately, because an issuer may publish unsupported key types."""
     keys = {}
     for each in key_set:
         try:
@@ -59,7 +59,7 @@ def usable(key_set: Iterable[Mapping[str, Any]]) -> Keys:
 
 
 def credential(secret: str, name: str, url: str, audience: str, key: jwt.PyJWK, now_s: int) -> Credential:
-    """What a JWT stands for that claims to come from the issuer ``name``, at ``url``."""
+    """Verifies a JWT that claims to come from the issuer ``name`` at ``url``, and returns its credential."""
     try:
         claims = jwt.decode(
             secret,
@@ -70,7 +70,7 @@ def credential(secret: str, name: str, url: str, audience: str, key: jwt.PyJWK, 
             options={
                 "require": ["iss", "aud", "sub", "iat", "exp"],
                 "enforce_minimum_key_length": True,
-                "verify_iat": False,  # by this machine's clock; see below
+                "verify_iat": False,  # the library would use the system clock; checked below
                 "verify_nbf": False,
                 "verify_exp": False,
             },
@@ -91,7 +91,7 @@ def credential(secret: str, name: str, url: str, audience: str, key: jwt.PyJWK, 
 
 
 def _out_of_time(claims: Mapping[str, Any], now_s: int) -> str:
-    """Written so that a time which is no number, such as NaN, is refused."""
+    """Returns why the JWT's times are invalid, or empty. The comparisons are written so that NaN is refused."""
     made, ends, begins = claims["iat"], claims["exp"], claims.get("nbf", claims["iat"])
     if not all(type(time) in (int, float) for time in (made, ends, begins)):
         return "has times that are no numbers: sign in again"

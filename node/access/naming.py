@@ -4,8 +4,8 @@
       ▲ ◀─undeleted───┘                    ▲
       └──────────────erased────────────────┘
 
-N4: a name, its settings and the hooks that name it move in one write. Each transition leaves the listing ``pending`` until
-``finished`` follows its label (N5).
+A name, its settings and the hooks that refer to it move in one write (N4). Each transition leaves the listing ``pending`` until
+its label is written and ``finished`` is applied (N5).
 """
 
 import dataclasses
@@ -22,7 +22,7 @@ from node.protocol.ids import RefName, RepoId
 from node.protocol.names import RepositoryName
 
 Tags = dict[RefName, bytes | None]
-"""New contents; ``None`` deletes."""
+"""The new contents of tags. ``None`` deletes a tag."""
 
 SEGMENT_MAX = 64
 DAY_MS = 86_400_000
@@ -43,8 +43,8 @@ class Unfinished(Exception):
 
 
 def created(access: Snapshot, name: RepositoryName, listing: Listing, suffix: str, *, reuse: bool = True) -> Tags:
-    """N1. The new repository inherits no settings. With ``reuse`` it continues the id, voters and versions of an erased one
-    of its name. Raises ``NameTaken`` and ``Unfinished``."""
+    """Lists a new repository (N1), which inherits no settings. With ``reuse`` it continues the id, voters and versions of an
+    erased repository of the same name. Raises ``NameTaken`` and ``Unfinished``."""
     lists, repository = access.lists, name.key
     _check_free(lists, name)
     reuse &= lists.home_id(name.key) == name.key
@@ -70,7 +70,7 @@ def renamed(access: Snapshot, repository: RepoId, name: RepositoryName, step: Tr
     settings = _carried(_settings(access, before), before, name, keep_access=keep_access)
     after = dataclasses.replace(access, records={**access.records, name.key: settings or RepositoryRecord()})
     for hook_name, hook in access.hooks.items():
-        # A hook shows the new name to its maker, who may have no right to know it.
+        # A hook reveals the new name to its creator, who may have no right to know it.
         if before.key in hook.repos and (hook.by == OPERATOR or any(rights(after, hook.by, name.key))):
             repos = dict.fromkeys(name.key if each == before.key else each for each in hook.repos)
             tags[tag_of(hook_name)] = encode(replace(hook, repos=tuple(repos)))
@@ -78,9 +78,9 @@ def renamed(access: Snapshot, repository: RepoId, name: RepositoryName, step: Tr
 
 
 def deleted(access: Snapshot, repository: RepoId, step: Transition) -> Tags:
-    """Into the trash, which removes its outposts, or for good (N6). Raises ``Unfinished`` and ``RecordRefused``."""
+    """Trashes a repository, which removes its outposts, or erases it (N6). Raises ``Unfinished`` and ``RecordRefused``."""
     before = _settled(access.lists, repository)
-    if before.outposts and step.action == "erased":  # H11
+    if before.outposts and step.action == "erased":  # their pushes must reach home first (H11)
         regions = ", ".join(each.region for each in before.outposts)
         undelete = "undelete it, and " * (before.state == "trash")
         raise RecordRefused(f"its outposts ({regions}) may have pushes that are not home: {undelete}remove them first")
@@ -95,7 +95,7 @@ def deleted(access: Snapshot, repository: RepoId, step: Transition) -> Tags:
 
 
 def undeleted(access: Snapshot, repository: RepoId, name: RepositoryName, step: Transition) -> Tags:
-    """Keys and tokens that have found another holder meanwhile stay there. Raises ``NameTaken`` and ``Unfinished``."""
+    """Restores a repository from the trash, except keys and tokens now held elsewhere. Raises ``NameTaken``, ``Unfinished``."""
     before = _settled(access.lists, repository)
     _check_free(access.lists, name)
     after = replace(before, name=str(name), state="live", settings=None, until_ms=0, last=step, pending=True)
@@ -105,12 +105,12 @@ def undeleted(access: Snapshot, repository: RepoId, name: RepositoryName, step: 
         tokens = {label: token for label, token in settings.tokens.items() if token.sha256 not in access.tokens}
         tags[tag_of(name.key)] = encode(replace(settings, keys=keys, tokens=tokens))
         if keys:
-            tags[KEYS_TAG] = f"{repository} {step.version}".encode()  # S3
+            tags[KEYS_TAG] = f"{repository} {step.version}".encode()  # serializes key additions (S3)
     return tags
 
 
 def finished(lists: Lists, repository: RepoId, step: Transition) -> Tags:
-    """After the label of ``step``, and after the deletion if it erases. Empty if another node was faster."""
+    """Completes ``step`` after its label, and after the deletion if it erases. Returns no tags if another node did so first."""
     listing = lists.get(repository)
     if listing is None or not listing.pending or listing.last != step:
         return {}
@@ -120,7 +120,7 @@ def finished(lists: Lists, repository: RepoId, step: Transition) -> Tags:
 
 
 def listed(lists: Lists, repository: RepoId, listing: Listing) -> Tags:
-    """Stores a listing. If it is live, its name leads to it."""
+    """Stores a listing. If the repository is live, its name resolves to it."""
     stored = replace(listing, name="") if listing.name == repository else listing
     entries = {repository: replace(_next(lists, repository), listing=stored)}
     if listing.state == "live":
@@ -130,7 +130,7 @@ def listed(lists: Lists, repository: RepoId, listing: Listing) -> Tags:
 
 
 def touched(lists: Lists, name: str) -> Tags:
-    """Goes with a change of a repository's settings, so that it conflicts with a concurrent rename or deletion (N4)."""
+    """Rewrites the entry along with a change of settings, so that this conflicts with a concurrent rename or deletion (N4)."""
     repository = lists.holder(name)
     return {entry_tag(repository): msgspec.json.encode(_next(lists, repository))} if repository else {}
 
@@ -163,7 +163,7 @@ def _settings(access: Snapshot, listing: Listing) -> RepositoryRecord | None:
 def _carried(
     settings: RepositoryRecord | None, before: Listing, name: RepositoryName, *, keep_access: bool
 ) -> RepositoryRecord | None:
-    """What the previous owner has granted does not pass to another one."""
+    """Returns the settings to keep under the new name. Access granted by the previous owner does not pass to a new owner."""
     if settings is None or keep_access or before.key.partition("/")[0] == name.owner_id:
         return settings
     return replace(settings, grants={}, tokens={}, keys={}, jobs={})

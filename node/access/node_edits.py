@@ -54,15 +54,15 @@ def invite(nodes: NodeList, node: NodeId, invitation: Invitation, now_s: int) ->
 
 
 def activate(nodes: NodeList, node: NodeId) -> NodeList:
-    """A joining or gone node has been reached."""
+    """Marks a joining or gone node as active, after it has been reached."""
     if node not in nodes.having("joining", "gone"):
         return nodes
     return replace(_in_state(nodes, node, "active"), invitations=_without(nodes.invitations, node))
 
 
 def mark_gone(nodes: NodeList, node: NodeId) -> NodeList:
-    """Only if other nodes of its region can take its copies, and only one there at a time: a failed switch must not fill the
-    remaining disks."""
+    """Marks a node as gone, if other nodes of its region can take its copies. Only one node per region can be gone at a time,
+    so that a failed network switch does not fill the remaining disks."""
     region = nodes.region_of(node)
     active, needed = nodes.within(region, "active"), nodes.replicas if region == nodes.home else max(1, nodes.read_replicas)
     if node not in active or nodes.within(region, "gone") or needed is None or len(active) <= needed:
@@ -78,7 +78,7 @@ def drain(nodes: NodeList, node: NodeId) -> NodeList:
 
 
 def _check_home_can_spare(nodes: NodeList, node: NodeId, change: str) -> None:
-    """Other regions may shrink to nothing: their repositories then move to the home region."""
+    """Checks that the home region keeps enough nodes. Other regions may become empty: their repositories then move home."""
     active, needed = nodes.within(nodes.home, "active"), nodes.replicas or ACTIVE_MIN
     if node in active and len(active) <= needed:
         raise NodeChangeRefused(
@@ -106,7 +106,7 @@ def remove(nodes: NodeList, node: NodeId) -> NodeList:
 
 
 def update(nodes: NodeList, node: NodeId, record: NodeRecord) -> NodeList:
-    """The state stays as it is."""
+    """Replaces a node's record, but keeps its state."""
     _check(nodes, node, record)
     if record.region not in ("", nodes.home):
         _check_home_can_spare(nodes, node, f"taking {node} out of the home region ({nodes.home})")
@@ -127,7 +127,7 @@ def set_read_replicas(nodes: NodeList, count: int) -> NodeList:
 
 
 def set_home(nodes: NodeList, region: str) -> NodeList:
-    """The name of another region moves the home there. While there is no other, a new name renames the home region."""
+    """Makes another region the home region. If there is no other region, a new name renames the home region."""
     _check_region(region)
     if region == nodes.home:
         return nodes
@@ -142,7 +142,7 @@ def set_home(nodes: NodeList, region: str) -> NodeList:
 
 
 def check_known(nodes: NodeList, region: str, advice: str) -> None:
-    """In a cluster that has several regions, a name that is none of them is probably mistyped."""
+    """Refuses an unknown region name in a cluster with several regions, because it is probably mistyped."""
     records = (*nodes.nodes.values(), *(each.record for each in nodes.invitations.values()))
     known = {record.region or nodes.home for record in records}
     if region and len(known) > 1 and region not in known:

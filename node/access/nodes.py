@@ -29,7 +29,7 @@ class NodeRecord(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_d
     zone: str = ""
     weight: float = 1.0
     region: str = ""
-    """Empty: the cluster's home region."""
+    """The node's region. Empty means the cluster's home region."""
     former_urls: tuple[str, ...] = ()
     """Addresses that an operator has replaced. A ``members`` setting that still has one of them is overridden."""
 
@@ -41,7 +41,7 @@ class Invitation(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """Permission for one machine to join, once."""
 
     record: NodeRecord
-    """Without a key, which the machine makes itself."""
+    """The future node's record. It has no key, because the machine generates its own."""
     public_key: str
     """The private half is in the text that ``node add`` prints."""
     expires_at_s: int
@@ -56,7 +56,7 @@ class NodeList(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_def
     founders: tuple[NodeId, ...]
     """The first voters of ``gitquorum/access``, and of every repository that is older than the list."""
     replicas: int | None = None
-    """``None``: all active nodes."""
+    """The number of voters per repository. ``None`` means all active nodes."""
     invitations: Mapping[NodeId, Invitation] = {}
     home: str = UNNAMED_HOME
     """The region that votes on ``gitquorum/access``, and on every repository that names no other."""
@@ -76,7 +76,7 @@ class NodeList(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_def
     def supersedes(self, other: "NodeList") -> bool:
         """Whether this is a later list of the same cluster (I5).
 
-        The higher version holds, unless it lacks a member: a founder that was rolled back may have raised its version since.
+        The higher version wins, unless it lacks a member: a founder that was rolled back may have raised its version since.
         """
         return not other.has_admitted_more(self) and (self.version > other.version or self.has_admitted_more(other))
 

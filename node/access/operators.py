@@ -1,5 +1,5 @@
-"""An operator is any user who can read a node's private key. Operators need no record, no quorum and no broker, so this is the
-way in before the first account, and after the last token is lost.
+"""An operator is any user who can read a node's private key. Operators need no record, quorum or broker, so they have access
+before the first account exists and after the last token is lost.
 
 The key signs a secret that is valid for some minutes, on one node or on all. Commands send each node its own secret, so a
 process that listens on the port of a stopped node gets nothing that works elsewhere. The secret grants nothing new: the key's
@@ -16,22 +16,22 @@ from node.protocol.names import NameRefused, check_node_id
 
 PREFIX = "gqo_"
 VALID_S = 600
-"""Between two clocks, in either direction."""
+"""How far a secret's timestamp may be from the node's clock, in either direction."""
 LENGTH_MAX = 512
 
 PAGE = NodeId(":page")
-"""In place of a node: the secret is for the form of the page, on any node, and for nothing else. No node has this id."""
+"""The recipient of a secret that is valid only for the web UI's sign-in form, on any node. No node has this id."""
 PAGE_VALID_S = 60
 
 
 def secret(cluster: str, node: NodeId, now_s: int, sign: Callable[[bytes], bytes], to: str = "") -> str:
-    """A new one. ``sign`` is the key of ``node``; ``to`` is the one node that takes it, or empty for all."""
+    """Creates a secret. ``sign`` uses the key of ``node``; ``to`` is the only node that accepts it, or empty for all."""
     signature = sign(_statement(cluster, node, now_s, to))
     return PREFIX + urlsafe_b64encode(b"%b %d %b %b" % (node.encode(), now_s, to.encode(), signature)).decode()
 
 
 def credential(text: str, cluster: str, me: NodeId, now_s: int, verify: Callable[[NodeId, bytes, bytes], bool]) -> Credential:
-    """What a secret that begins with ``PREFIX`` stands for on ``me``. ``verify`` says whether a node has signed something."""
+    """Returns the credential of a secret that begins with ``PREFIX``, as seen by ``me``. ``verify`` checks a signature."""
     try:
         if len(text) > LENGTH_MAX:
             raise ValueError("too long")

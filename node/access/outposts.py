@@ -32,12 +32,12 @@ def changed(lists: Lists, home: RepoId, outpost: Outpost) -> Tags:
 
 
 def erased(access: Snapshot, home: RepoId, outpost: Outpost, step: Transition) -> Tags:
-    """``transitions.py`` then deletes it like any other repository (N6)."""
+    """Starts erasing an outpost. ``transitions.py`` then deletes it like any other repository (N6)."""
     return _with(access.lists, home, outpost.region) | naming.deleted(access, outpost.id, step)
 
 
 def abandoned(lists: Lists, home: RepoId, outpost: Outpost) -> Tags:
-    """Needs none of its voters. If they return, its folders stay on their disks."""
+    """Abandons an outpost, which needs none of its voters. If they return, its folders stay on their disks."""
     own = lists.get(outpost.id)
     assert own is not None, "both listings are written together"
     return _with(lists, home, outpost.region) | naming.listed(lists, outpost.id, replace(own, state="abandoned"))

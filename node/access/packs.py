@@ -1,4 +1,4 @@
-"""A git pack of some records, as a client would push it."""
+"""Builds a git pack of records, as a client would push it."""
 
 from collections.abc import Collection, Mapping
 from io import BytesIO
@@ -11,7 +11,7 @@ from node.protocol.ids import Oid
 
 
 def packed(contents: Collection[bytes]) -> tuple[bytes, Mapping[bytes, Oid]]:
-    """(the pack, the object names by content)."""
+    """Returns the pack, and the object id of each content."""
     blobs = {content: Blob.from_string(content) for content in contents}
     pack = BytesIO()
     write_pack_objects(pack, list(blobs.values()), DEFAULT_OBJECT_FORMAT, deltify=False)

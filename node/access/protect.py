@@ -1,7 +1,7 @@
 """Protected refs: who may push to a branch, rewind it, delete it or move a tag.
 
-All rules that match a ref must allow its update, so one more rule never opens anything. There is no way around them: an admin
-changes the rule first, and history shows that. A token or key that is limited to some refs is one more rule.
+All rules that match a ref must allow its update, so adding a rule never grants anything. Rules cannot be bypassed: an admin
+must change the rule first, which history records. A token or key that is limited to some refs acts as another rule.
 """
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
@@ -17,15 +17,15 @@ from node.protocol.names import STANDARD_NAMESPACES
 from node.protocol.refs import Ref
 
 ALWAYS = {"HEAD": Protection(), "refs/tags/*": Protection()}
-"""Every repository has these rules. One of its own for the same pattern replaces them."""
+"""The default rules of every repository. A repository's own rule for the same pattern replaces the default."""
 
 
 class RefusedUpdates(NamedTuple):
-    """By ref, why its update is refused."""
+    """The reason why each ref's update is refused."""
 
     anyway: dict[RefName, str]
     if_rewound: dict[RefName, str]
-    """Only if the new value does not descend from the old one, which git has to say."""
+    """Updates that are refused only if the new value does not descend from the old one, which git must determine."""
 
 
 def refused(
@@ -36,11 +36,11 @@ def refused(
     updates: Iterable[RefUpdate],
     refs: Mapping[RefName, Ref] = MappingProxyType({}),
 ) -> RefusedUpdates:
-    """Validates the updates of a client that has the right to push. ``head`` is the default branch; ``refs`` exist."""
+    """Validates the updates of a client that may push. ``head`` is the default branch, and ``refs`` are the existing refs."""
     rules, has = {**ALWAYS, **access.repository(repository).protect}, right_of(access, who, repository)
 
     def barred(how: str, allowed: Mapping[str, Sequence[str]]) -> Callable[[RefName], str]:
-        """Says of a ref why a rule refuses this client, or nothing."""
+        """Returns a function that gives the reason why a rule refuses this client a ref, or an empty string."""
         return _by_pattern(
             {
                 covered: _needs(how, names, who)
@@ -82,7 +82,7 @@ def refused(
 
 
 def full_pattern(pattern: str) -> str:
-    """``release/*`` means branches."""
+    """Expands a short pattern, such as ``release/*``, to a pattern of branches."""
     return pattern if pattern == "HEAD" or pattern.startswith("refs/") else f"refs/heads/{pattern}"
 
 
@@ -113,7 +113,7 @@ def _is(access: Snapshot, who: Who, has: Right, name: str) -> bool:
 
 
 def _by_pattern(reasons: Mapping[str, str]) -> Callable[[RefName], str]:
-    """Looks up prefixes, once for each length that they have: a push may have 25,000 refs."""
+    """Returns a lookup of a ref's reason. It tries each prefix length only once, because a push may have 25,000 refs."""
     lengths = {len(pattern) - 1 for pattern in reasons if pattern.endswith("*")}
 
     def reason(ref: RefName) -> str:

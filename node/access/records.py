@@ -1,7 +1,7 @@
-"""The records of ``gitquorum/access``: accounts, groups, webhooks, and what is set for repositories.
+"""The records of ``gitquorum/access``: accounts, groups, webhooks, and repository settings.
 
-A record is a tag that points to a JSON blob. It has the name of what it describes: ``ada``, ``acme``, ``acme/web`` or
-``hook:ci``. A node reads only what it knows completely, because a field that it ignored could be one that forbids something.
+A record is a tag that points to a JSON blob. It is named after what it describes: ``ada``, ``acme``, ``acme/web`` or
+``hook:ci``. A node rejects a record with unknown fields, because an ignored field could be one that forbids something.
 """
 
 from collections import Counter
@@ -46,14 +46,14 @@ RESERVED = frozenset(
 """No account or group has these names: they mean something else in records, in history or in addresses."""
 
 KEYS_TAG = RefName("refs/tags/keys")
-"""Not a record. S3: every change that adds an SSH key moves this tag, so that no key gets two holders."""
+"""A tag that is not a record. Every change that adds an SSH key moves it, so that no key gets two holders (S3)."""
 
 
 RULES_MAX = 100
-"""Protected patterns of one repository: every node reads them with the record."""
+"""The maximum number of protected patterns per repository. Every node reads them with the record."""
 
 SUBJECT_MAX = 1024
-"""Characters. GitHub's have the names of repository, branch and environment."""
+"""The maximum length of a subject, in characters. GitHub's subjects contain the repository, branch and environment names."""
 
 
 class RecordRefused(ValueError):
@@ -65,16 +65,16 @@ class _Strict(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defa
 
 
 class Job(_Strict, frozen=True):
-    """A CI job that may use a repository with what its issuer has signed (``logins.py``)."""
+    """A CI job that may access a repository with a JWT signed by its issuer (``logins.py``)."""
 
     issuer: str
-    """Its name in the nodes' configuration."""
+    """The issuer's name in the nodes' configuration."""
     sub: str
     claims: Mapping[str, str] = {}
-    """What else the issuer must say of the job, word for word."""
+    """Further claims that the job's JWT must contain, with exactly these values."""
     may: Literal["read", "write"] = "write"
     by: str = ""
-    """Who let it in."""
+    """The credential that added the job."""
 
     def __post_init__(self) -> None:
         check_token_name(self.issuer)
@@ -86,7 +86,7 @@ class Protection(_Strict, frozen=True):
 
     push: tuple[str, ...] = ("write",)
     force: tuple[str, ...] = ("admin",)
-    """Rewind or delete them, or move a tag. It takes ``push`` too."""
+    """Who may rewind or delete the refs, or move a tag. This also requires ``push``."""
 
     def __post_init__(self) -> None:
         _check_owners(name for name in (*self.push, *self.force) if name not in ROLES)
@@ -96,7 +96,7 @@ class User(_Strict, frozen=True, tag_field="kind", tag="user"):
     """An account: a person or a bot."""
 
     admin: bool = False
-    """Of the whole cluster."""
+    """Whether the account is a cluster admin."""
     disabled: bool = False
     tokens: Mapping[str, Token] = {}
     keys: Mapping[str, Key] = {}
@@ -111,7 +111,7 @@ class User(_Strict, frozen=True, tag_field="kind", tag="user"):
 
 
 class Group(_Strict, frozen=True, tag_field="kind", tag="group"):
-    """A set of accounts. The role is for repositories that are named under the group."""
+    """A set of accounts. A member's role applies to the repositories that the group owns."""
 
     members: Mapping[str, Role] = {}
     quota_bytes: Quota | None = None
@@ -121,20 +121,20 @@ class Group(_Strict, frozen=True, tag_field="kind", tag="group"):
 
 
 class Removed(_Strict, frozen=True, tag_field="kind", tag="removed"):
-    """Stays for ever: old grants to this name must not pass to a new holder."""
+    """The permanent tombstone of an account or group. It keeps old grants to this name from passing to a new holder."""
 
 
 class RepositoryRecord(_Strict, frozen=True):
-    """What is set for a repository. One without a record has these defaults."""
+    """A repository's settings. A repository without a record has these defaults."""
 
     about: str = ""
     public: bool = False
     archived: bool = False
-    """Takes no pushes."""
+    """Whether the repository refuses pushes."""
     grants: Mapping[str, Role] = {}
-    """By account or group."""
+    """The role of each account or group."""
     protect: Mapping[str, Protection] = {}
-    """By ref, by prefix with ``*``, or for ``HEAD``: the default branch."""
+    """The rules by pattern: a ref, a prefix followed by ``*``, or ``HEAD`` for the default branch."""
     tokens: Mapping[str, Token] = {}
     keys: Mapping[str, Key] = {}
     jobs: Mapping[str, Job] = {}
@@ -156,7 +156,7 @@ class RepositoryRecord(_Strict, frozen=True):
 Record = User | Group | Removed | RepositoryRecord | Hook
 
 Name = OwnerId | RepoId | HookName
-"""Of a record. Only a repository's has a slash."""
+"""The name of a record. Only a repository's name contains a slash."""
 
 
 def tag_of(name: str) -> RefName:
@@ -170,7 +170,7 @@ def name_of(tag: str) -> Name:
     """The reverse of ``tag_of``.
 
     Raises:
-        NameRefused: the tag is no record's.
+        NameRefused: the tag does not name a record.
     """
     folder, _, name = tag.removeprefix("refs/tags/").partition("/")
     name = PREFIX + name if folder == "hook" else name.replace("/%2E", "/.")
@@ -230,13 +230,13 @@ def encode(record: Record) -> bytes:
 
 
 def for_logs(record: Record, *, hashes: bool = False) -> dict[str, Any]:
-    """As JSON, without what opens something: the path of a hook's URL, and the hashes of tokens unless they are asked for."""
+    """Returns the record as JSON without secrets: the path of a hook's URL and, unless requested, the token hashes."""
     shown = as_json(record, hashes=hashes)
     return {**shown, "url": record.target} if isinstance(record, Hook) else shown
 
 
 def as_json(record: Record, *, hashes: bool) -> dict[str, Any]:
-    """Hashes of tokens are for backups by admins of the cluster."""
+    """Returns the record as JSON. Token hashes are included only for backups by cluster admins."""
     shown: dict[str, Any] = msgspec.to_builtins(record)
     if not hashes:
         for token in tokens_of(record):
@@ -245,12 +245,10 @@ def as_json(record: Record, *, hashes: bool) -> dict[str, Any]:
 
 
 def tokens_of(record: Record | None) -> Mapping[str, Token]:
-    """By name."""
     return record.tokens if isinstance(record, User | RepositoryRecord) else {}
 
 
 def keys_of(record: Record | None) -> Mapping[str, Key]:
-    """By name."""
     return record.keys if isinstance(record, User | RepositoryRecord) else {}
 
 
@@ -263,7 +261,7 @@ def fingerprints_of(record: Record | None) -> set[str]:
 
 
 def subjects_of(record: Record | None) -> set[tuple[str, str]]:
-    """(issuer, subject) of all who may sign in by this record."""
+    """Returns the (issuer, subject) pairs that this record allows to sign in."""
     match record:
         case User(links=links):
             return set(links.items())
@@ -273,7 +271,7 @@ def subjects_of(record: Record | None) -> set[tuple[str, str]]:
 
 
 def mentioned(record: Record | None) -> set[str]:
-    """The accounts and groups that get something by this record."""
+    """Returns the accounts and groups that this record grants something to."""
     match record:
         case Group(members=members):
             return set(members)

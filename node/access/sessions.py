@@ -1,4 +1,4 @@
-"""A browser's session: the name of a credential and an end, signed by the node at which somebody signed in.
+"""A browser session: a reference to a credential and an expiry time, signed by the node where the user signed in.
 
 Every node can check it, and none stores it. It names a token by its SHA-256, because browsers send a cookie to all ports of a
 host. The token is looked up at each request like any other, so revoking it ends the session everywhere.
@@ -19,11 +19,11 @@ def lifetime_s(credential: Credential) -> int:
 
 
 def begin(credential: Credential, cluster: str, node: NodeId, now_s: int, sign: Sign) -> str:
-    """The cookie for a token or an operator. ``sign`` is the key of ``node``."""
+    """Returns the session cookie for a token or an operator. ``sign`` uses the key of ``node``."""
     return _FORM.seal((credential.sha256, credential.operator or ""), cluster, node, now_s + lifetime_s(credential), sign)
 
 
 def credential(cookie: str, cluster: str, now_s: int, verify: Verify) -> Credential:
-    """What it names. A cookie that is forged or has ended names nobody."""
+    """Returns the credential that the cookie refers to. A forged or expired cookie yields an anonymous credential."""
     sha256, operator = _FORM.open(cookie, cluster, now_s, verify) or ("", "")
     return Credential(operator=NodeId(operator)) if operator else Credential(sha256)

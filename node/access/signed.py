@@ -1,4 +1,4 @@
-"""Some words and an end, signed by one node. Every node can check them, and none stores them: cookies, and tickets."""
+"""A payload and its expiry time, signed by one node, for cookies and tickets. Any node can verify it, and none stores it."""
 
 from base64 import urlsafe_b64decode, urlsafe_b64encode
 from collections.abc import Callable, Sequence
@@ -15,18 +15,18 @@ Verify = Callable[[NodeId, bytes, bytes], bool]
 
 @dataclass(frozen=True, slots=True)
 class Form:
-    """One use of them. The signature covers ``name``, so no use takes another's."""
+    """One kind of signed payload. The signature covers ``name``, so one kind is never accepted as another."""
 
     name: str
     words: int
 
     def seal(self, words: Sequence[str], cluster: str, node: NodeId, ends_s: int, sign: Sign) -> str:
-        """``sign`` is the key of ``node``. No word has a space."""
+        """Signs and encodes ``words``, which must not contain spaces. ``sign`` uses the key of ``node``."""
         said = " ".join((node, str(ends_s), *words)).encode()
         return urlsafe_b64encode(b"%b %b" % (said, sign(self._statement(cluster, said)))).decode().rstrip("=")
 
     def open(self, text: str, cluster: str, now_s: int, verify: Verify) -> list[str] | None:
-        """The words. ``None``: it is forged, or has ended."""
+        """Returns the signed words, or ``None`` if the text is forged or has expired."""
         try:
             *said, signature = urlsafe_b64decode(text[:LENGTH_MAX] + "==").split(b" ", 2 + self.words)
             node, ends_s, *words = (word.decode("ascii") for word in said)

@@ -1,4 +1,4 @@
-"""All records in memory, as every decision of a node reads them.
+"""An in-memory copy of all access records, on which a node bases every access decision.
 
 A snapshot never changes. A reader can keep using one while the node replaces it with the next.
 """
@@ -31,11 +31,11 @@ Entry = TypeVar("Entry")
 
 _NOTHING_SET = RepositoryRecord()
 _UNREADABLE = RepositoryRecord(archived=True)
-"""Private, and closed to pushes: its record may have protected something."""
+"""The settings used for an unreadable record: private and closed to pushes, because it may have protected something."""
 
 
 class HeldToken(NamedTuple):
-    """A token and its place."""
+    """A token with its holder and name."""
 
     holder: str
     """An account, or a repository."""
@@ -48,24 +48,24 @@ class Snapshot:
     """The records at one version of ``gitquorum/access``."""
 
     records: Mapping[str, Record] = field(default_factory=dict)
-    """By name: ``ada``, ``acme``, ``acme/web``."""
+    """The records by name: ``ada``, ``acme``, ``acme/web``."""
     tokens: Mapping[str, HeldToken] = field(default_factory=dict, repr=False)
-    """By the SHA-256 of the secret, and by nothing else: a public key or a name must never pass as a password."""
+    """The tokens, indexed only by the SHA-256 of the secret: a public key or a name must never pass as a password."""
     subjects: Mapping[tuple[str, str], frozenset[str]] = field(default_factory=dict, repr=False)
-    """By issuer and subject of a login: the records that name it. An index of its own, so a subject is never a password."""
+    """The records that name each (issuer, subject) pair. This is a separate index, so a subject never passes as a password."""
     groups: Mapping[str, Sequence[str]] = field(default_factory=dict, repr=False)
-    """By account: those that it is a member of."""
+    """The groups that each account is a member of."""
     unreadable: Mapping[RefName, str] = field(default_factory=dict)
     """Tags whose records are damaged or come from a newer version, and why. They grant no rights."""
     hooks: Mapping[str, Hook] = field(default_factory=dict, repr=False)
     """Those of ``records`` that are webhooks."""
     keys: Mapping[str, frozenset[str]] = field(default_factory=dict, repr=False)
-    """By the fingerprint of an SSH key: the records that have it. S3: that is one."""
+    """The records that contain each SSH key, by fingerprint. A valid key is in exactly one (S3)."""
     lists: Lists = field(default_factory=Lists, repr=False)
-    """N4: names and rights come from one version."""
+    """The lists at the same version, so that names and rights are consistent (N4)."""
 
     def updated(self, blobs: Mapping[RefName, bytes | None]) -> "Snapshot":
-        """With the tags that changed; ``None``: it was deleted. An empty snapshot with all tags is how a node starts.
+        """Returns a copy with the changed tags applied; ``None`` deletes. At startup, all tags go into an empty snapshot.
 
         Raises:
             ValueError: an entry of the lists cannot be read.
@@ -108,20 +108,20 @@ class Snapshot:
         return record if isinstance(record, User) else None
 
     def admins(self) -> Iterator[str]:
-        """Of the cluster."""
+        """Returns the names of the cluster admins."""
         return (name for name, record in self.records.items() if isinstance(record, User) and record.admin)
 
     def members(self, name: str) -> Mapping[str, str]:
-        """Of a group, with their roles. Any other name has none."""
+        """Returns a group's members with their roles. Any other name has no members."""
         record = self.records.get(name)
         return record.members if isinstance(record, Group) else {}
 
     def repository(self, repository: str) -> RepositoryRecord:
-        """What is set for the repository with this id."""
+        """Returns the settings of the repository with this id."""
         return self.named(self.lists.subject(repository) if self.lists.enabled else repository)
 
     def named(self, name: str) -> RepositoryRecord:
-        """What is set under this name, whether a repository has it or not."""
+        """Returns the settings stored under this name, whether or not such a repository exists."""
         record = self.records.get(name)
         if isinstance(record, RepositoryRecord):
             return record

@@ -1,4 +1,4 @@
-"""People's SSH keys: which ones are taken, and the fingerprint by which a node knows them."""
+"""Users' SSH keys: the accepted key types, and the fingerprint that identifies a key."""
 
 from base64 import b64decode, b64encode
 from datetime import date, datetime
@@ -25,7 +25,7 @@ _MAKE = "make one with: ssh-keygen -t ed25519"
 
 
 class Key(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
-    """What a record keeps of an SSH key."""
+    """An SSH key as stored in a record."""
 
     key: str
     """The line of its ``.pub`` file."""
@@ -33,9 +33,9 @@ class Key(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defaults
     ends: date | None = None
     """The last day on which it works (UTC)."""
     by: str = ""
-    """Who added it, with which token: that person may have the private key."""
+    """The account and token that added the key. That person may have the private key."""
     refs: tuple[str, ...] = ()
-    """It writes only refs that match one of these patterns. Empty: any ref."""
+    """The patterns of the refs that the key may write. Empty means any ref."""
 
     def __post_init__(self) -> None:
         check_limit(self.refs, self.may)
@@ -49,12 +49,12 @@ class Key(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defaults
 
 
 def fingerprint_of(blob: bytes) -> str:
-    """As ``ssh-keygen -l`` prints it."""
+    """Returns the fingerprint as ``ssh-keygen -l`` prints it."""
     return "SHA256:" + b64encode(sha256(blob).digest()).decode().rstrip("=")
 
 
 def fingerprint_of_line(line: str) -> str:
-    """Empty if it has no key."""
+    """Returns the fingerprint of the key in a ``.pub`` line, or an empty string if it has no key."""
     try:
         return fingerprint_of(b64decode(line.split()[1], validate=True))
     except (ValueError, IndexError):
@@ -85,7 +85,7 @@ def _check(line: str) -> None:
 
     try:
         key = load_ssh_public_key(line.encode())
-        # Written in another way, a key would have another fingerprint than its client shows.
+        # A key in a non-canonical encoding would have a different fingerprint than its client shows.
         whole = line.startswith("sk-") or key.public_bytes(Encoding.OpenSSH, PublicFormat.OpenSSH).decode() == line
     except (ValueError, UnsupportedAlgorithm, NotImplementedError):
         whole = False

@@ -1,5 +1,5 @@
-"""A ticket lets git-lfs read, or read and write, one repository for an hour. It names a credential, which is looked up at
-each request like any other. Only the paths of Git LFS take one."""
+"""A ticket lets git-lfs read, or read and write, one repository for an hour. It names a credential, which is looked up at each
+request like any other. Only the Git LFS endpoints accept tickets."""
 
 from node.access.rules import Credential, Right
 from node.access.signed import Form, Sign, Verify
@@ -12,7 +12,7 @@ _FORM = Form("ticket", 5)
 
 
 def issue(by: Credential, repository: RepoId, right: Right, cluster: str, node: NodeId, now_s: int, sign: Sign) -> str:
-    """Empty unless ``by`` is a token, an SSH key or an operator: a ticket must not outlast a login, or another ticket."""
+    """Returns a ticket for a token, SSH key or operator; otherwise empty, as it must not outlast a login or another ticket."""
     if by.only or not (by.sha256 or by.key or by.operator):
         return ""
     words = by.sha256, by.key, by.operator or "", repository, right.name

@@ -18,20 +18,20 @@ MINUTES_MAX = 525_600
 
 
 class Token(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
-    """What a record keeps of a token."""
+    """A token as stored in a record."""
 
     sha256: str
-    """Of the secret."""
+    """The SHA-256 of the secret."""
     may: Literal["read", "write", "all"] = "write"
-    """The most that it allows, and never more than its holder may do. ``all``: settings and other tokens too."""
+    """The token's scope, which never exceeds its holder's rights. ``all`` also covers settings and other tokens."""
     ends: date | None = None
-    """The last day on which it works (UTC); ``None``: it does not end."""
+    """The last day on which it works (UTC), or ``None`` if there is no such day."""
     by: str = ""
-    """Who made it, with which token: that person may know the secret."""
+    """The account and token that created this token. That person may know the secret."""
     expires_at: Annotated[datetime, msgspec.Meta(tz=True)] | None = None
     """The exact end of a lifetime that was given in minutes."""
     refs: tuple[str, ...] = ()
-    """It writes only refs that match one of these patterns. Empty: any ref."""
+    """The patterns of the refs that the token may write. Empty means any ref."""
 
     def __post_init__(self) -> None:
         check_digest(self.sha256)
@@ -58,5 +58,5 @@ def added(name: str, token: Token, old: Token | None, now: datetime) -> dict[str
     if old is not None:
         tomorrow = now.date() + timedelta(days=1)
         tokens[f"{name}~"] = msgspec.structs.replace(old, ends=min(old.ends or tomorrow, tomorrow))
-    # With every field: what a patch leaves out would stay as it was in an earlier token of that name.
+    # Include every field: one that the patch omits would keep its value from an earlier token of that name.
     return {each: msgspec.structs.asdict(kept) for each, kept in tokens.items()}

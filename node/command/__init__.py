@@ -1,4 +1,4 @@
-"""What the ``gitquorum`` command does, one idea per file. ``node.__main__`` parses the command line and calls these.
+"""The implementation of the ``gitquorum`` command. ``node.__main__`` parses the command line and calls these modules.
 
     client       HTTP to a node
     output       progress on stderr, results on stdout, exit codes

@@ -1,4 +1,4 @@
-"""``gitquorum open``: the page in a browser, signed in as operator for an hour. That needs no majority and no account."""
+"""``gitquorum open``: opens the web UI, signed in as operator for an hour. This needs no majority and no account."""
 
 import os
 import sys
@@ -36,7 +36,7 @@ def _has_a_screen() -> bool:
 
 
 def _leading_to(home: Home, address: str) -> str:
-    """The browser gets a private file. On its command line every user of this machine would see the word."""
+    """Writes a private file that redirects to ``address``. On the browser's command line, other users could see the secret."""
     file = home.folder / "open.html"
     write_private_text(file, f'<!doctype html><meta http-equiv="refresh" content="0; url={escape(address)}">\n')
     return file.as_uri()

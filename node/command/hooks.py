@@ -29,7 +29,7 @@ def add(url: str, name: str, receiver: str, repos: Sequence[str], output: Output
         f"  {made['secret']}      (shown once)",
         f"try it: gitquorum hook test {name}",
     ]
-    if format_ == "slack":  # it checks no signatures
+    if format_ == "slack":  # Slack does not check signatures
         lines[:2] = [f"{name} sends messages about {', '.join(made['repos'])} to {made['target']}"]
     output.result(made, "\n".join(lines))
     return made
@@ -46,7 +46,7 @@ def show_list(url: str, output: Output) -> list[dict[str, Any]]:
 
 
 def test(url: str, name: str, output: Output) -> dict[str, Any]:
-    """Raises ``CommandError`` (FAILED) after the result if the receiver did not take the event."""
+    """Raises ``CommandError`` (FAILED) after the result if the receiver did not accept the event."""
     answer = request(url, "POST", f"/hooks/{_checked(name)}/test", timeout_s=TEST_S)
     if not answer.ok:
         raise refuse(answer, f"the hook {name} was not tested")

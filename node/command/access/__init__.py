@@ -1,1 +1,1 @@
-"""Accounts, groups, tokens and rights from the command line: each file changes or shows one kind of them."""
+"""Commands that show and change accounts, groups, tokens and rights, with one module for each kind."""

@@ -1,6 +1,6 @@
 """``gitquorum group add | list | set | remove``: groups, which are sets of accounts with a role each.
 
-The role is for the repositories that are named under the group.
+A member's role applies to the repositories that the group owns.
 """
 
 from collections.abc import Callable
@@ -25,7 +25,7 @@ def add(url: str, name: str, output: Output) -> dict[str, Any]:
 
 
 def show_list(url: str, output: Output) -> list[dict[str, Any]]:
-    """Groups that the caller may edit."""
+    """Lists the groups that the caller may edit."""
     found = [{"group": name, "members": record["members"]} for name, record in _groups(url).items()]
     rows = [(each["group"], ", ".join(f"{name} ({role})" for name, role in each["members"].items())) for each in found]
     output.result(found, table(("group", "members"), rows) if found else "no groups that you may edit")
@@ -38,7 +38,7 @@ def _groups(url: str) -> dict[str, dict[str, Any]]:
 
 
 def set_member(url: str, name: str, member: str, role: str, output: Output) -> dict[str, Any]:
-    """``role``: read, write, admin; or ``none``, which takes the account out. Warns if it was no member."""
+    """Sets a member's role to read, write or admin. ``none`` removes the account, and warns if it was not a member."""
     group, account = owner_name(name), owner_name(member)
     wanted = None if role == "none" else role
     changed = change(url, {group: {"members": {account: wanted}}}, f"{group} is unchanged", look=LOOK)
@@ -49,7 +49,7 @@ def set_member(url: str, name: str, member: str, role: str, output: Output) -> d
 
 
 def remove(url: str, name: str, output: Output, confirm: Callable[[str], bool]) -> dict[str, Any]:
-    """For good: old grants must not pass to others."""
+    """Removes a group permanently. Its name cannot be reused, so that old grants do not pass to others."""
     group = owner_name(name)
     check_kind(url, group, "group")
     left = taken_over(url, group)

@@ -1,4 +1,4 @@
-"""``gitquorum repo job``: CI jobs that use a repository without a token, by what their issuer says of them."""
+"""``gitquorum repo job``: CI jobs that access a repository without a token, identified by their issuer's claims."""
 
 from collections.abc import Sequence
 from typing import Any

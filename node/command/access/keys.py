@@ -18,7 +18,7 @@ from node.text.files import decode, read_limited
 
 
 def read(file: Path) -> str:
-    """The public key in it. Raises ``CommandError`` (USAGE); a private key never leaves this machine."""
+    """Returns the public key in the file. Raises ``CommandError`` (USAGE); a private key never leaves this machine."""
     try:
         with nullcontext(sys.stdin.buffer) if str(file) == "-" else file.open("rb") as opened:
             return public_key(decode(read_limited(opened, "the file"), file, errors="replace"))
@@ -35,7 +35,7 @@ def name_of(file: Path) -> str:
 def add(
     url: str, holder: Holder, name: str, key: str, output: Output, *, may: str, days: int | None, refs: Sequence[str] = ()
 ) -> dict[str, Any]:
-    """The same key may be added again by its name, with other rights or another end."""
+    """Adds a key. The same key may be added again under its name, to change its rights or expiry."""
     try:
         check_token_name(name)
     except NameRefused as error:

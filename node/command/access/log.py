@@ -16,7 +16,7 @@ ONE_OF = {"keys": "key", "members": "member", "grants": "grant", "links": "login
 
 
 def show(url: str, account: str | None, output: Output) -> list[dict[str, Any]]:
-    """Of the records that the caller may edit. ``account``: only what it did, and what was changed about it."""
+    """Shows changes to the records that the caller may edit. ``account`` limits them to those made by or to that account."""
     path: str | None = "/access/log" + (f"?account={quote(owner_name(account))}" if account else "")
     found: list[dict[str, Any]] = []
     while path is not None:
@@ -35,7 +35,7 @@ def show(url: str, account: str | None, output: Output) -> list[dict[str, Any]]:
 
 
 def words(before: Record | None, after: Record | None) -> Iterator[str]:
-    """What became of a record, one setting at a time."""
+    """Describes the change to a record, one setting at a time."""
     if after is None or after.get("kind") == "removed":
         yield "removed"
         return
@@ -53,10 +53,10 @@ def words(before: Record | None, after: Record | None) -> Iterator[str]:
 
 
 def _settings(record: Record) -> dict[str, Any]:
-    """By name. Each entry for a holder or a ref is a separate setting."""
+    """Flattens a record into settings by name. Each entry for a holder or a ref is a separate setting."""
     found: dict[str, Any] = {}
     for name, value in record.items():
-        if name == "tokens":  # without its hash, a token can be as empty as a protection
+        if name == "tokens":  # without its hash, a token can be an empty dict, just like a protection
             found |= {f"token {each}": {"may": "write", **token} for each, token in value.items()}
         elif isinstance(value, dict):
             found |= {f"{ONE_OF.get(name, name)} {each}": setting for each, setting in value.items()}
@@ -66,7 +66,7 @@ def _settings(record: Record) -> dict[str, Any]:
 
 
 def _text(value: Any) -> str:
-    """Without hashes, which say nothing to people. A key is shown by its fingerprint."""
+    """Formats a setting for display. Hashes are omitted, and a key is shown by its fingerprint."""
     match value:
         case bool():
             return "yes" if value else "no"

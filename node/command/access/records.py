@@ -39,7 +39,7 @@ def repository_key(text: str) -> RepoId:
 
 
 def records(url: str) -> dict[str, Record]:
-    """All that the caller may edit, by name."""
+    """Returns all records that the caller may edit, by name."""
     found: dict[str, Record] = {}
     cursor = None
     while True:
@@ -53,7 +53,7 @@ def records(url: str) -> dict[str, Record]:
 
 
 def record(url: str, name: str) -> Record:
-    """What is set for one account, group or repository. Raises ``CommandError`` if the caller may not see it."""
+    """Returns the record of one account, group or repository. Raises ``CommandError`` if the caller may not see it."""
     found = records(url).get(name)
     if found is not None:
         return found
@@ -62,7 +62,7 @@ def record(url: str, name: str) -> Record:
         if who.get("account") == name:
             raise CommandError(f"the token {who['name']} may only revoke itself: for more, use one made with --may all")
         raise CommandError(f"there is no {name}, or you may not see its record: that requires an admin's token", Exit.NOT_FOUND)
-    answer = get(url, f"/repos/{name}/access")  # perhaps nothing is set for it
+    answer = get(url, f"/repos/{name}/access")  # the repository may have no record
     if not answer.ok:
         raise refuse(answer, name)
     present = answer.body.get("repo_id", name).lower()
@@ -70,8 +70,8 @@ def record(url: str, name: str) -> Record:
 
 
 def portions(patch: Record, existing: Mapping[str, Record]) -> Iterator[Record]:
-    """Requests that a node takes, in this order. It reads 64 KiB and 500 records, and changes records of 256 KiB at once.
-    What is in one request happens together, or not at all."""
+    """Splits a patch, in order, into requests within a node's limits: a body of 64 KiB, 500 records, and 256 KiB of changed
+    records. Each request is atomic."""
     portion: Record = {}
     asked = touched = 0
     for name, each in patch.items():
@@ -88,9 +88,10 @@ def portions(patch: Record, existing: Mapping[str, Record]) -> Iterator[Record]:
 
 
 def made_by(url: str, who: str) -> tuple[list[Record], list[str]]:
-    """What an account, or one of its tokens, has made and may know, and still works: (tokens, keys, CI jobs; lines for people).
+    """Returns the valid tokens, keys and CI jobs that an account or one of its tokens created, and lines that describe them.
 
-    An account's own tokens are not among them. What cannot be told is said, and no error: the caller does something urgent."""
+    An account's own tokens are omitted. A failed lookup is reported in the lines and not raised: the caller's task is
+    urgent."""
     try:
         everything = records(url)
     except (CommandError, NodeSilent) as error:
@@ -121,7 +122,7 @@ def _is_by(held: Record, who: str) -> bool:
 
 
 def change(url: str, patch: dict[str, Any], failed: str, *, look: str) -> bool:
-    """Whether anything changed. For errors: ``failed`` says what did not happen, ``look`` is the command that shows it."""
+    """Applies a patch and returns whether anything changed. Errors quote ``failed``, and suggest the command ``look``."""
     answer = write(url, "PATCH", "/access", patch, look=look)
     if answer.status == 404:
         raise CommandError(f"{failed}: there is no such repository, or you may not read it", Exit.NOT_FOUND)
@@ -129,13 +130,13 @@ def change(url: str, patch: dict[str, Any], failed: str, *, look: str) -> bool:
 
 
 def check_kind(url: str, name: str, kind: str) -> None:
-    """Raises ``CommandError`` if a user is taken for a group, or the reverse. A record that is not listed passes: one that the
-    node cannot read can still be removed."""
+    """Raises ``CommandError`` if a user is mistaken for a group, or the reverse. An unlisted record passes, so that a record
+    which the node cannot read can still be removed."""
     found = records(url).get(name, {}).get("kind", kind)
     if found not in (kind, "removed"):
         raise CommandError(f"{name} is a {found}, not a {kind}; see: gitquorum {found} list", Exit.NOT_FOUND)
 
 
 def taken_over(url: str, owner: str) -> list[str]:
-    """The repositories that are named under an account or a group, which may be older than that."""
+    """Returns the repositories under an account's or group's name. They may be older than the account or group."""
     return [repo["repo_id"] for repo in list_repos(url, REPOSITORIES_MAX)[0] if repo["repo_id"].lower().startswith(f"{owner}/")]

@@ -1,4 +1,4 @@
-"""``gitquorum repo grant | access | edit | protect``: who may do what with a repository, and what it is like."""
+"""``gitquorum repo grant | access | edit | protect``: a repository's permissions and settings."""
 
 from collections.abc import Mapping, Sequence
 from fnmatch import fnmatchcase
@@ -13,7 +13,7 @@ from node.command.writes import settled, write
 
 
 def grant(url: str, name: str, who: str, role: str, output: Output) -> dict[str, Any]:
-    """``role``: read, write, admin; or ``none``, which withdraws it. Warns if that does less than it seems to."""
+    """Grants read, write or admin. ``none`` withdraws the grant, and warns if there was none or if other access remains."""
     repository, holder = repository_key(name), owner_name(who)
     wanted = None if role == "none" else role
     missing = wanted is None and holder not in record(url, repository).get("grants", {})
@@ -65,7 +65,7 @@ def edit(url: str, name: str, output: Output, settings: Mapping[str, object], de
 def protect(
     url: str, name: str, pattern: str, output: Output, *, push: Sequence[str], force: Sequence[str], off: bool
 ) -> dict[str, Any]:
-    """``push`` and ``force``: roles, accounts and groups; empty: as it is, or the default of a new rule."""
+    """Sets a rule. ``push`` and ``force`` list roles, accounts and groups; if empty, the current or default value applies."""
     if off and (push or force):
         raise CommandError("--off removes the rule: omit --push and --force", Exit.USAGE)
     repository, refs = repository_key(name), full_pattern(pattern)
@@ -101,7 +101,7 @@ def _overlap(one: str, other: str, head: str) -> bool:
 
 
 def _shown(url: str, name: str, part: str = "") -> dict[str, Any]:
-    """For a warning after a change. Empty, and no error, if it cannot be had: the change is made."""
+    """Fetches details for a warning after a change. Returns nothing on failure, because the change itself has succeeded."""
     try:
         answer = get(url, path_of(repository_name(name)) + part)
     except NodeSilent:

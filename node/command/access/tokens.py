@@ -23,7 +23,7 @@ ACCOUNT_DAYS = 365
 
 @dataclass(frozen=True, slots=True)
 class Holder:
-    """Whose token it is: a repository's, or an account's."""
+    """The repository or account that a token belongs to."""
 
     name: str
     given: bool = True
@@ -31,7 +31,7 @@ class Holder:
 
     @property
     def option(self) -> str:
-        """What to add to a command that is about the same holder."""
+        """The command-line option that selects this holder."""
         return f" --{'repo' if '/' in self.name else 'user'} {self.name}" if self.given else ""
 
 
@@ -64,7 +64,7 @@ def create(
     minutes: int | None = None,
     refs: Sequence[str] = (),
 ) -> dict[str, Any]:
-    """``days``: 0 for ever, ``None``: a year for an account, for ever for a repository."""
+    """Creates a token. With ``days=0`` it never expires. The default is a year for an account, and never for a repository."""
     _check_lifetime(days, minutes)
     if days is None:
         days = 0 if "/" in holder.name else ACCOUNT_DAYS
@@ -76,7 +76,7 @@ def create(
 def rotate(
     url: str, holder: Holder, name: str, output: Output, *, days: int | None, minutes: int | None = None
 ) -> dict[str, Any]:
-    """A new secret with the same name and the same rights. The old one works for another day."""
+    """Issues a new secret with the same name and rights. The old one works for another day."""
     _check_lifetime(days, minutes)
     token = _held(url, holder, name)
     if token.get("expires_at") and days is None and minutes is None:
@@ -100,7 +100,7 @@ def issue(
     minutes: int | None = None,
     refs: Sequence[str] = (),
 ) -> dict[str, Any]:
-    """``POST /tokens``. ``replace``: also if there is one of that name."""
+    """Sends ``POST /tokens``. With ``replace``, an existing token of that name is rotated."""
     option = Holder(holder).option
     body: Record = {"for": holder, "name": name, "may": may, "rotate": replace}
     body |= {"minutes": minutes} if minutes else {"days": days or None}
@@ -123,12 +123,12 @@ def end_of(token: Record) -> str:
 
 
 def expiry_of(token: Record) -> str:
-    """A time or a day. Empty: never."""
+    """Returns the expiry time or day, or an empty string if the token never expires."""
     return token.get("expires_at") or token.get("ends") or ""
 
 
 def scope_of(token: Record) -> str:
-    """Of a token or a key: ``write refs/heads/bot/*``."""
+    """Formats the scope of a token or a key, such as ``write refs/heads/bot/*``."""
     return " ".join((token.get("may", "write"), *token.get("refs", ())))
 
 
@@ -142,9 +142,9 @@ def show_list(url: str, holder: Holder, output: Output) -> list[dict[str, Any]]:
 
 
 def revoke(url: str, holder: Holder, name: str, output: Output) -> dict[str, Any]:
-    """With the one that it has replaced, which still works for a day."""
+    """Revokes a token together with its predecessor, which would otherwise work for a day."""
     failed, look = f"{holder.name}'s token {name} still works", f"gitquorum token list{holder.option}"
-    left, said = made_by(url, f"{holder.name}/{name}")  # before: it may be the token that asks
+    left, said = made_by(url, f"{holder.name}/{name}")  # first, because this request may use the revoked token
     if not change(url, {holder.name: {"tokens": {name: None, f"{name}~": None}}}, failed, look=look):
         raise CommandError(f"{holder.name} has no token {name}; see: {look}", Exit.NOT_FOUND)
     result = {"revoked": f"{holder.name}/{name}", "left": left}
@@ -154,8 +154,8 @@ def revoke(url: str, holder: Holder, name: str, output: Output) -> dict[str, Any
 
 def revoke_all(url: str, holder: Holder, output: Output) -> dict[str, Any]:
     failed, look = f"{holder.name}'s tokens still work", f"gitquorum token list{holder.option}"
-    left, said = made_by(url, holder.name)  # before: one of them may be the token that asks
-    with suppress(CommandError, NodeSilent):  # ``made_by`` has said so
+    left, said = made_by(url, holder.name)  # first, because this request may use one of the revoked tokens
+    with suppress(CommandError, NodeSilent):  # ``made_by`` has already reported the error
         if records(url).get(holder.name, {}).get("keys"):
             said.append(f"SSH keys still work, and a token may have added one; see: gitquorum key list{holder.option}")
     change(url, {holder.name: {"tokens": None}}, failed, look=look)
@@ -165,7 +165,7 @@ def revoke_all(url: str, holder: Holder, output: Output) -> dict[str, Any]:
 
 
 def revoke_everybodys(url: str, output: Output, confirm: Callable[[str], bool]) -> dict[str, Any]:
-    """Of all accounts and repositories. This user's own go last, because the command needs one to revoke the others."""
+    """Revokes the tokens of all accounts and repositories. This user's go last, because the command needs one of them."""
     who = request(url, "GET", "/whoami")
     if not who.ok or not who.body.get("cluster_admin"):
         raise _only_admins(who)

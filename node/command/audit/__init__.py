@@ -1,1 +1,1 @@
-"""``gitquorum audit``: who wrote what, when and from where, with the proof of each change checked"""
+"""``gitquorum audit``: shows who wrote what, when and from where, and verifies the proof of each change."""

@@ -1,5 +1,5 @@
-"""``gitquorum audit``: who wrote what, when and from which node; each change of rights; who may do what now; and whether the
-disk that it read is encrypted.
+"""``gitquorum audit``: shows who wrote what, when and from which node; each change of rights; the current rights; and whether
+the audited disk is encrypted.
 
 It reads a node's disk, so it needs neither the cluster nor a majority, and no running node can falsify the answer.
 """
@@ -39,7 +39,7 @@ from node.storage.node_list import load_nodes
 from node.storage.threads import Threads
 
 PAGE = 256
-"""Changes whose access records are read together, by one git process."""
+"""The number of changes whose access records are read together, by one git process."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -49,11 +49,11 @@ class AuditFilter:
     since_ms: float = float("-inf")
     until_ms: float = float("inf")
     account: str = ""
-    """What it did, and what was changed about it."""
+    """Selects the changes made by or to this account."""
     repository: str = ""
-    """With the changes of its rights."""
+    """Selects the changes of this repository and of its rights."""
     ids: frozenset[str] = frozenset()
-    """Of the repositories that have had this name."""
+    """The ids of the repositories that have had this name."""
 
     def request(self, change: Change, request: Request) -> bool:
         mine = self.account in ("", holder_of(request.actor))
@@ -84,7 +84,7 @@ def audit(home: Home, node: str | None, wanted: AuditFilter, earlier: Sequence[S
 
 
 def proofs_for(config: Config, nodes: NodeList | None, earlier: Sequence[Sequence[str]] = ()) -> Proofs:
-    """``nodes`` comes from the disk that is audited. So it counts only where ``members`` cannot say who the founders were."""
+    """``nodes`` comes from the audited disk, so it is trusted only where ``members`` cannot identify the founders."""
     if nodes and config.existing_cluster:
         Output().warning(f"{config.me} has existing_cluster set, so the founders and keys in its nodes.json are trusted too")
         (proofs := Proofs(config, earlier)).trust(nodes)
@@ -183,10 +183,10 @@ def _of_request(change: Change, request: Request) -> Iterator[Line]:
 
 
 def _of_record(change: RecordChange) -> Line:
-    """In words, and for programs the records themselves: without secrets, which are no auditor's business."""
+    """Describes a record change in words, and includes the records for programs. Secrets are omitted."""
     before, after = (None if record is None else for_logs(record, hashes=True) for record in (change.before, change.after))
     common = _line(change.at_ms, change.actor, change.node, REGISTER.key, change.version)
-    said = "" if change.problem else "; ".join(words(before, after))  # by its hash a token has a new secret
+    said = "" if change.problem else "; ".join(words(before, after))  # the hash reveals that a token has a new secret
     before, after = (None if record is None else for_logs(record) for record in (change.before, change.after))
     return {**common, "what": change.name, "change": said, "problem": change.problem, "before": before, "after": after}
 

@@ -1,4 +1,4 @@
-"""What an audit says about the cluster itself: changes of its nodes and settings, and the repositories on other nodes."""
+"""The cluster-wide part of an audit: changes of nodes and settings, and the repositories that only other nodes store."""
 
 import sqlite3
 from collections.abc import Iterator, Mapping
@@ -18,7 +18,7 @@ def list_blobs(change: Change) -> set[Oid]:
 
 
 def settings_changed(update: RefUpdate, blobs: Mapping[Oid, bytes]) -> Iterator[tuple[str, str]]:
-    """(what, how) for an update of a cluster record; nothing for other tags."""
+    """Yields (setting, new value) for an update of a cluster record, and nothing for other tags."""
     if not update.ref.startswith(CLUSTER_PREFIX):
         return
     old, new = (_settings(update.ref.removeprefix(CLUSTER_PREFIX), blobs.get(oid)) for oid in (update.old, update.new))
@@ -45,7 +45,7 @@ def elsewhere(db: sqlite3.Connection, lists: Lists) -> list[str]:
 
 
 def bearers(lists: Lists, name: str) -> frozenset[str]:
-    """The ids of the repository that a name leads to, and of its predecessors."""
+    """Returns the ids of the repository that a name resolves to, and of its predecessors."""
     found, repository = set[str](), str(lists.id_of(name))
     while repository and repository not in found:
         found.add(repository)

@@ -1,12 +1,12 @@
 """Reads all changes of a journal, and checks each one before it is shown.
 
-What a change says is bound by its digest, and the digest by the signatures in its certificate. So forging the journal takes the
-keys of a quorum. The journal's own checksums are ignored: a forger can recompute them.
+A change's digest covers its content, and the signatures in its certificate cover the digest. Forging the journal therefore
+requires the keys of a quorum. The journal's own checksums are ignored, because a forger can recompute them.
 
 Trust starts at the configured members. The proven history of ``gitquorum/access`` adds the keys of later nodes and the first
 voters of each repository, and each proven handover names the next voters (P12).
 
-Not noticed: newest changes that were cut off together with their repository's row. The journals of other nodes still have them.
+This cannot detect that the newest changes were removed together with their repository's row. Other nodes still have them.
 """
 
 import sqlite3
@@ -34,7 +34,7 @@ ReadBlobs = Callable[[Collection[Oid]], Mapping[Oid, bytes]]
 
 @dataclass(frozen=True, slots=True)
 class Checked:
-    """One row of history: a proven change, or why it is not believed."""
+    """One row of history: a proven change, or the reason why it is not trusted."""
 
     repository: str
     version: int
@@ -46,19 +46,19 @@ class Proofs:
     """Checks certificates with the public keys of a configuration, retired ones included."""
 
     def __init__(self, config: Config, earlier: Iterable[Sequence[str]] = ()) -> None:
-        """``earlier``: members at other times. No other voters are believed: a node alone is a quorum of itself."""
+        """``earlier`` lists former member sets. No other voters are trusted, or one node could claim to be its own quorum."""
         sets = [config.voters, *(VoterSet.of(map(NodeId, names)) for names in earlier)]
         self.lists = Lists()
         self._founders = sets
         self._handed_to: dict[str, VoterSet] = {}
-        """By repository, as far as its changes have been checked."""
+        """The voters of each repository after the last handover checked so far."""
         self._keys: dict[NodeId, list[VerifyKey]] = {
             NodeId(member.id): [read_public(key) for key in (*member.public_keys, *member.retired_keys)]
             for member in config.members
         }
 
     def trust(self, nodes: NodeList) -> None:
-        """Believes its founders and keys from now on."""
+        """Trusts the founders and keys in ``nodes`` from now on."""
         if (founders := VoterSet.of(nodes.founders)) not in self._founders:
             self._founders.append(founders)
         for node, record in nodes.nodes.items():
@@ -78,7 +78,7 @@ class Proofs:
         self.lists = Lists().updated({tag: blobs[oid] for tag, oid in oids.items() if oid in blobs})
 
     def changes(self, db: sqlite3.Connection) -> Iterator[Checked]:
-        """In the order in which this node learned of them, but none before its base. Memory does not grow with history."""
+        """Yields the changes in the order this node learned of them, but none before its base. Memory use is constant."""
         _unpack(db)
         return self._checked(db, db.execute(_ORDER))
 
@@ -96,7 +96,7 @@ class Proofs:
             yield Checked(repository, version, None if flaw else change, flaw)
 
     def _flaw(self, db: sqlite3.Connection, repository: str, version: int, change: Change, certificate: str | None) -> str:
-        """Why this is not what the nodes have signed; or empty."""
+        """Returns why the change does not match what the nodes signed, or an empty string."""
         if (change.repository, change.position.version) != (repository, version):
             return "it is another change's place"
         listing = self.lists.get(repository)
@@ -118,10 +118,11 @@ class Proofs:
         return certificate.flaw(voters, self._verify) or ""
 
     def _unproven_by_later(self, db: sqlite3.Connection, change: Change, believed: Sequence[VoterSet]) -> str:
-        """A node may learn of a change by the next one only. That names its base, so its certificate proves both."""
+        """Checks a change without a certificate. The next change names it as its base, so that one's certificate proves
+        both."""
         position, later = change.position, change
         for version in count(position.version + 1):
-            if handover := later.handover:  # new voters vouch for their own appointment only if that takes as many keys
+            if handover := later.handover:  # new voters can prove their own appointment only if their majority is no smaller
                 if (
                     handover.old not in believed
                     or handover.objection(handover.old)
@@ -145,7 +146,7 @@ class Proofs:
 
 
 def gaps(db: sqlite3.Connection) -> Iterator[Checked]:
-    """Repositories of which changes are missing. A damaged block of old history has none."""
+    """Yields the repositories with missing changes. The changes in a damaged block of old history count as missing."""
     _unpack(db)
     for repository, version, there in db.execute(_GAPS):
         yield Checked(repository, version, None, f"{version - there} of its {version} changes are missing")

@@ -1,4 +1,4 @@
-"""Accounts, their rights and their tokens as they are after the last change: made from the changes themselves."""
+"""Reconstructs the current accounts, rights and tokens from the history of changes."""
 
 from collections.abc import Iterable, Iterator, Mapping
 from datetime import UTC, datetime
@@ -12,12 +12,12 @@ EVERYBODY = "everybody"
 
 
 class Rights:
-    """Is told every change of a record. Those that cannot be read are left out: the audit names them."""
+    """Accumulates all record changes. Unreadable ones are skipped, because the audit reports them separately."""
 
     def __init__(self) -> None:
         self._records: dict[str, tuple[int, Record | None]] = {}
         self._made_ms: dict[str, int] = {}
-        """By a token's hash."""
+        """The creation time of each token, by its hash."""
 
     def take(self, changes: Iterable[RecordChange]) -> None:
         for change in changes:

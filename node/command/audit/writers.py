@@ -1,4 +1,4 @@
-"""The three forms of an audit. Each line is written at once: a history of years does not have to fit into memory.
+"""The three output formats of an audit. Each line is written immediately, so years of history need not fit into memory.
 
 A line has the fields of ``FIELDS``; ``what`` is a ref, or the access record that changed.
 """
@@ -28,7 +28,7 @@ class Writer(Protocol):
 
 
 class Text:
-    """For people."""
+    """Writes human-readable text."""
 
     def __init__(self) -> None:
         self._output = Output()
@@ -58,7 +58,7 @@ def _age(token: Line) -> str:
 
 
 class Json:
-    """One document, one change a line."""
+    """Writes one JSON document, with one change per line."""
 
     def __init__(self) -> None:
         self._before = '{"changes": [\n'
@@ -74,7 +74,7 @@ class Json:
 
 
 class Csv:
-    """The changes only: accounts and tokens would be another table."""
+    """Writes the changes as CSV. Accounts and tokens are omitted, because they would need another table."""
 
     def __init__(self) -> None:
         csv.writer(sys.stdout).writerow(FIELDS)

@@ -1,1 +1,1 @@
-"""``gitquorum backup`` and ``restore``: snapshots of all repositories in a folder, and the way back into a cluster."""
+"""``gitquorum backup`` and ``restore``: saves snapshots of all repositories to a folder, and restores them to a cluster."""

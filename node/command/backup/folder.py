@@ -1,4 +1,4 @@
-"""The folder of backups. It knows files, checksums and the lock, and nothing of nodes.
+"""The backup folder: its files, checksums and lock. This module does not communicate with nodes.
 
     gitquorum-backups-1          empty: says what this folder is; the lock
     backups/000007.json          one backup: the public keys, and the snapshot of each repository
@@ -7,8 +7,8 @@
     files/9d/9d41….lfs           a large file
     partial/                     what is being written
 
-Everything in ``files`` is named by its SHA-256, and gets that name only when it is whole and synced. A backup gets its name
-last. So an interrupted one does not exist, and the next one uses its files.
+Everything in ``files`` is named by its SHA-256, and gets that name only when it is complete and synced. The backup's own file
+is renamed last, so an interrupted backup is never listed, and the next one reuses its files.
 
 Each backup has its own format, which is the level of its cluster. An older program refuses the newer backups in a folder, and
 can still restore the earlier ones.
@@ -69,20 +69,21 @@ class Backup:
     at: str
     signers: Signers
     repositories: dict[RepoId, Saved]
-    """By id."""
+    """The saved repositories by id."""
     missed: dict[RepoId, str]
-    """What could not be read, and why. ``repositories`` has its snapshot of the backup before, if there was one."""
+    """The repositories that could not be read, and why. ``repositories`` keeps their snapshots from the previous backup, if
+    any."""
 
     @property
     def contents(self) -> str:
-        """For people: what a restore brings back."""
+        """A human-readable summary of what a restore brings back."""
         count = sum(not self.key_of(each).startswith(f"{SYSTEM}/") for each in self.repositories if each not in self.outposts)
         return f"{count} repositor{'y' if count == 1 else 'ies'}" + " and the accounts" * (REGISTER.key in self.repositories)
 
     unsure: tuple[RepoId, ...]
-    """Their access records may belong to another moment than their refs, so these records are never restored."""
+    """Repositories whose access records may not match the moment of their refs. These records are never restored."""
     names: dict[RepoId, str] = field(default_factory=dict)
-    """By id. Empty if the cluster had no list of repositories, so that ids were names."""
+    """The repository names by id. Empty if the cluster had no list of repositories, so that ids were names."""
     outposts: dict[RepoId, tuple[RepoId, str]] = field(default_factory=dict)
     """Those of ``repositories`` that are outposts, with the id of their home and their region."""
 
@@ -117,13 +118,13 @@ def backup_file(number: int) -> str:
 
 
 class Folder:
-    """Use it within ``writing`` or ``reading``. Files are named from its top."""
+    """An open backup folder, for use within ``writing`` or ``reading``. File names are relative to it."""
 
     def __init__(self, path: Path) -> None:
         self.path = path
 
     def numbers(self) -> list[int]:
-        """Of its backups, the oldest first."""
+        """Returns the numbers of the backups, oldest first."""
         return sorted(int(file.stem) for file in self.path.glob("backups/*.json") if re.fullmatch("[0-9]+", file.stem))
 
     def backup(self, number: int) -> Backup:
@@ -141,18 +142,19 @@ class Folder:
         raise Damaged(file, "does not have its checksum")
 
     def files(self) -> Iterator[str]:
-        """Those that a backup may have written. A link in the folder must not make ``--keep`` remove anything else."""
+        """Yields the files that a backup may have written. Symlinked folders are skipped, so ``--keep`` removes nothing
+        else."""
         found = (file for file in self.path.glob("files/*/*") if not file.parent.is_symlink())
         return filter(_FILE.fullmatch, (str(file.relative_to(self.path)) for file in found))
 
     def has(self, wanted: PackRef | LargeFile) -> bool:
-        """By names and sizes. Only ``check`` reads the bytes."""
+        """Whether the files exist with the expected sizes. Only ``check`` reads their contents."""
         sizes = files_of(wanted) if isinstance(wanted, PackRef) else {file_of(wanted.sha256, "lfs"): wanted.size_bytes}
         found = ((self.path / file, size) for file, size in sizes.items())
         return all(path.is_file() and path.stat().st_size == size for path, size in found)
 
     def check(self, file: str) -> int:
-        """Its size. Raises ``Damaged``."""
+        """Verifies a file's checksum and returns its size. Raises ``Damaged``."""
         with self._reading(file), (self.path / file).open("rb") as opened:
             if file_digest(opened, "sha256").hexdigest() != Path(file).stem:
                 raise Damaged(file, "does not have its checksum")
@@ -168,7 +170,7 @@ class Folder:
             raise Damaged(file, f"cannot be read: {error.strerror}") from error
 
     def put(self, chunks: Iterable[bytes], kind: str, expected: str = "") -> str:
-        """Stores a file, unless it has another SHA-256 than ``expected``. Returns the one that it has."""
+        """Stores a file, unless its SHA-256 differs from ``expected``. Returns the actual SHA-256."""
         digest = self._write(chunks)
         if expected in ("", digest):
             target = self.path / file_of(digest, kind)
@@ -180,7 +182,7 @@ class Folder:
         """Makes a backup visible, after all its files are durable. Returns its number."""
         for folder in (*self.path.glob("files/*"), self.path / "files", self.path):
             fsync(folder)
-        with suppress(PermissionError):  # then its owner has made the folder, and not this command
+        with suppress(PermissionError):  # an unreadable parent means that this command did not create the folder
             fsync(self.path.resolve().parent)
         number, content = max(self.numbers(), default=0) + 1, msgspec.json.encode(backup)
         self._write([msgspec.json.encode(_Sealed(sha256(content).hexdigest(), msgspec.Raw(content), level))])
@@ -206,7 +208,7 @@ class Folder:
 
 @contextmanager
 def writing(path: Path) -> Iterator[Folder]:
-    """Makes the folder if it is new or empty. No other command uses it meanwhile. Raises ``CommandError``."""
+    """Locks the folder exclusively, and initializes it if it is new or empty. Raises ``CommandError``."""
     if os.path.isfile(path):
         raise CommandError(f"{path} is a file: name a new or an empty folder", Exit.USAGE)
     if data := next((each for each in Path(os.path.realpath(path)).parents if os.path.isfile(each / _JOURNAL)), None):
@@ -230,7 +232,7 @@ def writing(path: Path) -> Iterator[Folder]:
 
 @contextmanager
 def reading(path: Path) -> Iterator[Folder]:
-    """Writes nothing, so the disk may be read-only. Raises ``CommandError``."""
+    """Opens the folder without writing to it, so the disk may be read-only. Raises ``CommandError``."""
     if not (path / MARK).is_file():
         raise CommandError(f"{path} is no folder of backups: name the one that gitquorum backup wrote", Exit.NOT_FOUND)
     with _locked(path, os.O_RDONLY, fcntl.LOCK_SH):

@@ -1,4 +1,4 @@
-"""The list of repositories in a saved ``gitquorum/access``. So a backup takes names and rights from one version (N4)."""
+"""Reads the list of repositories from a saved ``gitquorum/access``, so that names and rights come from one version (N4)."""
 
 from node.access.lists import ENABLED_TAG, LIST_PREFIXES, Lists
 from node.command.backup.folder import Folder

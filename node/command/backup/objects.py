@@ -13,13 +13,13 @@ from node.protocol.register import Register
 
 
 class Objects:
-    """Methods raise ``CommandError`` with git's words."""
+    """Runs git in the temporary repository. Methods raise ``CommandError`` with git's error message."""
 
     def __init__(self, path: Path) -> None:
         self._path = path
 
     def pack(self, tips: Iterable[str]) -> Path:
-        """One pack with all that these objects reach."""
+        """Builds one pack with all objects that are reachable from ``tips``."""
         name = self.git("pack-objects", "--revs", "--delta-base-offset", "--quiet", "all", lines=tips).decode().strip()
         return self._path / f"all-{name}.pack"
 
@@ -34,7 +34,7 @@ class Objects:
         return found
 
     def git(self, *arguments: str, lines: Iterable[str] = ()) -> bytes:
-        """With none of this user's settings."""
+        """Runs git without the user's or the system's configuration."""
         alone = {"GIT_DIR": str(self._path), "GIT_CONFIG_NOSYSTEM": "1", "GIT_CONFIG_GLOBAL": os.devnull, "LC_ALL": "C"}
         given = "".join(f"{line}\n" for line in lines).encode()
         environment = {"PATH": os.environ.get("PATH", os.defpath), **alone}

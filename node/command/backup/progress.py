@@ -1,4 +1,4 @@
-"""Progress of work on very many small things."""
+"""Progress reporting for work on many small items."""
 
 import time
 
@@ -8,7 +8,7 @@ EVERY_S = 2.0
 
 
 class Progress:
-    """Shows a line now and then."""
+    """Shows at most one line every ``EVERY_S`` seconds."""
 
     def __init__(self, output: Output) -> None:
         self._output = output

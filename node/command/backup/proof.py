@@ -1,4 +1,4 @@
-"""A snapshot as a node sends it and as the folder keeps it: one page a line. Nothing uses one before it is proved."""
+"""Verifies snapshots before any use. Nodes send them, and the folder stores them, with one page per line."""
 
 from collections.abc import Iterable
 

@@ -1,4 +1,4 @@
-"""Restores the settings of a repository that give nobody access: branch protection, the archived flag and the description.
+"""Restores the repository settings that grant no access: branch protection, the archived flag and the description.
 
 They can be written only after the refs, because they may forbid the restore's own pushes. Until then an interim record
 reserves the protected refs for admins. It also tells the next run that an interrupted restore still has to replace it.

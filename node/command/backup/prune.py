@@ -1,4 +1,4 @@
-"""``--keep``: removes old backups, and then the files that no kept one names."""
+"""``--keep``: removes old backups, and then the files that no remaining backup refers to."""
 
 from node.command.backup.folder import Damaged, Folder, backup_file, file_of, needed_by
 from node.command.backup.proof import saved_value
@@ -7,7 +7,7 @@ from node.storage.files import fsync
 
 
 def prune(folder: Folder, keep: int) -> list[int]:
-    """The numbers of the backups that it has removed. It removes nothing unless it knows all that the kept ones name."""
+    """Returns the numbers of the removed backups. Removes nothing unless it can list all files that the kept backups need."""
     numbers = folder.numbers()
     named: set[str] = set()
     try:
@@ -22,7 +22,7 @@ def prune(folder: Folder, keep: int) -> list[int]:
         raise CommandError(f"{said}; see: gitquorum backup verify {folder.path}") from error
     for number in numbers[:-keep]:
         (folder.path / backup_file(number)).unlink()
-    fsync(folder.path / "backups")  # else a power cut could bring one back without its files
+    fsync(folder.path / "backups")  # otherwise a power cut could bring a backup back without its files
     for file in list(folder.files()):
         if file not in named:
             (folder.path / file).unlink()

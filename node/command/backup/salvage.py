@@ -1,4 +1,4 @@
-"""A backup of what the surviving nodes have, for a cluster that has lost its home region. No majority is asked."""
+"""Backs up the data on the surviving nodes of a cluster that has lost its home region. It needs no majority."""
 
 from collections.abc import Iterator, Mapping
 

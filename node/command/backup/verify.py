@@ -1,6 +1,7 @@
 """``gitquorum backup verify``: reads every byte of the folder, and proves every snapshot. It needs no cluster.
 
-The public keys come from the folder too. So this finds accidents; a forger is found by comparing ``keys`` with the cluster's.
+The public keys come from the folder too, so this detects only accidents. To detect forgery, compare ``keys`` with the
+cluster's.
 """
 
 from dataclasses import dataclass, field
@@ -16,7 +17,7 @@ from node.protocol.ids import RepoId
 
 @dataclass(slots=True)
 class Damage:
-    """What is wrong with one file, and who needs it."""
+    """The damage to one file, and the backups and repositories that need the file."""
 
     flaw: str
     backups: set[int] = field(default_factory=set)
@@ -53,10 +54,10 @@ class _Verification:
         self._folder = folder
         self._pace = pace
         self._needs: dict[tuple[RepoId, str], list[str]] = {}
-        """By repository and snapshot: the damaged files that it needs."""
+        """The damaged files that each (repository, snapshot) pair needs."""
 
     def at_files(self) -> None:
-        """Also those that no backup names: the next one would trust them."""
+        """Checks all files, including those that no backup refers to, because the next backup would reuse them."""
         for file in self._folder.files():
             self._pace.tell(f"{len(self.good)} files read, {megabytes(self.size_bytes)}")
             try:

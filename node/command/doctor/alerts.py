@@ -13,11 +13,11 @@ from node.text.files import read_text
 
 
 def alerts_heard(home: Home) -> list[Check]:
-    """One node's folder usually has no ``alertmanager.yml``. Doctor then knows only whether anything can read the metrics."""
+    """A single node's folder usually has no ``alertmanager.yml``. Doctor can then check only that metrics are exposed."""
     path = home.folder / programs.ALERTMANAGER
     if home.exists or path.exists():
         return [alert_receiver(path, "--observability")]
-    with suppress(ValueError, OSError):  # said already
+    with suppress(ValueError, OSError):  # another check reports this
         if not Config.from_file(home.config).metrics_port:
             return [Check("alerts", "note", f"{NOBODY}: this node has no metrics_port", "docs/monitoring.md")]
     return []

@@ -1,4 +1,4 @@
-"""The broker as the nodes see it. A process that runs may still be frozen, blocked by an alarm, or refuse a password."""
+"""Checks the nodes' broker connections. A running broker may still be frozen, blocked by an alarm, or refuse a password."""
 
 from node.command.doctor.check import Check, Statuses
 

@@ -11,7 +11,7 @@ from node.config import Config
 
 
 def large_files(statuses: Statuses) -> list[Check]:
-    """L6: a node that lacks files is no copy of them."""
+    """Reports nodes that lack large files, because such a node does not count as a copy of them (L6)."""
     checks, wait = [], "take no disk away meanwhile; if it stays so, gitquorum verify names the files"
     for count, nodes in by_answer(statuses, "lfs_missing").items():
         if count is None:
@@ -34,7 +34,7 @@ def bucket_works(statuses: Statuses) -> list[Check]:
 
 
 def large_bodies(home: Home, cluster: Cluster) -> list[Check]:
-    """A proxy may refuse large requests by itself: nginx does from 1 MB. The node refuses this one in its own words."""
+    """Detects a proxy that refuses large requests, as nginx does from 1 MB. A node refuses the probe with a different error."""
     urls: set[str | None] = {home.url} if isinstance(home, RemoteHome) else set()
     for node in cluster.nodes:
         with suppress(ValueError, OSError):  # ``configurations`` reports that

@@ -39,7 +39,7 @@ def broker_available() -> list[Check]:
 
 
 def clock_set() -> list[Check]:
-    """The protocol does not need clocks. But a wrong date makes histories confusing for people."""
+    """Checks the date. The protocol does not need clocks, but a wrong date makes history confusing to read."""
     if time.time() < 1_700_000_000:
         return [Check("clock", "problem", time.strftime("it is set to %Y-%m-%d"), "timedatectl set-ntp true")]
     return [Check("clock", "ok", time.strftime("%Y-%m-%d %H:%M:%S UTC", time.gmtime()))]

@@ -41,7 +41,7 @@ def node_configuration(node: NodePlace) -> Check:
 def copies_of_messages(cluster: Cluster) -> list[Check]:
     """The broker keeps the last messages for its management UI, and small pushes are in them."""
     for node in cluster.nodes:
-        with suppress(ValueError, OSError):  # said already, or on another machine
+        with suppress(ValueError, OSError):  # another check reports this, or the file is on another machine
             config = Config.from_file(node.config)
             if not config.amqp_url or not config.inspect_length:
                 return []
@@ -51,7 +51,7 @@ def copies_of_messages(cluster: Cluster) -> list[Check]:
 
 
 def cached_rights(cluster: Cluster) -> list[Check]:
-    """A region that works while it is cut off also keeps serving whoever was locked out meanwhile."""
+    """Notes a long ``access_max_age_s``: a region that works while cut off also keeps serving users locked out meanwhile."""
     checks = []
     for node in cluster.nodes:
         with suppress(ValueError, OSError):

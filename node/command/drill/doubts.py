@@ -1,10 +1,10 @@
 """Measures how long pushes stay in doubt: those whose client got ``unknown``, or no answer, are watched until they are settled.
 
-A push is settled when a node that has no fault says so: its change is in that node's history, or ``GET /transactions/{id}``
-there names an outcome. If the client was cut off, there is no id. Such a push is settled as "never committed" when history has
-advanced so far that the push can have no place in it any more: its coordinator is dead and has forgotten it, and had changes
-under way for at most two versions beyond those that the others knew when it died. A coordinator that is only paused or cut off
-may still continue the push. Then the end of the round decides, when all replicas are equal and none is in doubt.
+A push is settled when a node without a fault confirms it: the change is in that node's history, or ``GET /transactions/{id}``
+there returns an outcome. If the client was cut off, there is no id. Such a push counts as "never committed" once history has
+advanced too far to include it: its coordinator was killed and has forgotten it, and had changes in flight for at most two
+versions beyond those that the others knew. A coordinator that is only paused or cut off may still continue the push. That case
+is decided at the end of the round, when all replicas are equal and none is in doubt.
 """
 
 import threading
@@ -26,7 +26,7 @@ BEYOND = 2
 
 @dataclass(slots=True)
 class PushInDoubt:
-    """One push in doubt. Seconds count from the moment at which its client did not know the outcome."""
+    """One push in doubt. ``seconds`` counts from the moment when the push ended without a known outcome."""
 
     pushed: Pushed
     mark: int = 0
@@ -72,7 +72,7 @@ class _Shared:
 
 
 class Doubts(threading.Thread):
-    """Watches through ``watchers``, the nodes without a fault. ``forgotten``: a node that forgets its running pushes."""
+    """Polls ``watchers``, the nodes without a fault. ``forgotten`` names a node that loses its running pushes."""
 
     def __init__(self, watchers: Iterable[Target], repository: str, forgotten: str = "") -> None:
         super().__init__(name="doubts", daemon=True)
@@ -96,7 +96,7 @@ class Doubts(threading.Thread):
             self.look()
 
     def look(self) -> None:
-        """Checks once everything that is not settled."""
+        """Checks each unsettled push once."""
         doubts = [doubt for doubt in self.all() if doubt.settled_at is None]
         if not doubts:
             return
@@ -118,7 +118,7 @@ class Doubts(threading.Thread):
         self._ended.set()
 
     def close(self, equal: bool) -> list[PushInDoubt]:
-        """Ends watching. ``equal``: all replicas are equal and none is in doubt, so a push in no history exists nowhere."""
+        """Stops watching. If ``equal``, all replicas agree and none is in doubt, so a push in no history never committed."""
         self._ended.set()
         self.join(timeout=30)
         self.look()

@@ -38,11 +38,11 @@ HOLD_S_MAX = 50.0
 
 @dataclass(frozen=True, slots=True)
 class Plan:
-    """The options. ``rounds``: how often each fault is made, each time on another node; ``None``: once on each node."""
+    """The options of a drill. Each fault is injected ``rounds`` times, on successive nodes; ``None`` means once per node."""
 
     rounds: int | None = None
     kinds: tuple[str, ...] = ()
-    """Empty: all faults that are possible here."""
+    """The faults to inject. Empty means all that are possible here."""
     hold_s: float = 5.0
     limits: DrillLimits = field(default_factory=DrillLimits)
 
@@ -72,7 +72,7 @@ def drill(
     """Runs the drill. Returns the results and the exit code.
 
     Raises:
-        CommandError: nothing was done (not healthy, not confirmed, no fault possible), or the drill broke off and everything is
+        CommandError: nothing was done (not healthy, not confirmed, no fault possible), or the drill stopped and everything is
             undone.
     """
     _check_well(targets, 0.0)
@@ -196,7 +196,7 @@ def _unhealthy(target: Target, nodes: int) -> str:
 
 
 def _possible(targets: Sequence[Target], wanted: tuple[str, ...]) -> tuple[list[str], dict[str, str]]:
-    """(faults that can be made on every node, why the others cannot). A fault that was requested by name must be possible."""
+    """Returns the faults possible on every node, and why the others are not. A fault requested by name must be possible."""
     kinds, skipped = [], {}
     for kind in wanted or KINDS:
         reason = next((reason for target in targets if (reason := why_not(kind, target))), "")
@@ -249,7 +249,7 @@ def _remove(targets: Sequence[Target], repository: str) -> bool:
 
 @contextmanager
 def _alone(home: Home) -> Iterator[None]:
-    """One drill at a time in one folder. A drill with URLs has no folder."""
+    """Allows only one drill at a time per folder. A drill with URLs has no folder."""
     if not home.folder.is_dir():
         yield
         return

@@ -13,7 +13,7 @@ from node.command.output import CommandError
 
 STOP_TIMEOUT_S = 30.0
 RETRY_PAUSE_S = 0.1
-"""Pause after a push that failed, so that a dead node is not asked in a busy loop."""
+"""The pause after a failed push, so that a dead node is not retried in a busy loop."""
 
 
 class Lane(threading.Thread):
@@ -42,7 +42,7 @@ class Lane(threading.Thread):
                 client.close()
 
     def once(self) -> Pushed:
-        """One push."""
+        """Makes one push."""
         number = len(self.pushed)
         oid, pack = commit(self._tip, f"{self._branch} {number} {time.time_ns()}\n")
         done = self._clients[number % len(self._clients)].push(self._ref, self._tip, oid, pack)

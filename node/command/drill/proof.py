@@ -20,7 +20,7 @@ from node.command.selfcheck import run_git
 
 
 def prove(targets: Sequence[Target], repository: str, pushed: Iterable[Pushed]) -> dict[str, Any]:
-    """The results, with a list of ``problems``, which is empty if all is well."""
+    """Returns the results, with a list of ``problems`` that is empty on success."""
     acknowledged = {each.new for each in pushed if each.fate is Fate.ACKNOWLEDGED}
     problems: list[str] = []
     prints: dict[str, str] = {}
@@ -44,7 +44,7 @@ def prove(targets: Sequence[Target], repository: str, pushed: Iterable[Pushed]) 
 
 
 def _fingerprint(folder: Path, target: Target, repository: str, history: NodeHistory) -> tuple[str, set[str]]:
-    """(a digest of everything that is compared, the names of all objects) of a clone from ``target``."""
+    """Clones from ``target``, and returns a digest of everything that is compared, and the ids of all objects."""
     copy = folder / target.id
     cloned = clone_url(target.url, repository)
     run_git(folder, "clone", "--quiet", "--mirror", cloned, str(copy), node=target.url, headers=LOCAL)

@@ -1,4 +1,4 @@
-"""One small push as a client makes it: a commit of one file, its pack, one request by smart HTTP, the meaning of the answer.
+"""A minimal push client: builds a commit of one file, sends its pack by smart HTTP, and interprets the answer.
 
 It does not use ``git push``: the drill must tell exactly whether a push was acknowledged, refused or unknown, and needs its
 transaction id. A process per push would also measure the machine instead of the cluster. Stock git checks the result at the end
@@ -32,9 +32,9 @@ class Fate(Enum):
     ACKNOWLEDGED = "acknowledged"
     """It must never be lost from now on."""
     UNKNOWN = "unknown"
-    """The node said so, or the connection was cut after the request was sent: the push may still appear."""
+    """The node reported an unknown outcome, or the connection broke after the request was sent. The push may still appear."""
     REFUSED = "refused"
-    """Certain: it will never appear."""
+    """The push will certainly never appear."""
     UNREACHABLE = "unreachable"
     """No connection; nothing was sent."""
 
@@ -59,7 +59,7 @@ class Pushed:
 
 
 def commit(parent: str, text: str) -> tuple[str, bytes]:
-    """(name, pack) of a commit on ``parent`` (``ZERO``: none) that contains one file with ``text``; three objects."""
+    """Returns the id and pack (three objects) of a commit on ``parent`` (``ZERO`` for none) with one file holding ``text``."""
     blob = Blob.from_string(text.encode())
     tree = Tree()
     tree.add(b"drill.txt", 0o100644, blob.id)
@@ -76,7 +76,7 @@ def commit(parent: str, text: str) -> tuple[str, bytes]:
 
 
 class Client:
-    """Pushes to one node over one connection, and opens it again when it breaks. For one thread."""
+    """Pushes to one node over one connection, and reconnects when it breaks. It is not thread-safe."""
 
     def __init__(self, node: str, url: str, repository: str, timeout_s: float) -> None:
         self.node = node
@@ -112,13 +112,13 @@ class Client:
         except NodeSilent as error:
             return (Fate.UNKNOWN, f"no answer: {error.__cause__}") if error.sent else (Fate.UNREACHABLE, str(error.__cause__))
         if answer.status != 200:
-            # A node answers so only before it has submitted anything. An unknown outcome is reported inside a 200.
+            # A node returns an error status only before it has submitted anything. It reports an unknown outcome with 200.
             return Fate.REFUSED, f"HTTP {answer.status}: {body[:300].decode('utf-8', 'replace')}"
         return meaning(body)
 
 
 def meaning(body: bytes) -> tuple[Fate, str]:
-    """What a report-status in a side band says about the one ref that was pushed. An incomplete report counts as none."""
+    """Interprets the side-band report-status for the one pushed ref. An incomplete report counts as no report."""
     bands = {1: b"", 2: b"", 3: b""}
     for packet in _packets(body):
         bands[packet[0]] = bands.get(packet[0], b"") + packet[1:]

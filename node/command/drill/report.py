@@ -1,4 +1,4 @@
-"""The results of a drill, as a table for people."""
+"""Formats the results of a drill as a table."""
 
 from typing import Any
 

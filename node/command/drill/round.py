@@ -44,7 +44,7 @@ class DrillLimits:
 
 @dataclass(slots=True)
 class Round:
-    """The results. Times in seconds; ``None``: it did not happen in time, or there was nothing to measure."""
+    """The results of a round. Times are in seconds; ``None`` means a timeout, or that there was nothing to measure."""
 
     kind: str
     node: str
@@ -53,7 +53,7 @@ class Round:
     unknown: int = 0
     refused: int = 0
     failures: list[str] = field(default_factory=list)
-    """Why pushes through the other nodes were not acknowledged: the first few, in the nodes' words."""
+    """The nodes' error messages for the first few unacknowledged pushes through the other nodes."""
     through_it: dict[str, int] = field(default_factory=dict)
     """Pushes through the broken node, by outcome; not counted above."""
     first_push_s: float | None = None

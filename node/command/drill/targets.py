@@ -1,4 +1,4 @@
-"""The nodes that a drill breaks, and the faults. Each fault begins, and ends whatever happened in between.
+"""The nodes that a drill breaks, and the faults. Every fault that begins is ended, whatever happens in between.
 
     kill        SIGKILL, then started again with the environment it had      nodes of ``gitquorum up`` on this machine
     pause       SIGSTOP, then SIGCONT                                        the same
@@ -55,7 +55,7 @@ class Fault(Protocol):
 
 
 class Kill:
-    """SIGKILL and a start."""
+    """Kills the node with SIGKILL, and then restarts it."""
 
     kind = "kill"
 
@@ -98,7 +98,7 @@ class Pause:
 
 
 class Partition:
-    """Closes the node's own gate for a time."""
+    """Makes the node isolate itself from its peers for a limited time."""
 
     kind = "partition"
 
@@ -116,7 +116,7 @@ class Partition:
 
 
 def why_not(kind: str, target: Target) -> str:
-    """Why this fault is not possible here; or empty."""
+    """Returns why this fault is not possible on the target, or an empty string."""
     if kind == "partition":
         return _isolation(target, "GET")
     if target.place is None:
@@ -151,7 +151,7 @@ def _process(target: Target) -> psutil.Process:
 
 
 def _isolation(target: Target, method: str, body: Mapping[str, float] | None = None) -> str:
-    """Empty, or why it failed."""
+    """Sends a request to ``/drill/isolation``. Returns why it failed, or an empty string."""
     headers = {"X-Gitquorum-Drill": target.token} if target.token else {}
     try:
         answer = request(target.url, method, "/drill/isolation", body=body, headers=headers, timeout_s=ASK_TIMEOUT_S)
