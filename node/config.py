@@ -1,4 +1,4 @@
-"""One frozen configuration for a node: every setting with its default, its unit and why, validated in plain sentences.
+"""A node's immutable configuration: every setting with its default, unit and purpose, and readable validation errors.
 
 Read once, by ``node.__main__``: from a TOML file (``gitquorum serve --config node.toml``), overridden by environment
 variables ``GITQUORUM_…``. All other code gets a ``Config`` and never reads the environment.
@@ -49,7 +49,7 @@ def _http_url(value: str) -> str:
 
 
 LONG_ACCESS_AGE_S = 60.0
-"""Above this, ``access_max_age_s`` is meant for a region that works while it is cut off."""
+"""An ``access_max_age_s`` above this is meant for a region that keeps working while it is cut off."""
 
 _BOUNDED = r"bounded=[0-9]{1,6}(\.[0-9]{1,3})?"
 CONSISTENCY_SCHEMAS: list[JsonValue] = [
@@ -104,7 +104,7 @@ class Member(BaseModel):
 
 
 class Issuer(BaseModel):
-    """A service that signs company logins or names CI jobs."""
+    """An OIDC provider that signs JWTs for company logins or CI jobs."""
 
     model_config = ConfigDict(frozen=True, extra="forbid")
 
@@ -527,13 +527,13 @@ class Config(BaseSettings):
     @field_validator("quorum", mode="before")
     @classmethod
     def _number(cls, value: object) -> object:
-        """``quorum = 2`` is as good as ``quorum = "2"``."""
+        """Accepts ``quorum = 2`` as well as ``quorum = "2"``."""
         return str(value) if isinstance(value, int) and not isinstance(value, bool) else value
 
     @field_validator("amqp_url")
     @classmethod
     def _amqp_urls(cls, value: str | None) -> str | None:
-        """Every URL is one, and all are the same user's on the same vhost; passwords are never in what is said."""
+        """Checks that all URLs are valid and share one user, password and vhost. Errors never include a password."""
         urls = [url.strip() for url in value.split(",")] if value else []
         identities = [_broker_identity(url, number) for number, url in enumerate(urls, start=1)]
         if len(set(identities)) > 1:
@@ -622,7 +622,7 @@ class Config(BaseSettings):
 
     @property
     def signed_cluster(self) -> str:
-        """What envelopes say of the cluster. Open nodes and nodes with access control reject each other's envelopes."""
+        """The cluster name used in envelopes. Open nodes and nodes with access control reject each other's envelopes."""
         return self.cluster if self.access == "tokens" else f"{self.cluster}+open"
 
     @property
@@ -638,12 +638,12 @@ class Config(BaseSettings):
 
     @property
     def client_url(self) -> str:
-        """Where a client is told to find this node."""
+        """The HTTP URL that clients are given for this node."""
         return self.public_url or self.urls[self.me]
 
     @property
     def ssh_url(self) -> str:
-        """The same for SSH. Empty: it is off."""
+        """The SSH URL that clients are given for this node, or empty if SSH is off."""
         if self.ssh_port is None or self.access == "open":
             return ""
         host = urlsplit(self.client_url).hostname or ""
@@ -656,7 +656,7 @@ class Config(BaseSettings):
 
     @property
     def survives(self) -> int:
-        """How many nodes may be gone while writes go on."""
+        """How many nodes can fail without stopping writes."""
         return len(self.members) - max(self.write_quorum, majority(len(self.members)))
 
 
@@ -670,11 +670,11 @@ def _is_loopback(host: str | None) -> bool:
     try:
         return ip_address(host or "").is_loopback
     except ValueError:
-        return host == "localhost"  # any other name may stand for any address
+        return host == "localhost"  # any other name may resolve to any address
 
 
 def _broker_identity(url: str, number: int) -> tuple[str | None, str | None, str]:
-    """Who connects where by one of the URLs; ``number`` names it without showing it."""
+    """Returns a broker URL's user, password and vhost. Errors refer to the URL by ``number``, to avoid showing it."""
     parts = urlsplit(url)
     try:
         port = parts.port or 5672
@@ -686,7 +686,7 @@ def _broker_identity(url: str, number: int) -> tuple[str | None, str | None, str
 
 
 def plain(error: Exception) -> str:
-    """A pydantic error is many lines; its sentences are what people need."""
+    """Condenses a multi-line pydantic error into its messages."""
     sentences = getattr(error, "errors", None)
     if not callable(sentences):
         return str(error)

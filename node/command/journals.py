@@ -1,4 +1,4 @@
-"""Reads a node's journal from a copy: the node may be running, and its files stay as they are."""
+"""Reads a node's journal from a copy, so that the node can keep running and its files are not modified."""
 
 import shutil
 import sqlite3
@@ -14,12 +14,12 @@ from node.storage.journal.schema import FILE_NAME, FOLDER_NAME, connect_reader, 
 
 COPIES_MAX = 5
 LOG_HEADER_BYTES = 32
-"""SQLite changes two of its words whenever it begins the log again (https://www.sqlite.org/fileformat2.html#walformat)."""
+"""SQLite changes two header fields whenever it restarts the WAL (https://www.sqlite.org/fileformat2.html#walformat)."""
 
 
 @contextmanager
 def copied(data: Path, kept_in: Path | None = None) -> Iterator[sqlite3.Connection]:
-    """A connection to the copy, which goes at the end. It takes as much room in the temporary folder as the journal has.
+    """Yields a connection to a temporary copy, which needs as much space in the temporary folder as the journal itself.
     ``kept_in`` is the folder of a journal that was moved aside.
 
     Raises:
@@ -46,8 +46,8 @@ def _migrate(copy: Path) -> None:
 
 
 def _copy(database: Path, folder: Path) -> None:
-    """Copies the file, then its log. The node may be running. If the log was begun again meanwhile, it may lack writes that the
-    file did not have when it was copied, so both are copied again."""
+    """Copies the database, then its WAL, while the node may be running. If the WAL was restarted meanwhile, it may lack writes
+    that the copied database also lacks, so both are copied again."""
     log = database.with_name(f"{database.name}-wal")
     for _ in range(COPIES_MAX):
         before = _log_header(log)

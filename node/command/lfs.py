@@ -15,7 +15,7 @@ from node.command.transfers import Connection
 SILENCE_S = 60.0
 PRUNE_S = 600.0
 PAUSES_S = (1.0, 4.0, 0.0)
-"""After each try of an upload."""
+"""The pause after each upload attempt."""
 TELL_S = 5.0
 
 _JSON = {"Content-Type": "application/vnd.git-lfs+json"}
@@ -53,7 +53,7 @@ def prune(url: str, output: Output, *, delete: bool) -> list[dict[str, Any]]:
 def upload_all(
     url: str, name: str, files: Mapping[str, Path], output: Output, reached: Callable[[int], None] = lambda version: None
 ) -> None:
-    """``files`` by their SHA-256. ``reached`` hears the version after each. Raises ``CommandError`` and ``NodeSilent``."""
+    """Uploads ``files`` (by SHA-256), calling ``reached`` with each new version. Raises ``CommandError``, ``NodeSilent``."""
     told_at = time.monotonic()
     for done, (sha256, path) in enumerate(files.items()):
         if time.monotonic() - told_at > TELL_S:

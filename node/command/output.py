@@ -33,7 +33,7 @@ class Exit(IntEnum):
     UNAVAILABLE = 4
     """No node answers, or the quorum was not reached. Certainly not done; a retry is safe."""
     UNKNOWN = 5
-    """Sent, but the outcome is not known yet; ask for the transaction."""
+    """Sent, but the outcome is not known yet; query the transaction."""
 
 
 class CommandError(Exception):
@@ -61,7 +61,7 @@ class Output:
         self._out = _PlainConsole(highlight=False, soft_wrap=True, width=None if sys.stdout.isatty() else PIPE_WIDTH)
 
     def progress(self, line: str) -> None:
-        """A line for people who wait."""
+        """Prints a progress line to stderr."""
         self._err.print(line)
 
     def warning(self, line: str) -> None:
@@ -69,7 +69,7 @@ class Output:
 
     @contextmanager
     def waiting(self, line: str) -> Iterator[None]:
-        """A spinner on a terminal, a plain line elsewhere."""
+        """Shows a spinner on a terminal, and a plain line elsewhere."""
         if not self._err.is_terminal:
             self.progress(line)
             yield
@@ -97,7 +97,7 @@ def table(columns: Sequence[str], rows: Sequence[Sequence[object]]) -> Table:
 
 
 def facts(pairs: Mapping[str, object]) -> Table:
-    """Name and value, one pair per line."""
+    """Returns a table with one name and value per line."""
     made = Table(box=None, pad_edge=False, show_header=False)
     made.add_column(style="bold")
     made.add_column(overflow="fold")
@@ -107,5 +107,5 @@ def facts(pairs: Mapping[str, object]) -> Table:
 
 
 def _cell(value: object) -> Text:
-    """A line feed is escaped too, so that a value cannot pass for another row."""
+    """Formats a cell. Line feeds are escaped too, so that a value cannot pass for another row."""
     return Text("–" if value is None or value == "" else printable(str(value)))

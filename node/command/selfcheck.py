@@ -30,14 +30,14 @@ def selfcheck(home: Home, output: Output) -> dict[str, Any]:
     """Creates the repository if needed, pushes, clones from another node and compares. Returns the results.
 
     Raises:
-        CommandError: with the step that failed and git's last words.
+        CommandError: with the step that failed and git's last lines of output.
     """
     ready = [node for node in home.load().nodes if why_not_ready(node) is None]
     if not ready:
         raise CommandError("no node is ready to write; see: gitquorum status", Exit.UNAVAILABLE)
     through, other = ready[0], ready[-1]
     account = get(through.url, "/whoami").body.get("account")
-    repository = f"{account}/gitquorum-selfcheck" if account else REPOSITORY  # only an operator may write to that one
+    repository = f"{account}/gitquorum-selfcheck" if account else REPOSITORY  # only an operator may write to REPOSITORY
     _ensure_repository(through, repository)
     with tempfile.TemporaryDirectory(prefix="gitquorum-selfcheck-") as folder:
         seen = _push_and_clone(Path(folder), repository, through, other)
@@ -95,7 +95,7 @@ _IDENTITY = {"NAME": "gitquorum", "EMAIL": "selfcheck@gitquorum.invalid"}
 def run_git(
     folder: Path, *arguments: str, node: str = "", headers: Mapping[str, str] | None = None
 ) -> subprocess.CompletedProcess[str]:
-    """``node``: the URL of the node that git talks to, with these ``headers``."""
+    """Runs git. ``node`` is the URL of the node that git connects to, and ``headers`` are sent to it."""
     sent = {**authorization(node), **(headers or {})} if node else {}
     given = [("http.extraHeader", f"{name}: {value}") for name, value in sent.items()] + trust.git_settings(node)
     try:

@@ -1,4 +1,4 @@
-"""``gitquorum repo sweep``: begins a sweep, and waits for its end. The nodes finish it without this command too."""
+"""``gitquorum repo sweep``: starts garbage collection and waits for it. The nodes finish it even without this command."""
 
 import time
 from collections.abc import Callable
@@ -11,7 +11,7 @@ from node.command.repos import path_of, repository_name
 from node.command.writes import settled, write
 
 POLL_S, POLL_S_MAX = 0.5, 15.0
-"""The node logs each check of an operator, so looks get rarer."""
+"""The polling interval grows between these bounds, because the node logs each operator request."""
 LARGE_BYTES = 20 * 10**6
 
 AFTER_NOW = (

@@ -17,8 +17,8 @@ _TABLES = ("votes", "phases_ms", "rejections")
 
 
 def show(url: str, txn: str, output: Output, repo: str | None = None, base: int | None = None) -> dict[str, Any]:
-    """``GET /transactions/{id}``. Any node can answer; it asks the others. ``txn`` may be the URL returned with an
-    ``unknown``. Only its id, repository and base are taken: the node that it names may be gone, and gets no token."""
+    """Shows ``GET /transactions/{id}`` from any node, which queries the others. ``txn`` may be the URL returned with an
+    ``unknown``. Only its id, repository and base are used: the node that it names may be gone, and gets no token."""
     if "/transactions/" in txn:
         txn, repo, base = _parts(txn, repo, base)
     try:
@@ -37,7 +37,7 @@ def show(url: str, txn: str, output: Output, repo: str | None = None, base: int 
 
 
 def command_for(address: str) -> str:
-    """The command that asks at this address."""
+    """Returns the command that queries this transaction URL."""
     txn, repo, base = _parts(address, None, None)
     return f"gitquorum tx show {txn}" + (f" --repo {repo} --base {base}" if repo else "")
 

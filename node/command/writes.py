@@ -16,9 +16,9 @@ from node.command.transactions import command_for
 def write(
     url: str, method: str, path: str, body: dict[str, Any] | None = None, *, look: str, timeout_s: float = TIMEOUT_S
 ) -> NodeAnswer:
-    """``look``: the command that shows what became of it, if there is no answer.
+    """Sends a write. If there is no answer, the error suggests the command ``look`` to check the outcome.
 
-    The key makes a repeated request harmless, in case a proxy repeats it.
+    The idempotency key makes the request harmless if a proxy repeats it.
     """
     try:
         return request(url, method, path, body=body, headers={"Idempotency-Key": secrets.token_hex(16)}, timeout_s=timeout_s)

@@ -1,4 +1,4 @@
-"""A dictionary that is bounded: what was set longest ago goes first."""
+"""A dictionary of bounded size that evicts the entry that was set longest ago."""
 
 from collections import OrderedDict
 from typing import TypeVar
@@ -8,7 +8,7 @@ Value = TypeVar("Value")
 
 
 class BoundedDict(OrderedDict[Key, Value]):
-    """The ``size_max`` entries that were set last. Threads may set entries at once, each under keys of its own."""
+    """Keeps the ``size_max`` most recently set entries. Threads may set entries concurrently if they use distinct keys."""
 
     def __init__(self, size_max: int) -> None:
         super().__init__()

@@ -1,4 +1,4 @@
-"""What the parts of a node count while they work: plain numbers, which ``node/telemetry`` reads when it is asked.
+"""Plain counters that a node's components update, and that ``node/telemetry`` reads on demand.
 
 Counting takes one call or none, and no lock: CPython switches threads only at calls and jumps.
 """
@@ -10,7 +10,7 @@ BOUNDS_S = (0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5
 
 
 class Histogram:
-    """Durations. ``counts`` has one number for each of ``BOUNDS_S``, and a last one for what took longer."""
+    """A histogram of durations. ``counts`` has one bucket for each of ``BOUNDS_S``, and a last one for longer durations."""
 
     __slots__ = ("counts", "sum_s")
 

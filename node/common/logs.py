@@ -21,7 +21,7 @@ from structlog.typing import EventDict, Processor
 from node.common.log_aliases import former_name
 
 FILE_BYTES_MAX = 16 * 1024**2
-"""A larger file is renamed to ``….1``, in place of the one before."""
+"""A larger file is renamed to ``….1``, replacing the previous one."""
 
 LINES_PER_S = 20
 
@@ -31,7 +31,7 @@ _json = structlog.processors.JSONRenderer()
 
 @dataclass(slots=True)
 class Tally:
-    """What the metrics tell of the log."""
+    """The log statistics that the metrics report."""
 
     fault_at: float = 0.0
     """When the last error with a traceback was logged. Each of them is a bug of this program."""
@@ -39,11 +39,11 @@ class Tally:
 
 
 TALLY = Tally()
-"""One for the process, as the log is."""
+"""A process-wide singleton, like the log itself."""
 
 
 def configure(level: str = "info", file: Path | None = None) -> None:
-    """By the process's entry point, before the first line. With ``file`` all output goes there. Raises ``OSError``."""
+    """Call this at process start, before any logging. With ``file``, all output goes there. Raises ``OSError``."""
     number = logging.getLevelNamesMapping()[level.upper()]
     output = cast(TextIO, _Output(file))
     shared: list[Processor] = [
@@ -69,7 +69,7 @@ def configure(level: str = "info", file: Path | None = None) -> None:
 
 
 def _render(logger: object, method: str, line: EventDict) -> str:
-    """An event that had another name is written under both. Where several were merged into one, the caller gives ``alias``."""
+    """Writes a renamed event under both names. Where several events were merged into one, the caller passes ``alias``."""
     alias = line.pop("alias", None) or former_name(str(line["event"]))
     lines = [line, {**line, "event": alias, "alias_of": line["event"]}] if alias else [line]
     return "\n".join(str(_json(logger, method, each)) for each in lines)
@@ -82,7 +82,7 @@ def _note_fault(logger: object, method: str, line: EventDict) -> EventDict:
 
 
 class Throttle:
-    """Lets ``LINES_PER_S`` lines of one kind pass in a second. One more line then says how many were left out."""
+    """Admits ``LINES_PER_S`` lines of one kind per second, and then logs how many were dropped."""
 
     def __init__(self, kind: str) -> None:
         self._kind = kind
@@ -117,7 +117,7 @@ class _Output:
         with self._lock:
             data = (b"\n" if self._torn else b"") + line.encode()
             try:
-                if self._file is not None and not os.fstat(sys.stderr.fileno()).st_nlink:  # somebody has removed it
+                if self._file is not None and not os.fstat(sys.stderr.fileno()).st_nlink:  # the file was deleted
                     self._bytes = _redirect(self._file)
                 while data:
                     written = os.write(sys.stderr.fileno(), data)
@@ -129,10 +129,10 @@ class _Output:
                 self._rotate(self._file)
 
     def flush(self) -> None:
-        """There is no buffer."""
+        """Does nothing, because there is no buffer."""
 
     def _rotate(self, file: Path) -> None:
-        """If that fails, the old file grows by as much again."""
+        """Rotates the file. After a failure, the next attempt comes when it has grown by ``FILE_BYTES_MAX`` again."""
         self._bytes = 0
         with suppress(OSError):
             if file.exists():
@@ -141,7 +141,7 @@ class _Output:
 
 
 def _redirect(file: Path) -> int:
-    """Also for what Python prints when it crashes. Returns the size of the file."""
+    """Redirects stdout and stderr, including Python's crash output, to the file. Returns the size of the file."""
     with open(file, "ab") as opened:
         for stream in (sys.stdout, sys.stderr):
             os.dup2(opened.fileno(), stream.fileno())

@@ -19,7 +19,7 @@ PAUSE_S = 1.0
 LOG_EVERY_S = 60.0
 """A task's traceback is logged at most once in this time. All failures are counted."""
 SHOWN_S = 60.0
-"""/health shows a failure for this long; one that keeps recurring, always."""
+"""/health shows a failure for this long, so a recurring failure stays visible."""
 
 log = structlog.get_logger()
 
@@ -41,7 +41,7 @@ class Supervisor:
 
     @property
     def problem(self) -> str:
-        """Empty, or which task failed last, for /health."""
+        """Describes the most recent task failure for /health, or is empty."""
         now = self._clock.now()
         fresh = {what: fault for what, fault in self._faults.items() if now - fault.at < SHOWN_S}
         if not fresh:
@@ -50,7 +50,7 @@ class Supervisor:
         return f"internal error in {what}, {fault.count} times since the start, see this node's log: {fault.text}"
 
     async def run(self, what: str, work: Callable[[], Coroutine[Any, Any, None]]) -> None:
-        """Run ``work`` until it returns; an exception only interrupts it. Ends when cancelled."""
+        """Runs ``work`` until it returns or is cancelled, and restarts it after an exception."""
         while True:
             try:
                 await work()
@@ -70,7 +70,7 @@ class Supervisor:
 
 
 class Tasks:
-    """Tasks of one owner, which ends them. Exceptions are logged: otherwise they would go unnoticed."""
+    """A set of tasks that one owner cancels together. Their exceptions are logged, so that they do not go unnoticed."""
 
     def __init__(self, **about: object) -> None:
         """``about`` goes into the log."""

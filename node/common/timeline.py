@@ -1,13 +1,13 @@
-"""Where the time of a transaction went, for people: a picture of its phases and voters, and what made it slow, in words.
+"""Explains where a transaction's time went: a chart of its phases and voters, and sentences on what made it slow.
 
-Pure, for ``tx show`` and the page. It reads the answer to ``GET /transactions/{id}``. Older nodes leave out the times of votes.
+``tx show`` and the web UI pass in the response to ``GET /transactions/{id}``. Older nodes omit the times of votes.
 """
 
 from collections.abc import Iterator, Mapping
 from typing import Any, NamedTuple
 
 SLOW_MS = 20.0
-"""A wait is named from this length on: a small push takes less as a whole."""
+"""The shortest wait that is reported. A small push takes less than this in total."""
 BAR_WIDTH = 30
 
 _SLOW_PHASES = {
@@ -33,7 +33,7 @@ class Step(NamedTuple):
 
 
 def steps(body: Body) -> Iterator[Step]:
-    """Each phase, and after ``prepare`` each voter that answered."""
+    """Yields each phase, and after ``prepare`` each voter that answered."""
     at_ms = 0.0
     for phase, ms in body["phases_ms"].items():
         yield Step(phase, at_ms, ms)
@@ -43,7 +43,7 @@ def steps(body: Body) -> Iterator[Step]:
 
 
 def _voters(body: Body, at_ms: float) -> Iterator[Step]:
-    """The coordinator writes the change before it asks its peers."""
+    """Yields the voters' steps. The coordinator writes the change before it sends the prepare to its peers."""
     own, peers = _own_and_peers(body)
     for vote in (*own, *peers):
         yield Step(vote["node_id"], at_ms, vote["after_ms"], vote["vote"], _remark(vote, body))
@@ -51,7 +51,7 @@ def _voters(body: Body, at_ms: float) -> Iterator[Step]:
 
 
 def picture(body: Body) -> Iterator[Row]:
-    """The steps for a terminal: name, time, bar and remark."""
+    """Yields the steps as rows for a terminal: name, time, bar and remark."""
     total_ms = sum(body["phases_ms"].values())
     for step in steps(body):
         name = f"  {step.name}" if step.vote else step.name
@@ -60,7 +60,7 @@ def picture(body: Body) -> Iterator[Row]:
 
 
 def _own_and_peers(body: Body) -> tuple[list[Body], list[Body]]:
-    """The votes that have times; those of the peers as they came."""
+    """Returns the coordinator's and the peers' timed votes, the latter in order of arrival."""
     timed = sorted((vote for vote in body.get("votes", ()) if vote.get("after_ms") is not None), key=lambda v: v["after_ms"])
     return [v for v in timed if v["node_id"] == body["node_id"]], [v for v in timed if v["node_id"] != body["node_id"]]
 
@@ -77,21 +77,21 @@ def _remark(vote: Body, body: Body) -> str:
 
 
 def _late(vote: Body, body: Body) -> str:
-    """A quorum decides. The answer then waits a moment for the other votes."""
+    """Describes a vote that came after the decision. A quorum decides, and the answer then waits briefly for other votes."""
     if body["outcome"] != "committed":
         return "too late"
     return "only the answer waited for it" if vote in _waited_for(body) else "decided without it"
 
 
 def _waited_for(body: Body) -> list[Body]:
-    """The peer that cost the client most: the last of the quorum, or the last of all if the answer waited longer."""
+    """Returns the peer that delayed the client most: the last of the quorum, or the last of all if the answer waited longer."""
     _, peers = _own_and_peers(body)
     in_time = [vote for vote in peers if not vote["after_decision"]]
     return in_time[-1:] if in_time and in_time[-1]["after_ms"] >= body["phases_ms"].get("answer", 0.0) else peers[-1:]
 
 
 def _parts(vote: Body, body: Body) -> dict[str, float]:
-    """What a voter's time consists of; empty if it does not say."""
+    """Breaks down a voter's time. The result is empty if the voter reported no details."""
     if vote["held_ms"] is None:
         return {}
     disk_ms = vote["disk_ms"] or 0.0

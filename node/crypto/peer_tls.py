@@ -35,11 +35,11 @@ class PeerTls:
         self._context = lru_cache(CONTEXTS_MAX)(self._build)
 
     def client(self, peer: NodeId) -> ssl.SSLContext:
-        """Accepts only that node."""
+        """Returns a client context that accepts only that node."""
         return self._context(frozenset(self._keys().get(peer, ())), server=False)
 
     def server(self) -> ssl.SSLContext:
-        """Accepts any listed node."""
+        """Returns a server context that accepts any listed node."""
         return self._context(frozenset(key for keys in self._keys().values() for key in keys), server=True)
 
     def _build(self, keys: frozenset[str], *, server: bool) -> ssl.SSLContext:
@@ -57,7 +57,7 @@ class PeerTls:
         return context
 
     def _anchor(self, text: str) -> bytes:
-        """OpenSSL takes a trusted key only in the form of a certificate. It does not matter who signs that."""
+        """Wraps a key in a certificate, the only form in which OpenSSL trusts a key. The signer does not matter."""
         key = Ed25519PublicKey.from_public_bytes(b64decode(text))
         unsigned = draft(_name(key), key, common_name("gitquorum node list"), 3650, ca=True)
         return unsigned.sign(self._key, None).public_bytes(Encoding.DER)

@@ -1,1 +1,1 @@
-"""Webhooks: tells receivers how repositories have moved. It reads the journal afterwards, so no push waits for it."""
+"""Webhooks: notifies receivers of changes to repositories. Events are read from the journal, so no push waits for them."""

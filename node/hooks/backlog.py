@@ -1,7 +1,7 @@
-"""The repositories that one hook has yet to hear of, and whose turn it is. It is told the time, and does no I/O.
+"""The repositories with undelivered events for one hook, and their order. Callers pass in the time; there is no I/O.
 
-A repository waits once, however often it is pushed to. After a failure it pauses for a thirtieth of the time that it has been
-failing. If several fail and none succeeds, the receiver is away: the whole hook pauses so, and tries one event at a time.
+A repository is queued once, however often it is pushed to. After a failure it pauses for a thirtieth of the time that it has
+been failing. If several fail and none succeeds, the receiver is down: the whole hook pauses likewise, and sends one at a time.
 """
 
 from collections import deque
@@ -21,13 +21,13 @@ PAUSE_SHARE = 1 / 30
 
 
 def id_of(name: str, hook: Hook) -> str:
-    """No later hook of this name has it."""
+    """Returns an id that distinguishes this hook from later hooks of the same name."""
     return f"{name}@{hook.since}"
 
 
 @dataclass(slots=True)
 class Failing:
-    """Failures without a success in between."""
+    """A run of consecutive failures."""
 
     first_at: float
     last_at: float
@@ -39,7 +39,7 @@ class Failing:
 
 @dataclass(slots=True)
 class Waiting:
-    """One repository."""
+    """A repository with undelivered events."""
 
     version: int
     since_at: float
@@ -47,19 +47,19 @@ class Waiting:
 
 
 class Backlog:
-    """Of one hook on one node. Every voter of a repository keeps it waiting, because any of them may have to send."""
+    """One hook's queue on one node. Every voter of a repository queues it, because any of them may have to send the event."""
 
     def __init__(self, name: str, hook: Hook) -> None:
         self.name, self.hook, self.id = name, hook, id_of(name, hook)
         self.waiting: dict[RepoId, Waiting] = {}
-        """The oldest first."""
+        """The queued repositories, oldest first."""
         self.sending: set[RepoId] = set()
         self.turns: deque[tuple[RepoId, int]] = deque()
-        """What may be sent now, up to which version."""
+        """The repositories whose events may be sent now, each with the version to send up to."""
         self.trouble = ""
-        """Why the last event failed, until that repository waits no more."""
+        """Why the last event failed. It is cleared when that repository's backlog is handled."""
         self.pause = HookPause(self.id)
-        """The latest one that any node has told of."""
+        """The latest pause that any node has reported."""
         self._troubled: RepoId | None = None
         self._resting: dict[RepoId, float] = {}
         self._failing: Failing | None = None
@@ -68,11 +68,11 @@ class Backlog:
 
     @property
     def fails(self) -> bool:
-        """Whether the receiver did not take the last event."""
+        """Whether the receiver did not accept the last event."""
         return self._failing is not None
 
     def paused(self, now_ms: int) -> str:
-        """Why the receiver wants no events now, or empty."""
+        """Returns why the receiver has paused the hook, or an empty string."""
         return self.pause.reason if self.pause.until_ms is None or now_ms < self.pause.until_ms else ""
 
     def set_pause(self, now_ms: int, until_ms: int | None, reason: str) -> None:
@@ -86,12 +86,12 @@ class Backlog:
         self.waiting.setdefault(repository, Waiting(version, now)).version = version
 
     def forget(self, repository: RepoId) -> None:
-        """It has moved to other nodes."""
+        """Drops a repository that has moved to other nodes."""
         if self.waiting.pop(repository, None) and repository == self._troubled:
             self.trouble = ""
 
     def seen(self, repository: RepoId, version: int, now: float) -> None:
-        """Some node has told all up to this version."""
+        """Records that some node has handled all events up to this version."""
         waiting = self.waiting.pop(repository, None)
         self._resting[repository] = now + PAUSE_S
         if waiting is not None and waiting.version > version:
@@ -100,8 +100,8 @@ class Backlog:
             self.trouble = ""
 
     def due(self, mine: Callable[[RepoId], bool], now: float, limit: int) -> list[tuple[RepoId, int]]:
-        """What this node should send now, of the next ``limit`` repositories. What has not failed comes first, then what failed
-        longest ago."""
+        """Returns which of the next ``limit`` repositories this node should send now. Those without a failure come first, then
+        those that failed longest ago."""
         self._resting = {repository: until for repository, until in self._resting.items() if until > now}
         away = self._failing if self._away else None
         if away and (self.sending or now < away.last_at + PAUSE_S):
@@ -116,13 +116,13 @@ class Backlog:
         return [(repository, version) for _, repository, version in sorted(found, key=lambda each: each[0])]
 
     def _next(self, limit: int) -> list[tuple[RepoId, Waiting]]:
-        """Goes on where the last call ended, and begins again after the last one."""
+        """Returns the next page of the queue. It continues where the last call ended, and wraps around."""
         first = self._place if len(self.waiting) > max(limit, self._place) else 0
         self._place = first + limit
         return list(islice(self.waiting.items(), first, self._place))
 
     def next_turn(self) -> tuple[RepoId, int] | None:
-        """The caller sends it, and removes it from ``sending`` afterwards."""
+        """Returns the next event to send. The caller sends it, and then removes it from ``sending``."""
         if not self.turns or len(self.sending) >= (1 if self._away else AT_ONCE):
             return None
         turn = self.turns.popleft()
@@ -130,11 +130,11 @@ class Backlog:
         return turn
 
     def taken(self) -> None:
-        """The receiver has taken an event."""
+        """Records that the receiver accepted an event."""
         self._failing, self._away = None, False
 
     def refused(self, repository: RepoId, reason: str, now: float) -> None:
-        """The receiver has not taken an event."""
+        """Records that the receiver did not accept an event."""
         self._away |= self._failing is not None and repository != self._troubled
         self._failing = Failing(self._failing.first_at if self._failing else now, now)
         self.failed(repository, reason, now)
@@ -142,7 +142,7 @@ class Backlog:
             self.turns.clear()
 
     def failed(self, repository: RepoId, reason: str, now: float) -> None:
-        """Only this repository pauses."""
+        """Records a failure that pauses only this repository."""
         if waiting := self.waiting.get(repository):
             waiting.failing = Failing(waiting.failing.first_at if waiting.failing else now, now)
         self.trouble, self._troubled = reason, repository

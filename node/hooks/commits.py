@@ -33,7 +33,7 @@ class Commit:
 
 @dataclass(frozen=True, slots=True)
 class Added:
-    """All new commits, oldest first, or none: a receiver that filters by path must not take a part for the whole."""
+    """All new commits, oldest first, or none: a receiver that filters by path must not mistake a partial list for all."""
 
     commits: Sequence[Commit] = ()
     head: Commit | None = None
@@ -41,7 +41,7 @@ class Added:
 
 
 async def added(reader: ObjectReader, name: str, old: Oid, new: Oid, base: Oid) -> Added:
-    """``base``: what the receiver is assumed to have if the ref is new."""
+    """Returns the commits that an update added. For a new ref, the receiver is assumed to have ``base``."""
     if new == ZERO_OID:
         return Added()
     commits = await _log(reader, name, Log(new, base if old == ZERO_OID else old, COMMITS_MAX + 1, _FORMAT, paths=True))
@@ -51,7 +51,7 @@ async def added(reader: ObjectReader, name: str, old: Oid, new: Oid, base: Oid) 
 
 
 async def _log(reader: ObjectReader, name: str, wanted: Log) -> list[Commit]:
-    """Empty beyond the limits, or if garbage collection has removed the commits. The event is sent in any case."""
+    """Returns no commits if a limit is exceeded or garbage collection has removed them. The event is sent anyway."""
     output = bytearray()
     with suppress(FetchBroke, TimeoutError):
         async with asyncio.timeout(LOG_S), aclosing(reader.export(name, wanted)) as pieces:
@@ -64,7 +64,7 @@ async def _log(reader: ObjectReader, name: str, wanted: Log) -> list[Commit]:
 
 
 def _parsed(words: Iterator[str]) -> list[Commit]:
-    """An empty word precedes the fields of each commit. Pairs of status and path follow them."""
+    """Parses the log. An empty word precedes the fields of each commit, and pairs of status and path follow them."""
     commits: list[Commit] = []
     for word in words:
         if word:

@@ -1,4 +1,4 @@
-"""What an event says: how a repository has moved between two versions, read from its history."""
+"""The content of an event: how a repository changed between two versions, read from its history."""
 
 from collections.abc import AsyncIterator
 from dataclasses import dataclass, field
@@ -19,19 +19,19 @@ NAMES_MAX = 100
 """How many refs, and how many accounts, an event lists."""
 PAGE = 64
 DISORDER_MS = 600_000
-"""How much earlier than the change before it a change may have been asked for: it was large, or its node's clock is behind."""
+"""How far a change's request time may precede the previous change's, because it was large or its node's clock is behind."""
 
 
 @dataclass(slots=True)
 class Movement:
-    """From version ``start`` to version ``end``."""
+    """How a repository changed from version ``start`` to version ``end``."""
 
     start: int
     end: int
     exists: bool = True
     created: bool = False
     deleted: bool = False
-    """Whether it was deleted in between. Then nothing here is from before that."""
+    """Whether the repository was deleted in between. If so, the other fields cover nothing from before the deletion."""
     pushes: int = 0
     by: set[str] = field(default_factory=set)
     refs: dict[RefName, tuple[Oid, Oid]] = field(default_factory=dict)
@@ -44,7 +44,7 @@ class Movement:
 
     @property
     def is_event(self) -> bool:
-        """A change of neither refs, name nor existence is none."""
+        """Whether there is anything to report: a change of refs, name or existence."""
         return bool(self.refs or self.deleted or self.previous or self.trashed or self.changes_left_out)
 
     def take(self, change: Change) -> None:
@@ -66,15 +66,15 @@ class Movement:
                 self.last[update.ref] = pushed
 
     def _label(self, event: Event) -> None:
-        """An erasure is told by the deletion that follows its label."""
+        """Applies a label. An erasure is ignored here, because the deletion that follows its label reports it."""
         if event.action == "trashed":
             self.exists, self.trashed = False, True
         elif event.action != "erased":
             self.exists, self.created, self.previous = True, True, self.previous or event.previous
 
     def body(self, repository: RepoId, name: str, node_url: str, ref_count: int) -> bytes:
-        """If changes are left out, it is not known where refs have ended: none is listed. Nor is any
-        after a rename or an undelete: all ``ref_count`` refs are new under this name."""
+        """Returns the event as JSON. No refs are listed if changes are left out, because their final values are unknown, or
+        after a rename or an undelete, because all ``ref_count`` refs are then new under this name."""
         listed = [] if self.changes_left_out or self.previous else sorted(self.refs)[:NAMES_MAX]
         data = {
             "repository": name,
@@ -102,8 +102,8 @@ class Past:
         self._repository = repository
 
     async def version_at(self, at_ms: int, newest: int) -> int:
-        """The version before the first change that was asked for at this time or later. The times in history are not quite
-        in order, so one page before the place that a search finds is read too."""
+        """Returns the version before the first change requested at or after this time. Timestamps in history are not strictly
+        ordered, so the page before the search result is read too."""
         early = await self._search(at_ms - DISORDER_MS, newest)
         found = newest if early == newest else await self._search(at_ms, newest)
         async for change in self._changes(max(early, found - PAGE), found):
@@ -112,7 +112,7 @@ class Past:
         return found
 
     async def _search(self, at_ms: int, newest: int) -> int:
-        """The last version that was asked for before this time. Most repositories are idle, so ``newest`` is tried first."""
+        """Finds the last version requested before this time. Most repositories are idle, so ``newest`` is tried first."""
         low, high, tried = 0, newest, newest
         while low < high:
             (change,) = await self._page(tried - 1, 1)

@@ -1,4 +1,4 @@
-"""Asks the other nodes how far hooks have got. A node of an older version is never asked: it would refuse the question."""
+"""Fetches the hooks' delivery progress from other nodes. Nodes of older versions are skipped: they would refuse the query."""
 
 import asyncio
 from collections.abc import Callable, Collection, Iterable
@@ -23,7 +23,7 @@ class Exchange:
 
     def __init__(self, peers: Peers, take: Callable[[Iterable[HookMark]], None], pause: Callable[[HookPause], None]) -> None:
         self.versions: dict[NodeId, str] = {}
-        """What each peer said last. Versions without webhooks say nothing."""
+        """The version that each peer last reported. Versions without webhooks report none."""
         self.troubles: dict[NodeId, dict[str, str]] = {}
         """Why events fail on the peers that answered last, by hook."""
         self._peers = peers
@@ -37,22 +37,22 @@ class Exchange:
         return frozenset(peer for peer, version in self.versions.items() if version) & self._peers.others
 
     def check_all_able(self) -> None:
-        """Raises ``RecordRefused`` if no hook may be written yet: an older node would take its record for damage."""
+        """Raises ``RecordRefused`` if no hook may be written yet, because an older node would treat its record as damaged."""
         if missing := sorted(self._peers.others - self.able):
             raise RecordRefused(f"all nodes need a version with webhooks first: start or upgrade {', '.join(missing)}")
 
     def begin_again(self) -> None:
-        """Marks of a hook that was not known here have been ignored."""
+        """Rereads all marks from the start, because marks of hooks that this node did not know have been ignored."""
         self._next.clear()
 
     async def ask(self, peers: Collection[NodeId], hooks: str) -> set[NodeId]:
-        """Returns those that have answered, and know the same hooks: a node that has just started has loaded no marks yet."""
+        """Returns the peers that answered and know the same hooks. A node that has just started has loaded no marks yet."""
         self.troubles = {peer: troubles for peer, troubles in self.troubles.items() if peer in peers}
         pages = await asyncio.gather(*map(self._ask, peers))
         return {peer for peer, page in zip(peers, pages, strict=True) if page and page.hooks == hooks}
 
     async def waiting(self) -> list[tuple[str, RepoId, float]]:
-        """``HookMarkPage.waiting`` of all live peers. It needs level 2."""
+        """Collects ``HookMarkPage.waiting`` from all live peers. It needs level 2."""
         pages = await asyncio.gather(*(self._ask(peer, with_waiting=True) for peer in self.able - self._peers.silent))
         return [each for page in pages if page for each in page.waiting or ()]
 

@@ -24,7 +24,7 @@ _FEATURES = "fork has_discussions has_downloads has_issues has_pages has_project
 
 
 def headers_of(secret: str, hook: str, kind: str, event: str, body: bytes) -> dict[str, str]:
-    """The key is the secret's text. ``event`` has the same delivery ID each time that it is sent."""
+    """Returns GitHub's headers, signed with the secret's text as the key. An ``event`` keeps its delivery ID when resent."""
     key = secret.encode()
     return {
         "User-Agent": "GitHub-Hookshot/gitquorum",
@@ -115,7 +115,7 @@ def user(config: Config, login: str) -> Json:
 
 
 def number_of(name: str) -> int:
-    """GitHub's IDs are numbers. JavaScript represents this one exactly."""
+    """Derives a numeric ID, as GitHub uses, that is small enough for JavaScript to represent exactly."""
     return int.from_bytes(sha256(name.lower().encode()).digest()[:6])
 
 

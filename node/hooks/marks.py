@@ -1,4 +1,4 @@
-"""How far each hook has got with each repository. Nodes ask each other for these marks, and the higher number wins.
+"""Marks record each hook's delivery progress for each repository. Nodes exchange them, and the higher version wins.
 
 A mark is set only after the receiver has answered. So a mark that is lost repeats an event, and never drops one.
 """
@@ -21,17 +21,17 @@ log = structlog.get_logger()
 
 
 class Marks:
-    """The marks of one node: in memory, and a moment later in a file."""
+    """Holds one node's marks in memory, and saves them to a file shortly afterwards."""
 
     def __init__(self, file: MarkFile) -> None:
         self.hooks_digest = ""
-        """Of the hooks whose marks are here."""
+        """The digest of the hooks whose marks are loaded."""
         self._file = file
         self._hooks: Collection[str] = ()
         self._marks: dict[tuple[str, RepoId], tuple[int, HookMark]] = {}
-        """Each with the number of its last change, in that order."""
+        """Each mark with the sequence number of its last change, in that order."""
         self._run = secrets.token_hex(8)
-        """The numbers count in this process only."""
+        """Identifies this process, because the sequence numbers are valid only within it."""
         self._number = self._saved = 0
         self._failing = False
 
@@ -40,7 +40,7 @@ class Marks:
         return found[1] if found else HookMark(hook, repository, 0, 0)
 
     def merge(self, marks: Iterable[HookMark]) -> list[HookMark]:
-        """Returns the marks that have risen. Those of unknown hooks are ignored."""
+        """Returns the marks that have advanced. Marks of unknown hooks are ignored."""
         risen = []
         for mark in marks:
             old = self.of(mark.hook, mark.repository)
@@ -53,7 +53,7 @@ class Marks:
         return risen
 
     def page(self, asked: HookMarks) -> HookMarkPage:
-        """For a peer: the marks that have risen since it asked last."""
+        """Returns the marks that have advanced since a peer's last query."""
         since = asked.since if asked.run == self._run else 0
         newer = self._after(since)
         found = newer[:PAGE]
@@ -61,7 +61,7 @@ class Marks:
         return HookMarkPage(self._run, reached, tuple(mark for _, mark in found), len(newer) > PAGE, self.hooks_digest)
 
     async def keep(self, hooks: Collection[str]) -> None:
-        """These are the hooks from now on."""
+        """Sets the current hooks, drops the marks of all others, and loads the stored marks."""
         self._hooks = hooks
         self._marks = {key: found for key, found in self._marks.items() if key[0] in hooks}
         try:
@@ -88,7 +88,7 @@ class Marks:
         return list(takewhile(lambda found: found[0] > number, reversed(self._marks.values())))[::-1]
 
     def _failed(self, error: StorageError) -> None:
-        """The file may be a new one next time, so all marks are written then."""
+        """Makes the next save write all marks, because the file may have been replaced by then."""
         if not self._failing:
             log.warning("hook marks not stored", reason=str(error))
         self._saved, self._failing = 0, True

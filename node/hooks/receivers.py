@@ -1,7 +1,7 @@
 """HTTP to the receivers of webhooks. It follows no redirect, uses no proxy and keeps no cookie.
 
-Of an answer it reads the status and ``Retry-After``. aiohttp's errors quote the URL and the answer, so their texts are never
-passed on.
+Only the status and ``Retry-After`` of a response are used. aiohttp's errors quote the URL and the response, so their texts are
+never passed on.
 """
 
 import asyncio
@@ -19,7 +19,7 @@ RETRY_AFTER_S_MAX = 3600.0
 
 
 class HttpReceivers:
-    """``ports.Receivers``. Each event has a connection of its own."""
+    """Implements ``ports.Receivers``, with a new connection for each event."""
 
     def __init__(self, answer_s: float = ANSWER_S) -> None:
         self._answer_s = answer_s
@@ -69,7 +69,7 @@ class HttpReceivers:
 
 
 def _retry_after_s(headers: Mapping[str, str]) -> float:
-    """RFC 9110, 10.2.3: seconds, or a date by the receiver's clock. 0 if it is absent or invalid."""
+    """Parses ``Retry-After`` (RFC 9110, 10.2.3): seconds, or a date by the receiver's clock. Returns 0 if absent or invalid."""
     value = headers.get("Retry-After", "").strip()
     if value.isascii() and value.isdigit():
         seconds = float(value)

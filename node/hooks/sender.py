@@ -1,11 +1,11 @@
 """Sends the events of all hooks, in rounds. On a node without hooks it sleeps until there is one.
 
-A round reads from the journal which repositories have moved, and from the peers how far hooks have got. The rest is sent by
-each repository's preferred voter (C7), once a majority of the voters has told its marks. Two nodes may both think that it is
-their turn: then an event is sent twice. Marks go by id, and patterns by the present name.
+A round reads the changed repositories from the journal, and the delivery progress (marks) from the peers. Each repository's
+preferred voter (C7) sends the remaining events, once a majority of the voters has reported its marks. If two nodes both
+consider themselves preferred, an event is sent twice. Marks are keyed by id, and patterns match the current name.
 
 A receiver can pause its hook: for a time with ``Retry-After``, or with 410 until a test succeeds. Events wait meanwhile. Nodes
-tell each other of pauses, and keep them in memory only.
+report pauses to each other, and keep them in memory only.
 """
 
 import asyncio
@@ -37,18 +37,18 @@ from node.replica.registry import Registry
 
 ROUND_S = 0.5
 AT_ONCE, FAILING_AT_ONCE = 16, 8
-"""Events of all hooks together, and of those whose last event failed: receivers that hang leave room for the others."""
+"""Limits on concurrent events: for all hooks, and for failing hooks, so that hanging receivers leave room for the others."""
 SUMMARY_PAGE = 256
 LOOKED_AT_MAX = 1000
-"""Waiting repositories that one round looks at, of all hooks together: it must not hold up the event loop."""
+"""The most waiting repositories that one round examines across all hooks, so that it does not block the event loop."""
 COUNTED_MAX, COUNTED_TOTAL_MAX = 100, 10_000
-"""Waiting repositories that a list of hooks counts: of one hook, and of all."""
+"""The most waiting repositories that a list of hooks counts: per hook, and in total."""
 
 log = structlog.get_logger()
 
 
 class Sender:
-    """The webhooks of one node."""
+    """Schedules and sends the webhook events of one node."""
 
     def __init__(
         self, context: Context, registry: Registry, access: AccessControl, records_changed: asyncio.Event, edges: HookEdges
@@ -56,7 +56,7 @@ class Sender:
         self.delivery = Delivery(context, registry, access, edges)
         self.exchange = Exchange(context.peers, self._mark, self._merge_pause)
         self.backlogs: dict[str, Backlog] = {}
-        """By the hook's id. The one that sent last is the last one."""
+        """The backlogs by hook id. The hook that sent most recently comes last."""
         self._records_changed = records_changed
         self._context = context
         self._registry = registry
@@ -68,9 +68,9 @@ class Sender:
         self._hooks: Mapping[str, Hook] = {}
         self._by_pattern: Mapping[str, list[Backlog]] = {}
         self._voters: dict[RepoId, VoterSet] = {}
-        """Of the repositories that wait."""
+        """The voters of each waiting repository."""
         self._read = 0, 0
-        """The journal's incarnation, and the sequence up to which it was read. A rejoin gives its numbers out again."""
+        """The journal's incarnation, and the sequence up to which it was read. A rejoin reuses sequence numbers."""
 
     async def run(self) -> None:
         """Runs until cancelled."""
@@ -89,20 +89,20 @@ class Sender:
             await asyncio.sleep(ROUND_S)
 
     async def close(self) -> None:
-        """After ``run`` has ended."""
+        """Call this after ``run`` has ended."""
         self.backlogs = {}
         await self._tasks.end()
         await self._receivers.close()
         await self._marks.save()
 
     def oldest_s(self) -> float:
-        """How long this node has known of the oldest event that no receiver has taken."""
+        """Returns how long this node has known of the oldest undelivered event."""
         now = self._context.clock.now()
         firsts = (next(iter(backlog.waiting.values())) for backlog in self.backlogs.values() if backlog.waiting)
         return max((now - waiting.since_at for waiting in firsts), default=0.0)
 
     def page(self, asked: HookMarks) -> HookMarkPage:
-        """The answer to a peer."""
+        """Answers a peer's query for marks."""
         waiting = (backlog for backlog in self.backlogs.values() if backlog.waiting)
         troubles = ((backlog.id, self.delivery.obstacle(backlog.hook) or backlog.trouble) for backlog in waiting)
         pauses = tuple(backlog.pause for backlog in self.backlogs.values() if backlog.pause.at_ms)
@@ -110,7 +110,7 @@ class Sender:
         return replace(page, waiting=self.waiting()) if asked.with_waiting else page
 
     def waiting(self) -> tuple[tuple[str, RepoId, float], ...]:
-        """(hook, repository, seconds) of the oldest events that wait on this node."""
+        """Returns (hook, repository, seconds) for the oldest events that wait on this node."""
         now, count = self._context.clock.now(), min(COUNTED_MAX, COUNTED_TOTAL_MAX // (len(self.backlogs) or 1))
         return tuple(
             (backlog.id, repository, now - each.since_at)
@@ -119,7 +119,7 @@ class Sender:
         )
 
     async def copy_marks(self, voters: Collection[NodeId]) -> bool:
-        """For a repository that moves here: whether one of its voters has told its marks."""
+        """Fetches the marks for a repository that is moving to this node. Returns whether one of its voters answered."""
         live = self.exchange.able.intersection(voters) - self._context.peers.silent
         if not self._access.snapshot.hooks:
             return True
@@ -135,7 +135,7 @@ class Sender:
         return reception
 
     def paused(self, backlog: Backlog) -> str:
-        """Why its receiver wants no events now, or empty."""
+        """Returns why the receiver has paused the hook, or an empty string."""
         return backlog.pause.reason and backlog.paused(self._now_ms())
 
     def _merge_pause(self, pause: HookPause) -> None:
@@ -145,7 +145,7 @@ class Sender:
     def _now_ms(self) -> int:
         return self._context.peers.heartbeats.wall_ms()
 
-    # ------------------------------------------------------------ what waits
+    # ------------------------------------------------------------ queueing
 
     async def _follow_hooks(self, hooks: Mapping[str, Hook]) -> None:
         kept = {(backlog.name, backlog.hook): backlog for backlog in self.backlogs.values()}
@@ -181,7 +181,7 @@ class Sender:
             for backlog in self.backlogs.values() if self._voters.pop(repository, None) else ():
                 backlog.forget(repository)
             return
-        if context.catalog.lists.home_id(repository) != repository:  # an outpost's pushes are told when they are home
+        if context.catalog.lists.home_id(repository) != repository:  # an outpost's pushes are reported when they reach home
             return
         name = context.catalog.name_of(repository).lower()
         for pattern in () if name.startswith(f"{SYSTEM}/") else patterns_of(name):
@@ -195,7 +195,7 @@ class Sender:
             if backlog := self.backlogs.get(mark.hook):
                 backlog.seen(mark.repository, mark.seen, self._context.clock.now())
 
-    # ------------------------------------------------------------ what is sent
+    # ------------------------------------------------------------ sending
 
     async def _round(self) -> None:
         for backlog in self.backlogs.values():
@@ -226,7 +226,7 @@ class Sender:
         return {backlog: backlog.due(mine, now, LOOKED_AT_MAX // len(busy)) for backlog in busy if not self.paused(backlog)}
 
     def _start(self) -> None:
-        """Hooks take turns."""
+        """Starts deliveries up to the limits, rotating among the hooks."""
         while self._sending < AT_ONCE:
             room = sum(len(backlog.sending) for backlog in self.backlogs.values() if backlog.fails) < FAILING_AT_ONCE
             for backlog in self.backlogs.values():

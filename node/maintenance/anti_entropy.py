@@ -1,8 +1,8 @@
 """Anti-entropy (R3): two nodes compare everything they store, at a cost that does not grow with idle repositories.
 
-The node keeps a tree of hashes over all positions (``protocol.hash_tree``) in its journal, and updates it once a second. Each
-heartbeat carries the last root, and waits for none. If the roots are equal, the comparison is done. If they differ, the node
-asks for the differing subtrees only, at most once per ``anti_entropy_interval_s`` and peer. With a list of nodes there is
+The node keeps a hash tree over all positions (``protocol.hash_tree``) in its journal, and updates it once a second. Each
+heartbeat carries the latest root, without waiting for an update. If the roots are equal, the comparison is done. Otherwise the
+node requests only the differing subtrees, at most once per ``anti_entropy_interval_s`` and peer. With a list of nodes there is
 one tree for each peer, over the repositories that both vote on.
 
 If the peer's committed version is higher, the node catches up. "Different" is never "newer": if two digests exist at one
@@ -33,13 +33,13 @@ from node.replica.registry import Registry
 
 REFRESH_S = 1.0
 REFRESH_PAGE = 128
-"""Repositories in one transaction of the journal; a push may have to wait for it."""
+"""The number of repositories per journal transaction. A push may have to wait for one such transaction."""
 ASK_TIMEOUT_S = 5.0
 QUESTIONS_MAX = 1000
-"""Per comparison; the next comparison finds the rest."""
+"""The most queries per comparison. The next comparison finds the rest."""
 
 NOTHING_SHARED = "0:"
-"""The root of a peer's empty tree. An empty text would mean that it is not ready."""
+"""The root of a peer's empty tree. An empty string would mean that the tree is not ready."""
 
 T = TypeVar("T")
 
@@ -66,10 +66,10 @@ class AntiEntropy:
         self._refreshing = asyncio.Lock()
         self._compared_at: dict[NodeId, float] = {}
         self.questions = 0
-        """Questions to peers since the start. Roots are not counted: they travel in heartbeats."""
+        """The number of queries sent to peers since startup. Roots are not counted, because heartbeats carry them."""
 
     def root(self, peer: str = "") -> str:
-        """The hash of everything that was committed on this node a moment ago, at once. Empty until the tree is ready."""
+        """Returns the latest hash of everything committed on this node, without waiting, or empty until the tree is ready."""
         if self._root_of != self._journal_at and self._clock.now() >= self._refresh_at:
             self._refresh_at = float("inf")
             self._tasks.spawn(self._refresh_behind())
@@ -81,7 +81,7 @@ class AntiEntropy:
         return peer if self._journal.tree.per_peer else ""
 
     async def page(self, prefixes: Sequence[str], peer: str = "") -> TreePage:
-        """The answer to a peer's question. Raises ``StorageError``."""
+        """Answers a peer's query for subtrees. Raises ``StorageError``."""
         await self._refresh()
         return TreePage(tuple(await self._asked(self._journal.tree.subtrees(prefixes, self._tree_of(peer)))))
 
@@ -118,7 +118,7 @@ class AntiEntropy:
                 self._roots, self._root_of = await tree.roots() if tree.per_peer else {"": root}, at
 
     async def _asked(self, question: Awaitable[T]) -> T:
-        """A tree that cannot answer may be damaged. The next refresh makes it again then."""
+        """Awaits a query of the tree. If that fails, the tree may be damaged, so the next refresh rebuilds it."""
         try:
             return await question
         except StorageError:
@@ -168,7 +168,7 @@ class AntiEntropy:
             await self._judge(replica, peer, mine, theirs)
 
     async def _judge(self, replica: ReplicaHost, peer: NodeId, mine: Position, theirs: Position) -> None:
-        """Two digests at one version: the node that has the majority against it is divergent."""
+        """Handles two digests at one version. This node is divergent if a majority agrees on another digest."""
         held: Counter[str] = Counter({mine.digest: 1})
         voters = replica.register.voters
         for node in voters.nodes:

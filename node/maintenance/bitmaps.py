@@ -1,4 +1,4 @@
-"""K5: when a node makes the bitmap of a large repository. Each node does this for itself, and only speed depends on it."""
+"""Decides when to build the bitmap of a large repository. Each node builds its own, and it affects only speed (K5)."""
 
 import asyncio
 
@@ -11,18 +11,18 @@ from node.protocol.register import Register
 from node.replica.context import Context
 
 INDEX_BYTES_EACH = 28
-"""Of one object, in the index of its pack."""
+"""The size of one object's entry in a pack index."""
 UNCOVERED_MAX = 0.1
 """The share of objects that may be newer than the bitmap."""
 AGAIN_S = 3600.0
-"""After a failure."""
+"""The delay before a retry after a failure."""
 FAILED_MAX = 1024
 
 log = structlog.get_logger()
 
 
 class Bitmaps:
-    """Of one node."""
+    """Builds the reachability bitmaps of this node's repositories."""
 
     def __init__(self, context: Context) -> None:
         self._context = context
@@ -31,11 +31,11 @@ class Bitmaps:
 
     @property
     def busy(self) -> bool:
-        """Whether one is being made. The caller begins no other."""
+        """Whether a bitmap is being built. The caller then starts no other."""
         return bool(self._making)
 
     async def due(self, register: Register) -> bool:
-        """Whether the bitmap is missing, names a replaced pack, or lacks much. Raises ``NodeError``."""
+        """Whether the bitmap is missing, names a replaced pack, or covers too few objects. Raises ``NodeError``."""
         context, least = self._context, self._context.config.bitmap_objects * INDEX_BYTES_EACH
         total = sum(each.pack.index_size_bytes for each in register.packs.values())
         if not (repacker := context.store.repacker) or not least or total < least or not register.refs:
@@ -53,7 +53,7 @@ class Bitmaps:
             limit.reschedule(0)
 
     async def make(self, register: Register, within_s: float | None) -> bool:
-        """The packs of ``register`` are synced, and none goes meanwhile. Raises nothing. False: it was interrupted, or late."""
+        """Builds the bitmap; the packs must be synced and stay. Never raises. Returns false if interrupted or timed out."""
         context, began_at = self._context, self._context.clock.now()
         assert context.store.repacker is not None
         try:

@@ -1,6 +1,6 @@
-"""Garbage collection (K3): sweeps one repository. The new pack has exactly what the roots of the mark reach (``gc_roots.py``).
+"""Garbage collection (K3) of one repository. The new pack holds exactly what the mark's roots reach (``gc_roots.py``).
 
-The mark fixes the roots, and later pushes bring all else that they need. So this work races with no push. Any node can do it.
+The mark fixes the roots, and later pushes include everything else they need, so no push races with this. Any node can do it.
 """
 
 from functools import partial
@@ -19,13 +19,13 @@ from node.protocol.repack import size_of
 from node.replica.context import Context
 
 FREED_BYTES_MIN = 1024**2
-"""Less is not worth a sweep that nobody has asked for."""
+"""The least space that an automatic sweep must free."""
 
 log = structlog.get_logger()
 
 
 def obstacle_to_sweep(context: Context, register: Register) -> str:
-    """Why this node begins no sweep of the repository; or empty."""
+    """Returns why this node cannot start a sweep of the repository, or an empty string."""
     if register.repository.startswith(f"{SYSTEM}/"):
         return f"repositories below {SYSTEM}/ keep everything"
     if context.store.obsolete_packs is None:
@@ -37,14 +37,14 @@ def obstacle_to_sweep(context: Context, register: Register) -> str:
 
 
 class GarbageCollector:
-    """Both sides: the node that sweeps, and a peer that checks. Methods raise ``NodeError``."""
+    """Runs sweeps, and verifies those of peers. Methods raise ``NodeError``."""
 
     def __init__(self, context: Context, replacing: PackReplacement) -> None:
         self._context = context
         self._replacing = replacing
 
     def may_pay(self, register: Register) -> bool:
-        """Whether a sweep could free enough. It goes by the size alone, so that no replica is loaded for a small repository."""
+        """Whether a sweep could free enough, judged by size alone so that no replica is loaded for a small repository."""
         return bool(self._context.config.sweep_share) and _pack_bytes(register) >= FREED_BYTES_MIN
 
     async def consider(self, register: Register) -> None:
@@ -59,7 +59,7 @@ class GarbageCollector:
             await self._replacing.submit(ChangeKind.MARK, register, keeps_from=keeps_from)
 
     async def sweep(self, register: Register) -> None:
-        """``register`` has marked packs."""
+        """Replaces the marked packs of ``register`` with one pack of the retained objects."""
         repacker, began_at, marked = self._replacing.repacker, self._context.clock.now(), register.marked_packs
         packs = [register.packs[name].pack for name in marked]
         roots = await self._roots(register)

@@ -1,7 +1,7 @@
-"""K3: the roots of a sweep are the values that refs had from one version up to the mark, and the objects that were
-stored without a ref in that time. What they reach stays.
+"""Finds the roots of a sweep: the values that refs had from one version up to the mark, and the objects stored without a ref in
+that time. Everything that they reach is retained (K3).
 
-History alone says which they are, so every node finds the same. Functions raise ``StorageError``, also for skipped history.
+They depend only on history, so every node finds the same roots. Functions raise ``StorageError``, also for skipped history.
 """
 
 import asyncio
@@ -15,16 +15,16 @@ from node.replica.context import Context
 
 HISTORY_PAGE = 128
 ROOTS_MAX = 2_000_000
-"""They are in memory together."""
+"""Limits the number of roots, because all are held in memory."""
 STORED_PREFIX = "object "
-"""Begins the key of a push that stores an object without a ref. Clients' keys have no spaces."""
+"""The key prefix of a push that stores an object without a ref. Clients' keys contain no spaces."""
 
 
 async def oldest_kept(context: Context, register: Register) -> int:
-    """The version that was current ``sweep_days`` ago; a later one if the last sweep has not kept that.
+    """Returns the version that was current ``sweep_days`` ago, or a later one if the last sweep did not keep that.
 
     Timestamps need not be in order: the search only ever advances to a version that a majority has confirmed as old. Raises
-    ``ReadUnavailable`` if no majority tells the time.
+    ``ReadUnavailable`` if no majority reports the time.
     """
     clocks = ClockQuorum(context.peers, context.clock)
     since_ms = await clocks.now_ms() - context.config.sweep_days * 86_400_000
@@ -46,10 +46,10 @@ async def kept_by_mark(context: Context, register: Register) -> int:
 
 
 async def roots_of(context: Context, register: Register, first: int, last: int) -> set[Oid]:
-    """Every value that a ref had at the versions ``first`` to ``last``. ``register`` is of version ``last``, or later."""
+    """Returns every value that a ref had in versions ``first`` to ``last``. ``register`` is at version ``last`` or later."""
     roots: set[Oid] = set()
     at_last: dict[RefName, Oid] = {}
-    """Of the refs that have moved since."""
+    """The values at version ``last`` of the refs that have moved since."""
     while first < register.position.version:
         for entry in await _page(context, register, first, min(HISTORY_PAGE, register.position.version - first)):
             first += 1
@@ -71,7 +71,7 @@ async def roots_of(context: Context, register: Register, first: int, last: int) 
 
 
 async def _page(context: Context, register: Register, since: int, limit: int) -> list[HistoryEntry]:
-    """At least one change, and none is left out: a missing one would cost its objects."""
+    """Returns at least one change, without gaps: the objects of a missing change would be deleted."""
     entries = list(await context.journal.history(register.repository, since, limit))
     if not entries or [entry.change.base.version for entry in entries] != list(range(since, since + len(entries))):
         raise StorageError(f"this node lacks the history after version {since}")

@@ -25,7 +25,7 @@ from node.replica.registry import Registry
 
 ASK_TIMEOUT_S = ANSWER_S + 10.0
 NEAR, ROUNDS_MAX = 8, 8
-"""The handover is proposed once a new voter is fewer than ``NEAR`` changes behind, or has tried that often."""
+"""The handover is proposed once a new voter is fewer than ``NEAR`` changes behind, or after ``ROUNDS_MAX`` attempts."""
 KEEP_S = 5.0
 """How long a copy stays after it took part in a handover. By then a handover that relies on it has been proposed."""
 
@@ -33,11 +33,11 @@ log = structlog.get_logger()
 
 
 class NotMoved(NodeError):
-    """The step can be tried again."""
+    """A step of the move failed, and can be retried."""
 
 
 class Handovers:
-    """Of one node. Methods raise ``NodeError``."""
+    """Carries out this node's handovers, and deletes its replaced copies. Methods raise ``NodeError``."""
 
     def __init__(self, context: Context, registry: Registry) -> None:
         self._context = context
@@ -45,7 +45,7 @@ class Handovers:
         self._reader = Reader(context)
 
     async def current(self, repository: RepoId) -> ReplicaHost:
-        """The replica, once it knows the voters in force. Those that it knows may all have left since."""
+        """Returns the replica once it knows the voters in force. The voters that it last knew may all have left."""
         context, replica = self._context, await self._registry.get(repository)
         try:
             await self._reader.linearizable(replica)
@@ -59,7 +59,7 @@ class Handovers:
         return replica
 
     async def hand_over(self, repository: RepoId, old: VoterSet, new: VoterSet, *, urgent: bool = False) -> None:
-        """``urgent``: it replaces a copy that is lost, or on a draining node."""
+        """Copies the repository and hands it over. It is ``urgent`` if the replaced copy is lost or on a draining node."""
         context, config = self._context, self._context.config
         if not context.catalog.complete:  # which implies level 2
             raise NotMoved("the list of repositories is not complete")

@@ -12,16 +12,16 @@ from node.replica.registry import Registry
 
 DAY_S = 86_400.0
 PAUSE_S_MIN, PAUSE_S_MAX = 1.0, 3600.0
-"""Before each round. Between these bounds it is ``history_days``."""
+"""Bounds on the pause before each round, which is otherwise ``history_days``."""
 KEYS_PAGE = 256
 REST = 4
-"""After a block the node rests so many times as long as the block took."""
+"""After each block, the node pauses for this multiple of the time that the block took."""
 
 log = structlog.get_logger()
 
 
 class HistoryCompaction:
-    """Of one node."""
+    """Periodically compresses the old history in this node's journal."""
 
     def __init__(self, context: Context, registry: Registry) -> None:
         self._context = context

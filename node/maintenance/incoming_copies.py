@@ -1,7 +1,7 @@
-"""The receiving side of a move: copies a repository before this node votes on it, and tells whether a copy is complete.
+"""The receiving side of a move: copies a repository before this node votes on it, and reports whether a copy is complete.
 
-A copy is an ordinary catch-up (R2, K9), followed by skipped history (K10), large files (L1) and webhook marks. The sender asks
-until it is done, so a restart of either node needs no further state.
+A copy is an ordinary catch-up (R2, K9), followed by skipped history (K10), large files (L1) and webhook marks. The sender
+repeats its request until the copy is done, so a restart of either node needs no further state.
 """
 
 import asyncio
@@ -21,14 +21,14 @@ from node.replica.transfers import Incoming
 AT_ONCE = 2
 WAITING_MAX = 128
 ANSWER_S = 2.0
-"""A sender gets an answer after this time, and asks again."""
+"""The sender gets an answer after at most this time, and then repeats its request."""
 STALL_S = 120.0
 """A copy that makes no progress for this long gives up its turn."""
 POLL_S, POLL_S_MAX = 0.02, 2.0
 
 
 class IncomingCopies:
-    """Of one node. ``copy_marks`` gets the webhook marks of some nodes, and returns whether one of them has answered."""
+    """Receives copies. ``copy_marks`` fetches the webhook marks of some nodes, and returns whether one of them answered."""
 
     def __init__(
         self, context: Context, registry: Registry, copy_marks: Callable[[Collection[NodeId]], Awaitable[bool]], tasks: Tasks
@@ -53,7 +53,7 @@ class IncomingCopies:
         return _state(replica, task.result()) if task.done() else _state(replica, "it is being copied", copying=True)
 
     async def check(self, sender: NodeId, message: CheckCopy) -> CopyState:
-        """Catches up, but begins no copy."""
+        """Reports whether this node's copy is complete. An existing copy catches up, but no new copy is started."""
         context, version = self._context, message.committed.version
         if not message.thorough:
             context.transfers.touch(message.repository)
@@ -67,7 +67,7 @@ class IncomingCopies:
         return _state(replica, missing)
 
     async def _check_thoroughly(self, replica: ReplicaHost, lost: Lost) -> str:
-        """P13: another copy is deleted on this answer."""
+        """Also checks old history and files on disk, because another copy is deleted based on this answer (P13)."""
         if (skipped := await self._context.journal.skipped(replica.repository)) and skipped.start < lost.versions[0]:
             return "it lacks old history that the replaced copy has"
         if not await replica.place():
@@ -82,7 +82,7 @@ class IncomingCopies:
         return "another handover is in doubt" if accepted and accepted.handover else ""
 
     async def _copy(self, message: MakeCopy) -> str:
-        """Returns empty, or why the copy is not complete."""
+        """Copies the repository. Returns why the copy is incomplete, or an empty string."""
         transfers, repository = self._context.transfers, message.repository
         async with self._turns:
             try:

@@ -1,12 +1,12 @@
 """Notices newer versions on peers: heartbeats carry a peer's journal sequence, summaries name the changed repositories.
 
-The node asks only for what has changed since the last check, so idle repositories cost nothing. This is how a node that was
-away learns what it missed, without any command. ``anti_entropy.py`` compares everything (R3). The answer to a heartbeat brings
-the first page of summaries, so a node asks only if a peer is very busy or its disk is slow.
+The node requests only what has changed since the last check, so idle repositories cost nothing. This is how a node that was
+offline learns what it missed, without any command. ``anti_entropy.py`` compares everything (R3). A heartbeat reply includes the
+first page of summaries, so a node sends a separate request only if a peer is very busy or its disk is slow.
 
-The journal keeps a bookmark for each peer, so a start goes on from there. Only repositories that are behind are loaded.
+The journal keeps a bookmark for each peer, from which a restarted node resumes. Only repositories that are behind are loaded.
 
-A rejoin (R4) drops rows of the peer's journal and gives their numbers to others. Its followers treat it as a new journal.
+A rejoin (R4) drops rows of the peer's journal and reuses their numbers, so other nodes then treat it as a new journal.
 """
 
 import asyncio
@@ -37,7 +37,7 @@ PAGE_TIMEOUT_S = 30.0
 LATE_MAX = 1024
 
 KEEP_EVERY_S = 5.0
-"""A bookmark is written at most so often. What came after it is read again by the next process."""
+"""The minimum interval between writes of a bookmark. After a restart, everything after the bookmark is read again."""
 
 log = structlog.get_logger()
 
@@ -52,7 +52,7 @@ class _Seen:
     keep_at: float = 0.0
     following: bool = False
     ahead: tuple[int, float] | None = None
-    """(a sequence of the peer that this node has not read up to, since when it knows that)"""
+    """A peer's sequence that this node has not read up to, and the time when it learned of it."""
     missed: dict[RepoId, Summary] = field(default_factory=dict)
     """Summaries whose repository could not be read on this node; tried again at every heartbeat."""
 
@@ -71,25 +71,25 @@ class LagDetector:
         self._tasks = tasks
         self._seen: dict[NodeId, _Seen] = {}
         self._late = BoundedDict[RepoId, tuple[int, float]](LATE_MAX)
-        """Repositories that did not catch up in time: (the version that they lack, since when)."""
+        """The repositories that did not catch up in time, each with the version that it lacks and since when."""
 
     @property
     def behind_s(self) -> float:
-        """For how long this node has known that it may lack a change. What a lost peer has, the others have too."""
+        """How long this node has known that it may lack a change. Silent peers are ignored: the others have their changes."""
         now, answering = self._clock.now(), self._peers.others - self._peers.silent
         self._forget_caught_up()
         unread = [seen.ahead for peer, seen in self._seen.items() if seen.ahead and peer in answering]
         return now - min((since for _, since in (*unread, *self._late.values())), default=now)
 
     def stale_s(self, regions: Collection[str]) -> float:
-        """How old this node's copies may be. One that is cut off knows of nothing that it lacks, so the time counts too for
-        which it has heard no majority of the home region, or no node of one of these regions."""
+        """Returns how old this node's copies may be. A cut-off node cannot know what it lacks, so this includes the time since
+        it last reached a majority of the home region, or any node of each of these regions."""
         peers = self._peers
         unheard = (peers.heartbeats.unheard_s(1, peers.nodes.members_of(region)) for region in regions)
         return max(self.behind_s, peers.without_home_s, *unheard)
 
     def since(self, peer: NodeId) -> int | Unset:
-        """For the next heartbeat. Only its answer starts ``_follow``, so the place is still the same then."""
+        """Returns the sequence for the next heartbeat. It is still valid at the reply, which alone starts ``_follow``."""
         seen = self._seen.get(peer)
         return UNSET if seen is None or seen.kept is None or seen.following else seen.sequence
 
@@ -98,7 +98,7 @@ class LagDetector:
         seen, page = self._seen.setdefault(peer, _Seen()), pong.changes or None
         if seen.epoch != (pong.journal, pong.incarnation):
             seen = self._seen[peer] = _Seen((pong.journal, pong.incarnation))  # the old journal's task ends by itself
-            page = None  # it begins at a place of the old journal
+            page = None  # it starts at a position in the old journal
         if seen.ahead is None and pong.sequence > seen.sequence:
             seen.ahead = pong.sequence, self._clock.now()
         if (seen.ahead or seen.missed) and not seen.following:
@@ -127,7 +127,7 @@ class LagDetector:
             log.debug("the bookmark is kept later", peer=peer, error=str(error))
 
     async def _follow(self, peer: NodeId, seen: _Seen, announced: int, page: SummaryPage | None) -> None:
-        """Later changes wait for the next heartbeat, so that the number of questions does not grow with that of pushes."""
+        """Reads up to ``announced``. Later changes wait for the next heartbeat, so more pushes do not mean more queries."""
         try:
             if seen.kept is None:
                 bookmark = await self._followed.bookmark(peer)
@@ -151,7 +151,7 @@ class LagDetector:
             seen.following = False
 
     async def _lacking(self, summaries: Sequence[Summary]) -> list[Summary]:
-        """A replica in memory knows better than the journal."""
+        """Returns the summaries that this node is behind on. A replica in memory is more current than the journal."""
         behind, unknown = [], []
         for summary in summaries:
             if (replica := self._registry.peek(summary.repository)) is None:

@@ -1,7 +1,7 @@
-"""The scrub's check of every folder: finds what the start does not look for, because no mark of the journal leads there.
+"""The scrub's scan of all folders. It finds leftovers that startup misses, because nothing in the journal points to them.
 
-Unfinished files of an earlier process are removed. A folder that belongs to no repository is put out of service, and kept: no
-crash leaves one, so somebody put it there.
+Unfinished files of an earlier process are removed. A folder that belongs to no repository is moved aside and kept: a crash
+never leaves one, so a person must have put it there.
 """
 
 from contextlib import aclosing, suppress

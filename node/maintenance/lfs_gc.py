@@ -1,7 +1,7 @@
-"""L5: within a sweep, drops the large files that no pointer names any more.
+"""Drops the large files that no pointer refers to any more, as part of a sweep (L5).
 
-It runs when a quorum has checked the swept pack, and before that is proposed: if this node dies, the next one does both. What
-stays of the repository is that pack, and those that came after the mark.
+It runs after a quorum has checked the swept pack and before that pack is proposed, so if this node dies, the next one does
+both. The retained objects are those in that pack and in the packs added after the mark.
 """
 
 import asyncio
@@ -17,15 +17,15 @@ from node.protocol.register import Register
 from node.replica.context import Context
 
 PAUSE_S = 2.0
-"""Between two drops: each has the pushes that are under way examined again."""
+"""The pause between two drops, each of which forces the pushes in progress to be revalidated."""
 TRIES = 20
-"""Each push that comes between the search and the drop costs one."""
+"""The most attempts at a drop. Each push that arrives between the search and the drop uses up one."""
 
 log = structlog.get_logger()
 
 
 async def drop_files(context: Context, replacing: PackReplacement, marked: Register, swept: PackRef) -> None:
-    """Files stay if they came after the oldest version that the sweep keeps. Raises ``NodeError``."""
+    """Drops unreferenced files, except those added after the oldest version that the sweep keeps. Raises ``NodeError``."""
     if not marked.files:
         return
     register, keeps_from = await replacing.placed(marked), await kept_by_mark(context, marked)

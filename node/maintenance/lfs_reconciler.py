@@ -1,7 +1,7 @@
 """Keeps on this node's disk the large files that its journal lists, and no others (L1, L6).
 
-    look    compares journal and disk: wants what is lacking, removes what nothing names
-    fetch   downloads what is wanted
+    look    compares journal and disk: queues missing files, removes unreferenced ones
+    fetch   downloads the queued files
     scrub   reads each file once in 30 days
     verify  reads the files of one repository now, for an operator
 
@@ -26,18 +26,18 @@ from node.replica.context import Context
 
 POLL_S = 60.0
 REST_SHARE = 20
-"""After a check the keeper rests so many times as long as that took."""
+"""After a check, the reconciler pauses for this multiple of the time that the check took."""
 FETCHES_AT_ONCE, FETCHES_PAGE = 4, 1000
 RETRY_S, RETRY_S_MAX = 1.0, 30.0
 NAMED_MAX = 20
 SCRUB_S = 30 * 86_400 / 256
-"""The time for the files whose names begin with the same two digits. The clock says whose turn it is."""
+"""The time slot for the files whose names begin with the same two digits. The wall clock selects the current prefix."""
 
 log = structlog.get_logger()
 
 
 class LfsReconciler:
-    """Of one node. ``look``, ``fetch`` and ``scrub`` run until they are cancelled."""
+    """Reconciles this node's large files with its journal. ``look``, ``fetch`` and ``scrub`` run until they are cancelled."""
 
     def __init__(self, context: Context) -> None:
         context.fence.components.append(self)
@@ -46,18 +46,18 @@ class LfsReconciler:
         self._store = context.store.files
         self._looked = False
         self._beyond = 0
-        """Lacking files for which ``wanted`` had no room."""
+        """The number of missing files that did not fit into ``wanted``."""
         self._ours = False
-        """Whether the folder was filled under this journal. If not, it may have the last copy of what that has lost."""
+        """Whether the folder was filled under this journal. If not, it may hold the last copy of a file the journal lost."""
         self._trusted = True
-        """Whether the last check found no damage. A damaged row of one file may stand among the others."""
+        """Whether the last check found no damage. A damaged row could belong to any file, whatever its prefix."""
         self._any = asyncio.Event()
         self._failures = Throttle("large file not fetched")
         self._gaps = Throttle("large files lacking")
 
     @property
     def missing(self) -> int | None:
-        """L6: listed files that are not on this disk. One that is being fetched counts. ``None``: not known yet."""
+        """The number of listed files not on this disk, including those being fetched (L6). ``None`` until they are counted."""
         return len(self._copies.wanted) + self._beyond if self._looked else None
 
     def enter(self) -> None:
@@ -66,7 +66,7 @@ class LfsReconciler:
     async def leave(self, reason: str) -> None:
         self._looked = self._ours = False
 
-    # ------------------------------------------------------------ looking
+    # ------------------------------------------------------------ comparing
 
     async def look(self) -> None:
         clock, activity = self._context.clock, self._copies.activity
@@ -107,7 +107,7 @@ class LfsReconciler:
         return min(POLL_S, context.config.replaced_packs_keep_s) if young else POLL_S
 
     async def _scan_prefix(self, prefix: str, restoring: bool) -> tuple[int, int]:
-        """(lacking files for which there is no room, unnamed ones that stay for now)"""
+        """Returns the number of missing files that did not fit the queue, and of unreferenced files that stay for now."""
         context, copies, rescue = self._context, self._copies, not self._ours
         wanted, listed = [file for file in copies.wanted if file.sha256.startswith(prefix)], set[LargeFile]()
 
@@ -186,7 +186,7 @@ class LfsReconciler:
             await asyncio.sleep(POLL_S)
 
     async def verify(self, register: Register, spend: Spend) -> RepairReport | None:
-        """``None``: all its files are whole. Raises ``StorageError``."""
+        """Returns ``None`` if all the repository's files are intact, or else a report. Raises ``StorageError``."""
         copies, found_at_ms = self._copies, self._context.clock.wall_ms()
         files = [each.file for each in register.files.values() if not each.file.upload]
         for file in files:
@@ -206,7 +206,7 @@ class LfsReconciler:
         await asyncio.sleep(size_bytes / self._context.config.scrub_bytes_per_s)
 
     async def _read(self, file: LargeFile, spend: Spend) -> None:
-        with suppress(NodeError):  # a damaged copy is logged, and wanted
+        with suppress(NodeError):  # a damaged copy is logged and queued for download
             if not file.upload and (pieces := await self._copies.own(file, 0)) is not None:
                 async with aclosing(pieces):
                     async for piece in pieces:

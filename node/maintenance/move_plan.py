@@ -29,7 +29,7 @@ _URGENCIES = {"gone": Urgency.REPAIR, "removed": Urgency.REPAIR, "draining": Urg
 def next_step(
     voters: Sequence[NodeId], wanted: Sequence[NodeId], live: AbstractSet[NodeId], states: Mapping[NodeId, str], least: int
 ) -> Step | None:
-    """``None``: nothing is to be done, or nothing can be done now. The set never shrinks below ``least`` voters."""
+    """Returns ``None`` if no step is needed, or none is possible now. The set never shrinks below ``least`` voters."""
 
     def urgency(node: NodeId) -> Urgency:
         return _URGENCIES.get(states.get(node, "removed"), Urgency.BALANCE)

@@ -1,6 +1,6 @@
-"""K4: a pack file that nothing names is obsolete, and obsolete packs go. That is a state, and no order: a repack, a snapshot
-and a restart leave the same, and a pack that is pushed again is no longer obsolete. ``storage/git/obsolete_packs.py`` has the
-steps on the disk.
+"""Removes obsolete packs: pack files that nothing references (K4). Being obsolete is derived from the current state, not
+recorded as a command, so a repack, a snapshot and a restart are handled alike, and a pack that is pushed again is no longer
+obsolete. ``storage/git/obsolete_packs.py`` performs the steps on disk.
 """
 
 import asyncio
@@ -18,7 +18,7 @@ from node.replica.context import Context
 from node.replica.registry import Registry
 
 PAGES_S = 5.0
-"""The git processes of pages belong to other processes, which end them after so long."""
+"""The web UI's git processes belong to other processes, which kill them after this time."""
 
 BITMAP_LATER_S = 2.0
 SWEPT_MAX = 4096
@@ -28,11 +28,11 @@ log = structlog.get_logger()
 
 
 class NotNow(NodeError):
-    """The repository is not in a state to give up packs."""
+    """The repository's packs cannot be removed in its current state."""
 
 
 class ObsoletePackRemoval:
-    """Of one node. The caller runs one round of a repository at a time."""
+    """Hides and then deletes this node's obsolete packs. The caller runs one round per repository at a time."""
 
     def __init__(self, context: Context, registry: Registry, obsolete_packs: ObsoletePacks) -> None:
         self._context = context
@@ -41,7 +41,7 @@ class ObsoletePackRemoval:
         self.bitmaps = Bitmaps(context)
         self._keep_s = context.config.replaced_packs_keep_s
         self._swept_go_at = BoundedDict[RepoId, float](SWEPT_MAX)
-        """K3: by then the swept packs are due for deletion, so a bitmap that is not ready gives way."""
+        """When each repository's swept packs are due for deletion (K3). An unfinished bitmap is then abandoned."""
 
     async def any_beside(self, register: Register) -> bool:
         """Whether the folder has packs that ``register`` does not list. No replica is loaded for this."""
@@ -49,10 +49,10 @@ class ObsoletePackRemoval:
         return any(name not in register.packs for name in (*files.shown, *files.hidden_s))
 
     async def round(self, repository: RepoId, *, urgent: Callable[[], bool] = lambda: False) -> float | None:
-        """Renews the bitmap, and takes each stray one step further. Returns in how many seconds there is more to do. Raises
-        ``NodeError``. ``urgent``: whether obsolete packs were swept, before or meanwhile; they wait for no bitmap."""
+        """Renews the bitmap, and advances each obsolete pack by one step. Returns the seconds until there is more to do. Raises
+        ``NodeError``. ``urgent`` reports whether packs were swept, before or meanwhile; those do not wait for a bitmap."""
         replica = await self._registry.get(repository)
-        if not await replica.place(patient=True):  # else a repack that waits for the disk would leave its obsolete packs unseen
+        if not await replica.place(patient=True):  # else the obsolete packs of a repack still being written would be missed
             raise NotNow("its last changes are not placed yet")
         if not (before := replica.placed_register).exists:
             return None
@@ -65,7 +65,7 @@ class ObsoletePackRemoval:
         delete = {name for name, age_s in hidden_s.items() if age_s >= self._keep_s}
         if bitmap_due := await self.bitmaps.due(
             register
-        ):  # K5: first, for the last one goes with the obsolete packs that it names
+        ):  # renew it first, because the old bitmap is removed with the obsolete packs that it names (K5)
             await self._durable(register)
             if not (urgent() or delete or self.bitmaps.busy):
                 bitmap_due = not await self.bitmaps.make(register, self._time_for_bitmap_s(repository, hidden_s.values()))
@@ -81,19 +81,19 @@ class ObsoletePackRemoval:
         return min([*waits_s, BITMAP_LATER_S] if bitmap_due else waits_s, default=None)
 
     def _time_for_bitmap_s(self, repository: RepoId, hidden_s: Iterable[float]) -> float | None:
-        """``None``: no swept pack waits. Those that were hidden before a restart have less time left."""
+        """Returns the time left for a bitmap, or ``None`` if no swept pack waits. Packs hidden before a restart leave less."""
         left_s = self._swept_go_at.get(repository, 0.0) - self._context.clock.now()
         return min(left_s, self._keep_s - max(hidden_s, default=0.0) + BITMAP_LATER_S) if left_s > 0 else None
 
     def _needed(self, register: Register) -> set[str] | None:
-        """The packs that must stay, at this moment. ``None``: that is not known."""
+        """Returns the packs that must stay at this moment, or ``None`` if that is not known."""
         replica = self._registry.at_hand(register.repository)
         if replica is None or replica.aside or self._context.journal.failed:
             return None
         return replica.packs_needed() if replica.register.deleted_at_version == register.deleted_at_version else None
 
     async def _durable(self, register: Register) -> None:
-        """The packs of ``register`` have every object that is needed. Returns when they are synced, and all there."""
+        """Returns once the packs of ``register``, which hold every needed object, are synced and present."""
         for _ in range(SYNC_POLLS):
             if (await self._registry.get(register.repository)).synced >= register.position.version:
                 break
@@ -111,7 +111,7 @@ class ObsoletePackRemoval:
             await self._obsolete_packs.outlast_gits(register.name)
             await self._registry.get(register.repository)
             count, freed = await self._obsolete_packs.remove(register, hide, delete, lambda: self._needed(register))
-        except DiskFailed as error:  # the folder's fsync may have used up the error that a push's sync was to get
+        except DiskFailed as error:  # this fsync may have consumed an error that a push's fsync should have received
             self._context.journal.fail(f"{register.name} could not be made durable: {error}")
             raise
         if count:

@@ -90,8 +90,7 @@ def portions(patch: Record, existing: Mapping[str, Record]) -> Iterator[Record]:
 def made_by(url: str, who: str) -> tuple[list[Record], list[str]]:
     """Returns the valid tokens, keys and CI jobs that an account or one of its tokens created, and lines that describe them.
 
-    An account's own tokens are omitted. A failed lookup is reported in the lines and not raised: the caller's task is
-    urgent."""
+    An account's own tokens are omitted. A failed lookup is reported, not raised, because the caller's task is urgent."""
     try:
         everything = records(url)
     except (CommandError, NodeSilent) as error:

@@ -118,8 +118,7 @@ class Proofs:
         return certificate.flaw(voters, self._verify) or ""
 
     def _unproven_by_later(self, db: sqlite3.Connection, change: Change, believed: Sequence[VoterSet]) -> str:
-        """Checks a change without a certificate. The next change names it as its base, so that one's certificate proves
-        both."""
+        """Proves a change without a certificate by the certificate of a later change, which names it as its base."""
         position, later = change.position, change
         for version in count(position.version + 1):
             if handover := later.handover:  # new voters can prove their own appointment only if their majority is no smaller

@@ -71,8 +71,7 @@ class Backup:
     repositories: dict[RepoId, Saved]
     """The saved repositories by id."""
     missed: dict[RepoId, str]
-    """The repositories that could not be read, and why. ``repositories`` keeps their snapshots from the previous backup, if
-    any."""
+    """Why each unreadable repository was missed. ``repositories`` keeps its snapshot from the previous backup, if any."""
 
     @property
     def contents(self) -> str:
@@ -142,8 +141,7 @@ class Folder:
         raise Damaged(file, "does not have its checksum")
 
     def files(self) -> Iterator[str]:
-        """Yields the files that a backup may have written. Symlinked folders are skipped, so ``--keep`` removes nothing
-        else."""
+        """Yields the files that a backup may have written. Symlinks are not followed, so ``--keep`` removes nothing else."""
         found = (file for file in self.path.glob("files/*/*") if not file.parent.is_symlink())
         return filter(_FILE.fullmatch, (str(file.relative_to(self.path)) for file in found))
 

@@ -1,7 +1,6 @@
 """``gitquorum backup verify``: reads every byte of the folder, and proves every snapshot. It needs no cluster.
 
-The public keys come from the folder too, so this detects only accidents. To detect forgery, compare ``keys`` with the
-cluster's.
+The public keys come from the folder too, so this detects only accidents. Comparing ``keys`` with the cluster's finds forgery.
 """
 
 from dataclasses import dataclass, field

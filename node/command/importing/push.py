@@ -1,4 +1,4 @@
-"""One push that creates many refs, or none.
+"""Sends one atomic push that creates many refs.
 
 ``git push`` would compare the tags with each other first: with 25,000 of them, that takes minutes. Here they are only listed,
 and the pack is sent as it was downloaded.
@@ -22,17 +22,17 @@ from node.ports.objects import EMPTY_PACK
 ZERO = "0" * 40
 CAPABILITIES = "report-status side-band-64k atomic object-format=sha1 agent=gitquorum-import"
 SILENCE_S = 60.0
-"""A node that works on a push gives a sign of life every five seconds."""
+"""A node that is processing a push sends a keepalive every five seconds."""
 PIECE_BYTES = 256 * 1024
 MEGABYTE = 1024**2
 TOLD_EVERY_BYTES = 64 * MEGABYTE
 
 
 def push(url: str, name: str, refs: Mapping[str, str], pack: Path | None, output: Output) -> None:
-    """Returns once a quorum has everything. ``pack``: ``None`` if the repository has all objects already.
+    """Returns once a quorum has stored everything. ``pack`` is ``None`` if the repository already has all objects.
 
     Raises:
-        CommandError: UNKNOWN if the refs may still appear; else they certainly will not.
+        CommandError: UNKNOWN if the refs may still appear; with any other code they certainly will not.
     """
     connection = Connection(url, SILENCE_S)
     head = _commands(refs) + (b"" if pack else EMPTY_PACK)
@@ -64,7 +64,7 @@ class Readable(Protocol):
 
 
 class _Body:
-    """The request's body in pieces. Knows how much of it was taken."""
+    """Yields the request body in chunks, and counts the bytes sent."""
 
     def __init__(self, head: bytes, pack: Path | None, output: Output) -> None:
         self.sent = 0
@@ -93,7 +93,7 @@ def _commands(refs: Mapping[str, str]) -> bytes:
 
 
 def _finish(answer: BaseHTTPResponse, output: Output) -> None:
-    """Reads the node's report to its end, and shows what it says meanwhile. Raises ``CommandError`` if it has refused."""
+    """Reads the node's report to its end, and shows its progress messages. Raises ``CommandError`` if the push was refused."""
     report = b""
     for packet in _packets(answer):
         band, said = packet[:1], packet[1:]
@@ -118,6 +118,6 @@ def _finish(answer: BaseHTTPResponse, output: Output) -> None:
 
 
 def _packets(file: Readable) -> Iterator[bytes]:
-    """Without framing. Ends at a flush packet, or where the bytes end."""
+    """Yields the payloads of pkt-lines, up to a flush packet or the end of the input."""
     while len(size := file.read(4)) == 4 and (length := int(size, 16) - 4) > 0:
         yield file.read(length)

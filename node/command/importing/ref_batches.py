@@ -1,4 +1,4 @@
-"""Writes refs in as few changes as the nodes can take: 25,000 refs at once, or fewer if they are slow."""
+"""Writes refs in as few changes as the nodes accept: 25,000 refs at once, or fewer if the nodes are slow."""
 
 import re
 import time
@@ -14,18 +14,18 @@ from node.protocol.change import UPDATES_PER_REQUEST_MAX
 COMMANDS_BYTES_MAX = 3 * 1024**2
 """Less than ``Config.push_commands_bytes_max``."""
 REF_BYTES = 100
-"""Of a command, beyond the name of its ref."""
+"""The size of a push command, excluding its ref name."""
 SPLIT_MIN = 1000
-"""So few refs are no reason to be slow."""
+"""A batch of up to this many refs is not split, because its size cannot be why it is slow."""
 TRIES = 5
 PAUSE_S = 1.0
 SETTLED_S = 60.0
-"""Within this time an unknown outcome is known, unless a majority is away."""
+"""An unknown outcome is settled within this time, unless a majority is unreachable."""
 
 
 def portions(refs: Mapping[str, str], head: str | None) -> Iterator[dict[str, str]]:
-    """What a node takes in one push. Branches come last: without them a clone is empty. ``head`` is the first of them: else the
-    node would make another one the default."""
+    """Splits refs into batches of one push each. Branches come last, because a clone is empty without them. ``head`` is the
+    first branch; otherwise the node would make another one the default."""
     portion: dict[str, str] = {}
     size = 0
     for ref in sorted(refs, key=lambda ref: (ref.startswith("refs/heads/"), ref != head)):
@@ -39,7 +39,7 @@ def portions(refs: Mapping[str, str], head: str | None) -> Iterator[dict[str, st
 
 
 def written(url: str, name: str, refs: dict[str, str], pack: Path | None, output: Output) -> Iterator[None]:
-    """Writes one portion; yields after each change. If the nodes are too slow for so many refs, it takes two steps."""
+    """Writes one batch, and yields after each change. If the nodes are too slow for so many refs, the batch is halved."""
     for tries_left in reversed(range(TRIES)):
         if _push(url, name, refs, pack, output):
             yield
@@ -57,7 +57,7 @@ def written(url: str, name: str, refs: dict[str, str], pack: Path | None, output
 
 
 def _push(url: str, name: str, refs: Mapping[str, str], pack: Path | None, output: Output) -> bool:
-    """Whether it is committed, for certain. Otherwise it is aborted, and nothing was written."""
+    """Returns true if the push committed, and false if it certainly aborted and wrote nothing."""
     try:
         _push_patiently(url, name, refs, pack, output)
     except CommandError as error:
@@ -69,7 +69,7 @@ def _push(url: str, name: str, refs: Mapping[str, str], pack: Path | None, outpu
 
 
 def _push_patiently(url: str, name: str, refs: Mapping[str, str], pack: Path | None, output: Output) -> None:
-    """Without a pack, an earlier push has brought the objects. A slow node may still be writing that push's files."""
+    """Retries a push without a pack while a slow node is still writing the objects that an earlier push brought."""
     give_up_at = time.monotonic() + SETTLED_S
     while True:
         try:
@@ -82,7 +82,7 @@ def _push_patiently(url: str, name: str, refs: Mapping[str, str], pack: Path | N
 
 
 def _outcome(url: str, said: str) -> str:
-    """At the address that the node names: ``committed`` or ``aborted``; empty if that does not turn out in time."""
+    """Polls the transaction URL in an error message. Returns ``committed`` or ``aborted``, or empty after a timeout."""
     found = re.search(r"/transactions/\S+", said)
     give_up_at = time.monotonic() + SETTLED_S
     while found and time.monotonic() < give_up_at:

@@ -1,1 +1,1 @@
-"""The command line's groups of commands: each file reads the options of one, and calls the rest of ``node.command``."""
+"""The command groups. Each module parses the options of one group, and calls the rest of ``node.command``."""

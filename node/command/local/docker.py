@@ -23,15 +23,15 @@ IMAGE = "rabbitmq:4-management"
 COMMAND_TIMEOUT_S = 60
 PULL_TIMEOUT_S = 600
 START_TIMEOUT_S = 240
-"""RabbitMQ starts in ten seconds, and in over a minute on a busy machine. A start that fails ends the container."""
+"""RabbitMQ starts in ten seconds, or in over a minute on a busy machine. If startup fails, the container exits."""
 POLL_S = 5.0
-"""How often a waiting command asks Docker whether the container still runs."""
+"""How often a waiting command checks whether the container still runs."""
 
 _CONF = "management.load_definitions = /etc/rabbitmq/gitquorum.json\nload_definitions = /etc/rabbitmq/gitquorum.json\n"
 
 
 def engine() -> bool:
-    """Whether a Docker engine answers. The command alone is not enough."""
+    """Whether a Docker engine responds. An installed ``docker`` command is not enough."""
     if shutil.which("docker") is None:
         return False
     try:
@@ -70,7 +70,7 @@ class Container:
             timeout_s=PULL_TIMEOUT_S,
         )
         try:
-            # As an archive, which also creates folders that an image may lack; not every image has conf.d.
+            # Copy an archive, which also creates missing folders: not every image has conf.d.
             _docker("cp", "-", f"{self.name}:/", stdin=_archive(definitions))
             _docker("start", self.name)
         except CommandError:
@@ -99,7 +99,7 @@ class Container:
         _docker("start", self.name)
 
     def wait(self, amqp_port: int) -> None:
-        """Returns once the broker answers. Raises ``CommandError`` if the container ends, or the time is over."""
+        """Returns once the broker responds. Raises ``CommandError`` if the container exits, or after a timeout."""
         give_up_at = time.monotonic() + START_TIMEOUT_S
         while not wait_for(lambda: speaks_amqp("127.0.0.1", amqp_port), POLL_S):
             ended = _docker("inspect", "--format", "{{.State.Running}}", self.name).strip() != "true"
@@ -112,7 +112,7 @@ class Container:
         _docker("kill", self.name)
 
     def remove(self) -> None:
-        """Also removes its data. No error if there is no container."""
+        """Removes the container and its data. A missing container is not an error."""
         _docker("rm", "--force", "--volumes", self.name, accept="No such container")
 
 

@@ -28,7 +28,7 @@ STOP_TIMEOUT_S = 5.0
 
 @dataclass(frozen=True, slots=True)
 class Selection:
-    """Which directions a command means. ``None`` matches every region."""
+    """Selects the directions that a command applies to. ``None`` matches every region."""
 
     region: str | None = None
     source: str | None = None
@@ -36,7 +36,7 @@ class Selection:
 
 
 def start(home: Home, cluster: Cluster) -> bool:
-    """Makes the link carry all traffic, with the cluster's present broker. Returns whether it was down or cut."""
+    """Starts the link and restores all directions, using the cluster's current broker. Returns whether it was down or cut."""
     if not cluster.regions:
         return False
     place, was_up = place_of(home), is_up(home, cluster)
@@ -45,7 +45,7 @@ def start(home: Home, cluster: Cluster) -> bool:
 
 
 def configure(home: Home, round_trip_ms: float | None, bits_per_s: int | None) -> None:
-    """``None`` keeps a value, and a bandwidth of 0 removes the limit."""
+    """Sets the delay and bandwidth. ``None`` keeps a value, and a bandwidth of 0 removes the limit."""
     place = place_of(home)
     settings = _settings(place)
     if round_trip_ms is not None:
@@ -56,12 +56,12 @@ def configure(home: Home, round_trip_ms: float | None, bits_per_s: int | None) -
 
 
 def stop(home: Home) -> str:
-    """Returns how the process ended."""
+    """Stops the link process, and returns how it ended."""
     return processes.stop([place_of(home)], STOP_TIMEOUT_S)["link"]
 
 
 def is_up(home: Home, cluster: Cluster) -> bool:
-    """Whether nothing keeps the regions from reaching each other."""
+    """Whether all regions can reach each other."""
     place = place_of(home)
     return not cluster.regions or (processes.running(place) is not None and not _settings(place).cut)
 
@@ -97,7 +97,7 @@ def status(home: Home, cluster: Cluster) -> dict[str, Any] | None:
 
 
 def summary(state: dict[str, Any]) -> str:
-    """One line about the result of ``status``."""
+    """Summarizes the result of ``status`` in one line."""
     places = ", ".join(f"{region} ({', '.join(nodes)})" for region, nodes in state["regions"].items())
     bandwidth = f"{state['bits_per_s'] / 1e6:g} Mbit/s" if state["bits_per_s"] else "unlimited bandwidth"
     cut = [direction_name(each["from"], each["to"]) for each in state["directions"] if each["state"] == "cut"]
@@ -173,7 +173,7 @@ def _settings(place: LinkPlace) -> LinkSettings:
 
 
 def _apply(place: LinkPlace, settings: LinkSettings, *, launch: bool = False) -> None:
-    """The caller holds the cluster's lock. Without ``launch``, a link that is down only gets the settings."""
+    """Applies settings under the caller's cluster lock. If the link is down, they are only saved, unless ``launch`` is set."""
     serial = max(settings.serial, place.state().serial) + 1
     place.save_settings(replace(settings, serial=serial))
     if (process := processes.running(place)) is not None:

@@ -1,4 +1,4 @@
-"""The files through which commands and the link's process talk. Each is replaced by rename."""
+"""The files through which commands communicate with the link process. Each is replaced by an atomic rename."""
 
 from pathlib import Path
 
@@ -23,7 +23,7 @@ class LinkSettings(msgspec.Struct, frozen=True):
     round_trip_ms: float = 0.0
     bits_per_s: int | None = None
     cut: frozenset[str] = frozenset()
-    """Names of directions."""
+    """The names of the directions that are cut."""
     routes: tuple[Route, ...] = ()
 
 
@@ -32,7 +32,7 @@ class LinkState(msgspec.Struct, frozen=True):
 
     serial: int = -1
     delivered_bytes: dict[str, int] = {}
-    """For each direction, since the process started."""
+    """The bytes delivered in each direction since the process started."""
 
 
 class LinkPlace(NodePlace):

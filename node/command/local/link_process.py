@@ -32,7 +32,7 @@ class LinkProcess:
         self._targets: dict[Address, Address] = {}
 
     async def run(self) -> None:
-        """Until SIGTERM or SIGINT. Raises ``OSError`` if a port is in use."""
+        """Runs until SIGTERM or SIGINT. Raises ``OSError`` if a port is in use."""
         signals = asyncio.Queue[int](16)
         for number in (signal.SIGHUP, signal.SIGTERM, signal.SIGINT):
             asyncio.get_running_loop().add_signal_handler(number, signals.put_nowait, number)

@@ -1,6 +1,6 @@
 """``gitquorum logs``: the logs of this machine's nodes, merged by time, one readable line each.
 
-A log has words that clients chose. So nothing is printed that a terminal would take as a command.
+Logs contain text chosen by clients, so terminal control sequences are never printed.
 """
 
 import heapq
@@ -31,7 +31,7 @@ _BY_TIME = itemgetter("timestamp")
 
 @dataclass(frozen=True, slots=True)
 class Wanted:
-    """The options of the command. ``lines``: how many of the last; without it ``LINES``, or all of a transaction."""
+    """The command's options. ``lines`` is the number of last lines to show: by default ``LINES``, or all of a transaction."""
 
     nodes: Sequence[str] = ()
     transaction: str = ""
@@ -40,8 +40,8 @@ class Wanted:
 
 
 def show(home: Home, wanted: Wanted, output: Output) -> None:
-    """With ``follow`` it ends at Ctrl-C. Raises ``CommandError``."""
-    about = wanted.transaction.partition(".")[0]  # its later tries too
+    """Prints the logs; with ``follow``, until Ctrl-C. Raises ``CommandError``."""
+    about = wanted.transaction.partition(".")[0]  # also match the transaction's retries
     with ExitStack() as stack:
         logs = [stack.enter_context(closing(NodeLog(node, about))) for node in _nodes(home, wanted.nodes)]
         count = LINES if wanted.lines is None and not about else wanted.lines
@@ -107,14 +107,14 @@ class NodeLog:
 
     def _read(self, file: IO[bytes]) -> Iterator[Line]:
         while text := file.readline():
-            if not text.endswith(b"\n"):  # the node is writing it
+            if not text.endswith(b"\n"):  # the node is still writing this line
                 file.seek(-len(text), os.SEEK_CUR)
                 return
             if self._about in text and text.strip() and b'"alias_of": ' not in text:
                 yield self._parse(text)
 
     def _parse(self, text: bytes) -> Line:
-        """What Python prints at a crash is no JSON. It gets the time of the line before."""
+        """Parses a log line. Python's crash output is not JSON, so it gets the timestamp of the previous line."""
         try:
             line = json.loads(text)
         except ValueError:
@@ -131,7 +131,7 @@ def _print(lines: Iterable[Line], output: Output) -> None:
 
 
 def readable(line: Line) -> str:
-    """Time (UTC), node, level, event, the other fields; a traceback on lines of its own."""
+    """Formats the time (UTC), node, level, event and other fields. A traceback follows on separate lines."""
     fields = dict(line)
     at, node, level, event, trace = (str(fields.pop(name, "")) for name in ("timestamp", "node", "level", "event", "exception"))
     head = f"{at[:23].replace('T', ' '):23} {node} {level:7} {event}"

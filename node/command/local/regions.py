@@ -14,14 +14,14 @@ HOME_NODES, OTHER_NODES = 3, 2
 ROUND_TRIP_MS_MAX = 10_000
 BITS_PER_S_MIN = 64_000
 ACCESS_MAX_AGE_S = 86_400
-"""Outside the home region. With the default, a node that is cut off serves no one after ten seconds."""
+"""The ``access_max_age_s`` outside the home region. With the default, a cut-off node stops serving after ten seconds."""
 
 _REGION = re.compile(rf"({REGION_PATTERN.strip('^$')})(?::([0-9]{{1,3}}))?")
 _NUMBER = r"([0-9]{1,9}(?:\.[0-9]{1,9})?) ?"
 
 
 def parse_regions(text: str) -> dict[str, int]:
-    """``us,eu:1`` as the number of nodes in each region. Raises ``CommandError`` (USAGE)."""
+    """Parses text such as ``us,eu:1`` into the number of nodes in each region. Raises ``CommandError`` (USAGE)."""
     counts: dict[str, int] = {}
     for part in text.split(","):
         if not (found := _REGION.fullmatch(part.strip())):
@@ -41,7 +41,7 @@ def parse_regions(text: str) -> dict[str, int]:
 
 
 def parse_delay(text: str) -> float:
-    """In milliseconds. Raises ``CommandError`` (USAGE)."""
+    """Returns the round-trip time in milliseconds. Raises ``CommandError`` (USAGE)."""
     found = re.fullmatch(f"{_NUMBER}(ms|s)", "0ms" if text == "0" else text)
     if not found or (round_trip_ms := float(found[1]) * (1000 if found[2] == "s" else 1)) > ROUND_TRIP_MS_MAX:
         raise CommandError(f"--delay is a round trip from 0 to 10s, such as 80ms or 0.5s, not {text!r}", Exit.USAGE)
@@ -49,7 +49,7 @@ def parse_delay(text: str) -> float:
 
 
 def parse_bandwidth(text: str) -> int:
-    """In bits per second; 0 for no limit. Raises ``CommandError`` (USAGE)."""
+    """Returns the bandwidth in bits per second, or 0 for no limit. Raises ``CommandError`` (USAGE)."""
     if text == "unlimited":
         return 0
     found = re.fullmatch(f"{_NUMBER}([kmg])bit(?:/s)?", text.lower())
@@ -63,11 +63,11 @@ def link_host(cluster: Cluster, source: str) -> str:
 
 
 def url_from(cluster: Cluster, source: str, node: NodePlace) -> str:
-    """Where region ``source`` reaches ``node``."""
+    """Returns the URL at which region ``source`` reaches ``node``."""
     return node.url if source == node.region else f"http://{link_host(cluster, source)}:{node.port}"
 
 
 def broker_address(cluster: Cluster, source: str) -> tuple[str, int]:
-    """Where a region other than the first reaches the broker. The link carries no SSH, so node-1's SSH port is free there."""
+    """Returns the broker's address for a region other than the first. It reuses node-1's SSH port: the link carries no SSH."""
     first = cluster.nodes[0]
     return link_host(cluster, source), first.port - int(first.id.removeprefix("node-")) + 1 + SSH_ABOVE

@@ -1,7 +1,7 @@
-"""A TCP proxy that behaves like a long line: it delays bytes, limits their rate, and can be cut.
+"""A TCP proxy that simulates a long-distance link: it delays bytes, limits their rate, and can be cut.
 
-A cut is silent. No connection is reset: its bytes wait, and arrive after the repair, as TCP would send them again. Attempts to
-connect get no answer, because a socket filter drops them. One cut direction is enough for that, as on a real line.
+A cut is silent. No connection is reset: its bytes wait, and arrive once the link is restored, as if TCP had retransmitted them.
+Connection attempts get no answer, because a socket filter drops them. As on a real link, one cut direction suffices.
 
 Not simulated: packet loss, slow start, and TCP's growing pauses between retransmissions.
 """
@@ -18,9 +18,9 @@ Address = tuple[str, int]
 
 PIECE_BYTES_MIN, PIECE_BYTES_MAX = 1460, 64 * 1024
 PIECE_S = 0.005
-"""How long one piece may occupy a slow line. Other connections wait for that long."""
+"""How long one chunk may occupy a slow link. Other connections wait for that long."""
 WINDOW_BYTES, WINDOW_PIECES = 4 * 1024**2, 1024
-"""In flight on one connection, in one direction. Linux's largest default send buffer has this size."""
+"""The most data in flight per connection and direction. The size is that of Linux's largest default send buffer."""
 CONNECTIONS_MAX = 1024
 CONNECT_TIMEOUT_S = 5.0
 
@@ -67,7 +67,7 @@ class Relay:
         if self._listener is None or len(self._connections) >= CONNECTIONS_MAX:
             writer.transport.abort()
             return
-        _drop_packets(writer.get_extra_info("socket"), False)  # it has inherited the filter if the cut met its handshake
+        _drop_packets(writer.get_extra_info("socket"), False)  # it inherits the filter if cut during its handshake
         task = asyncio.create_task(self._serve(reader, writer))
         self._connections.add(task)
         task.add_done_callback(self._connections.discard)
@@ -90,7 +90,7 @@ class Relay:
 
 
 class Direction:
-    """One direction of a line. All its connections share its bandwidth. ``delay_s`` and ``bits_per_s`` may be changed."""
+    """One direction of a link. All its connections share its bandwidth. ``delay_s`` and ``bits_per_s`` may be changed."""
 
     def __init__(self, delay_s: float = 0.0, bits_per_s: int | None = None) -> None:
         self.delay_s = delay_s
@@ -118,7 +118,7 @@ class Direction:
             await self._open.wait()
 
     async def carry(self, source: asyncio.StreamReader, to: asyncio.StreamWriter) -> None:
-        """Until the source has ended or the receiver is gone. Closes ``to``, which ends the opposite direction too."""
+        """Forwards data until the source ends or the receiver is gone. Closes ``to``, which ends the opposite direction too."""
         window = _Window()
         sending = asyncio.create_task(self._send(source, window))
         try:
@@ -156,7 +156,7 @@ class Direction:
 
 
 class _Window:
-    """The pieces in flight on one connection, with their times of arrival. One task puts, and one gets."""
+    """The chunks in flight on one connection, with their arrival times. It has one producer and one consumer."""
 
     def __init__(self) -> None:
         self._pieces: deque[tuple[float, bytes]] = deque()
@@ -189,7 +189,7 @@ async def _sleep_until(moment: float) -> None:
 
 
 def _without_delay(writer: asyncio.StreamWriter) -> None:
-    """asyncio turns Nagle's algorithm off only on sockets that it has made itself."""
+    """Disables Nagle's algorithm, which asyncio does only on sockets that it created itself."""
     with suppress(OSError):
         writer.get_extra_info("socket").setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
 

@@ -54,6 +54,6 @@ def _request(home: Home, nodes: list[NodePlace], found: bool, join: str) -> dict
 
 
 def _data_dir(node: NodePlace) -> Path:
-    """On a node's own machine, the environment overrides the setting, as it does for the node."""
+    """Returns the node's data directory. On the node's own machine the environment overrides the file, as for the node."""
     overridden = node.address and os.environ.get("GITQUORUM_DATA_DIR")
     return node.folder / str(overridden or read_toml(node.config).get("data_dir", node.data.name))

@@ -1,6 +1,6 @@
-"""``gitquorum env``: what a shell needs to use the cluster. The shell evaluates it.
+"""``gitquorum env``: prints the settings that a shell needs to use the cluster, for the shell to evaluate.
 
-No secret is printed: every child process, and many a log of CI, can see the environment. Git finds the token in the cluster's
+No secret is printed, because every child process and many CI logs can see the environment. Git finds the token in the cluster's
 folder (``git_credentials.py``).
 """
 
@@ -18,7 +18,7 @@ from node.command.output import CommandError, Output
 
 
 def env(home: Home, program: Path, output: Output) -> dict[str, Any]:
-    """``program``: this command as the user typed it. Makes a new token if the stored one is gone or revoked."""
+    """``program`` is this command as the user typed it. Creates a new token if the stored one is missing or revoked."""
     cluster = home.load()
     if cluster.account and not account.has_token(home):
         try:
@@ -40,7 +40,7 @@ def env(home: Home, program: Path, output: Output) -> dict[str, Any]:
 
 
 def _folder_of(program: Path) -> Path:
-    """Where ``gitquorum`` is. ``python -m node`` has another name."""
+    """Returns the folder that contains ``gitquorum``, even if the program was started as ``python -m node``."""
     if program.name != "gitquorum":
         return Path(sys.executable).parent
     found = program if program.parent != Path() else Path(shutil.which(program.name) or program)

@@ -51,7 +51,7 @@ def holder(port: int) -> psutil.Process | None:
 
 
 def who_holds(port: int) -> str:
-    """A sentence that names the process to stop."""
+    """Describes the process that uses the port, and how to stop it."""
     process = holder(port)
     if process is None:
         return f"port {port} is in use by a process of another user; find it with: sudo ss -ltnp 'sport = :{port}'"

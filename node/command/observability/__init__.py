@@ -1,1 +1,1 @@
-"""Files for the programs that watch a cluster: Prometheus, Alertmanager, Grafana and Filebeat."""
+"""Generates the files for a cluster's monitoring programs: Prometheus, Alertmanager, Grafana and Filebeat."""

@@ -1,4 +1,4 @@
-"""What the profiles ``observability`` and ``elk`` of ``compose.yaml`` mount: a folder for each program.
+"""Generates the folders, one per program, that the profiles ``observability`` and ``elk`` of ``compose.yaml`` mount.
 
 .gitquorum-compose/observability/
   prometheus/     prometheus.yml, rules.yml
@@ -19,10 +19,10 @@ FOLDER = "observability"
 PROFILE = "observability"
 ALERTMANAGER = "alertmanager/alertmanager.yml"
 METRICS_PORT = 3101
-"""Of every node, on the containers' own network."""
+"""The metrics port of every node, on the containers' own network."""
 BROKER_METRICS_PORT = 15692
 PORTS = {"GITQUORUM_GRAFANA_PORT": "3000", "GITQUORUM_PROMETHEUS_PORT": "9090", "GITQUORUM_ALERTMANAGER_PORT": "9093"}
-"""Lines of ``.env``."""
+"""The port settings for ``.env``."""
 
 _COPIES = {
     "prometheus/rules.yml": "rules.yml",
@@ -35,7 +35,7 @@ _COPIES = {
 
 
 def complete(parent: Path, cluster: str, nodes: Sequence[str], brokers: Sequence[str], receiver: Receiver | None) -> Folder:
-    """Makes what is missing. ``nodes`` and ``brokers`` are host names."""
+    """Creates the missing files. ``nodes`` and ``brokers`` are host names."""
     folder = Folder(parent / FOLDER, shared=True)
     targets = {node: f"{node}:{METRICS_PORT}" for node in nodes}
     of_brokers = [f"{broker}:{BROKER_METRICS_PORT}" for broker in brokers]

@@ -1,6 +1,6 @@
-"""Files for a Prometheus, an Alertmanager and a Grafana that the operator starts: without ``compose.yaml``.
+"""Generates files for a Prometheus, Alertmanager and Grafana that the operator starts without ``compose.yaml``.
 
-They lie in the folder of a local cluster, or in that of one node of a cluster on several machines.
+They go in the folder of a local cluster, or in one node's folder if the cluster spans several machines.
 """
 
 from urllib.parse import urlsplit
@@ -55,7 +55,7 @@ def prometheus_text(home: Home, cluster: Cluster) -> str:
 
 
 def _metrics_port(home: Home, node: NodePlace) -> int | None:
-    """Nodes on other machines are taken to have the same one as the node of this folder."""
+    """Returns a node's metrics port. Nodes on other machines are assumed to use the same port as this folder's node."""
     config = home.config if node.address else node.config
     try:
         port: int | None = read_toml(config).get("metrics_port")

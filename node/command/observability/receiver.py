@@ -1,4 +1,4 @@
-"""Who hears the alerts: reads ``--alert-to`` and ``--smtp``, and writes them as the last lines of ``alertmanager.yml``."""
+"""The alert receiver: parses ``--alert-to`` and ``--smtp``, and renders them as the last lines of ``alertmanager.yml``."""
 
 import json
 import re
@@ -10,7 +10,7 @@ from urllib.parse import urlsplit
 from node.command.output import CommandError, Exit
 
 PASSWORD_VARIABLE = "GITQUORUM_SMTP_PASSWORD"
-"""On a command line, every user of the machine could read it."""
+"""The password comes from the environment, because every user of the machine can read a command line."""
 
 _ADDRESS = re.compile(r"[\w.+-]+@[\w.-]+", re.ASCII)
 _SERVER = re.compile(r"(?:(?P<user>\S+)@)?(?P<host>[\w.-]+):(?P<port>\d{1,5})", re.ASCII)
@@ -21,7 +21,7 @@ class Receiver:
     kind: str
     """Alertmanager's name for it: ``webhook`` or ``email``."""
     host: str
-    """What Alertmanager connects to."""
+    """The host that Alertmanager connects to."""
     settings: dict[str, str | bool] = field(repr=False)
 
     @property
@@ -37,7 +37,7 @@ class Receiver:
 
 
 def receiver_of(to: str | None, smtp: str | None, password: str | None) -> Receiver | None:
-    """Raises ``CommandError`` (USAGE) that says what fits."""
+    """Raises ``CommandError`` (USAGE) with the expected format if an option is invalid."""
     if to is not None and _ADDRESS.fullmatch(to):
         return _mail(to, smtp, password)
     if smtp is not None:
@@ -46,7 +46,7 @@ def receiver_of(to: str | None, smtp: str | None, password: str | None) -> Recei
 
 
 def names_a_receiver(alertmanager_yml: str) -> bool:
-    """Whether any receiver but the watchdog has a way to send."""
+    """Whether any receiver other than the watchdog has a delivery method configured."""
     entries = re.split(r"^\s*- name:", re.sub(r"(?m)(^|\s)#.*", "", alertmanager_yml), flags=re.MULTILINE)[1:]
     return any(re.search(r"\w+_configs:", entry) for entry in entries if not re.match(r"\W*watchdog\s", entry))
 
@@ -68,7 +68,7 @@ def _mail(address: str, smtp: str | None, password: str | None) -> Receiver:
         "to": address,
         "from": user if user and _ADDRESS.fullmatch(user) else address,
         "smarthost": f"{host}:{server['port']}",
-        # Alertmanager means STARTTLS by this. On port 465 it uses TLS from the first byte, and STARTTLS would fail.
+        # For Alertmanager this means STARTTLS. On port 465 it uses TLS from the first byte, and STARTTLS would fail.
         "require_tls": not _is_loopback(host) and server["port"] != "465",
     }
     if user:

@@ -9,7 +9,7 @@ from collections.abc import Mapping, Sequence
 
 
 def prometheus_yml(cluster: str, nodes: Mapping[str, str], alertmanager: str, brokers: Sequence[str] = ()) -> str:
-    """``nodes`` is by id. All addresses are ``HOST:PORT``. JSON's strings and lists are YAML too."""
+    """``nodes`` maps ids to addresses, all as ``HOST:PORT``. Strings and lists are written as JSON, which is valid YAML."""
     lines = [
         "# Made by gitquorum, which makes it again if it is removed. Yours to edit; see docs/monitoring.md.",
         "global:",

@@ -69,7 +69,7 @@ def logout(url: str | None, output: Output) -> None:
         output.result({"url": None}, "not signed in")
         return
     store.remove(found)
-    store.configure_git()  # an include that stays behind has no credential any more
+    store.configure_git()  # an include that remains no longer has a credential
     output.result({"url": found.urls[0]}, f"signed out of {found.urls[0]}; the token stays valid until it is revoked")
     if following := store.find():
         output.progress(f"commands now use {following.urls[0]}")
@@ -78,7 +78,7 @@ def logout(url: str | None, output: Output) -> None:
 
 
 def _server(text: str) -> str:
-    """Accepts a clone URL too."""
+    """Returns the server's URL. A clone URL is accepted too."""
     url = node_url(text)
     return url.rsplit("/", 2)[0] if url.endswith(".git") and url.count("/") >= 4 else url
 

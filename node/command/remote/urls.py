@@ -7,7 +7,7 @@ from node.command.output import CommandError, Exit
 
 
 def node_url(text: str) -> str:
-    """The canonical form; https is the default. Errors do not repeat ``text``, which may contain a token."""
+    """Returns the canonical URL, with https as the default. Errors do not repeat ``text``, which may contain a token."""
     invalid = CommandError("invalid node URL; write it like https://git.example.org", Exit.USAGE)
     text = text.strip()
     try:
@@ -31,6 +31,6 @@ def is_loopback(url: str) -> bool:
 
 
 def may_share_token(entry: str, peer: str) -> bool:
-    """Whether the token for ``entry`` may go to a peer that it names: never from TLS to plain text, and not to an address that
-    means another machine here than it does there."""
+    """Whether the token for ``entry`` may be sent to a peer that it lists. It never goes from TLS to plain text, nor to an
+    address that refers to a different machine on this host than on ``entry``."""
     return peer.startswith("https:") or (entry.startswith("http:") and is_loopback(entry) == is_loopback(peer))
