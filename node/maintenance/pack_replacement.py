@@ -1,6 +1,6 @@
-"""What repacks and sweeps share: a pack is made from this node's files, checked by a quorum, and only then proposed (K2).
+"""The steps common to repacks and sweeps: build a pack locally, have a quorum verify it, and only then propose it (K2).
 
-A no at the vote could block the repository, because a found change must be finished (C3).
+Verifying at the vote would be too late: a change found by a claim must be finished (C3), so a no could block the repository.
 """
 
 import asyncio
@@ -26,7 +26,7 @@ from node.replica.distribute import Distributor
 from node.replica.registry import Registry
 
 BEHIND_S = 5.0
-"""How long a node waits for the packs that it is to read."""
+"""How long a node waits for the packs that it needs to read."""
 
 log = structlog.get_logger()
 
@@ -46,7 +46,7 @@ class _Making:
     register: Register
     replaces: frozenset[str]
     marked: int
-    """The mark that it sweeps for; 0 for a repack."""
+    """The version of the mark that the sweep belongs to, or 0 for a repack."""
     limit: asyncio.Timeout
     why_ended: str = ""
 
@@ -57,7 +57,7 @@ class _Making:
 
 
 class PackReplacement:
-    """Of one node. Methods raise ``NodeError``."""
+    """Builds, verifies and proposes the packs of this node's repacks and sweeps. Methods raise ``NodeError``."""
 
     def __init__(self, context: Context, registry: Registry, distributor: Distributor) -> None:
         self._context = context
@@ -94,7 +94,7 @@ class PackReplacement:
             self._making = None
 
     def moved(self, register: Register) -> None:
-        """Calls off a pack that voters would refuse at this value."""
+        """Cancels the pack being built if voters would refuse it at this value."""
         making = self._making_in(register.repository)
         if making is None or register.position.version <= making.register.position.version:
             return
@@ -120,8 +120,8 @@ class PackReplacement:
         version, marked = register.position.version, register.marked if kind is ChangeKind.SWEEP else 0
         store, needs = self._context.store, Needs(register.repository, Position(sys.maxsize, pack.sha256), (pack,))
         try:
-            await store.missing(needs)  # the stage keeps it, however long the peers take and whatever is placed meanwhile
-            current = (await self._registry.get(register.repository)).register  # P15: its voters may be others by now
+            await store.missing(needs)  # keeps it staged, however long the peers take and whatever is placed meanwhile
+            current = (await self._registry.get(register.repository)).register  # the voters may have changed meanwhile (P15)
             if problem := await self._distributor.on_peers(
                 current, (pack,), lambda _: None, replaces=replaces, version=version, marked=marked
             ):
@@ -143,7 +143,7 @@ class PackReplacement:
         keeps_from: int = 0,
         lfs: LfsUpdate | None = None,
     ) -> None:
-        """A change that this node makes for itself."""
+        """Submits a maintenance change in this node's own name."""
         context, config = self._context, self._context.config
         txn, at_ms = context.entropy.txn_id(), context.clock.wall_ms()
         request = Request(txn, SYSTEM, config.me, at_ms, (), None, packs, None, replaces, register.marked, keeps_from, lfs=lfs)
@@ -155,10 +155,10 @@ class PackReplacement:
             raise NotReplaced(f"{outcome.kind.value}: {outcome.reason}")
 
     async def check(self, sender: str, message: Stage, check: Callable[[Register, Stage], Awaitable[None]]) -> str:
-        """For a peer's pack, which is staged. Returns empty, or why it must not be proposed. Raises nothing."""
+        """Verifies a peer's staged pack. Returns why it must not be proposed, or an empty string. Never raises."""
         making = self._making_in(message.repository)
         if making and message.marked >= making.marked and not making.replaces.isdisjoint(message.replaces):
-            making.interrupt(f"{sender} was faster")  # else the check would wait for a pack that nobody needs
+            making.interrupt(f"{sender} was faster")  # otherwise the check would wait for a pack that is not needed
         if problem := await self._flaw(sender, message, check):
             await self._context.store.discard(Needs(message.repository, ORIGIN, message.packs))
         return problem

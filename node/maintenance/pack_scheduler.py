@@ -1,8 +1,8 @@
-"""Decides when this node repacks (``repack.py``) or sweeps (``garbage_collection.py``) a repository, and when it looks for
+"""Decides when this node repacks (``repack.py``) or sweeps (``garbage_collection.py``) a repository, and when it checks for
 obsolete packs and renews a bitmap (``obsolete_packs.py``).
 
-It goes by the changes that are applied and by the scrub. One node does the work: the one that decided the change which made it
-due. The others step in much later, one after another. K8: one job at a time, and it gives way to pushes that queue.
+Applied changes and the scrub trigger the work. The node that decided the triggering change does it; the others take over much
+later, one after another. A node runs one job at a time, and defers it while pushes are queued (K8).
 """
 
 import asyncio
@@ -31,15 +31,15 @@ from node.replica.dirty_set import DirtyEntry
 from node.replica.registry import Registry
 
 TICK_S = 0.25
-"""While anything is planned or changes."""
+"""The scheduling interval while work is planned or repositories change."""
 GIVE_WAY_S_MAX = 10.0
-"""A repack waits so long for the end of a queue of pushes. Beyond that its packs would cost them more than it does."""
+"""The longest that a repack waits for queued pushes. Beyond that, the many packs would slow pushes more than a repack."""
 REPACK_BYTES_PER_S = 2e6
 """How fast the other nodes expect a repack to be."""
 RETRY_S, RETRY_S_MAX = 5.0, 3600.0
 ROUND_AGAIN_S = 60.0
 ROUNDS_MAX = 16
-"""Repositories whose obsolete packs are removed at once. They mostly wait for git."""
+"""The most repositories whose obsolete packs are removed at once. These rounds mostly wait for git."""
 PLANS_MAX = 16_384
 RESUMED_MAX = 256
 
@@ -52,19 +52,19 @@ class _Plan:
 
     at: float
     quiet: bool
-    """Only because it is quiet: each change puts this off."""
+    """Whether the job is due only because the repository is idle. Each change then postpones it."""
     pause_s: float = RETRY_S
 
 
 class Pushes(Protocol):
-    """Where they wait for their turn."""
+    """The queue in which pushes wait to be admitted."""
 
     @property
     def load(self) -> Load: ...
 
 
 class PackScheduler:
-    """Of one node."""
+    """Schedules this node's repacks, sweeps and removals of obsolete packs."""
 
     def __init__(self, context: Context, registry: Registry, replacing: PackReplacement, pushes: Pushes, tasks: Tasks) -> None:
         self._pushes = pushes
@@ -79,11 +79,11 @@ class PackScheduler:
         self._removal = ObsoletePackRemoval(context, registry, obsolete_packs) if obsolete_packs else None
         self._plans = BoundedDict[RepoId, _Plan](PLANS_MAX)
         self._sweeps = BoundedDict[RepoId, _Plan](PLANS_MAX)
-        """Marked repositories."""
+        """The planned sweeps of marked repositories."""
         self._suggested = BoundedDict[RepoId, _Plan](PLANS_MAX)
-        """Those that may be worth a mark. A thorough scrub suggests thousands, so they wait until nothing else is due."""
+        """Candidates for a mark. A thorough scrub suggests thousands, so they wait until nothing else is due."""
         self._swept: set[RepoId] = set()
-        """The journal's files may still have small packs of these."""
+        """Swept repositories whose small packs may still be in the journal's files."""
         self._obsolete_at = BoundedDict[RepoId, float](PLANS_MAX)
         self._rounds: set[RepoId] = set()
         self._working = False
@@ -110,21 +110,21 @@ class PackScheduler:
                 self._begin(self._removal)
 
     async def _resume(self, removal: ObsoletePackRemoval) -> None:
-        """K3: a sweep, or the deletion of its old packs, goes on after a restart. Nobody has to use the repository for that."""
+        """Resumes sweeps and the deletion of their old packs after a restart, even if no client uses the repository (K3)."""
         context = self._context
         marked: Sequence[RepoId] = ()
-        with suppress(NodeError):  # the scrub reports damage, and comes to these repositories too
+        with suppress(NodeError):  # the scrub reports damage, and also visits these repositories
             marked = await context.journal.integrity.marked(RESUMED_MAX)
         for repository in marked:
             with suppress(NodeError):
                 register = (await context.journal.load(repository, context.config.voters)).register
                 if register.exists and await removal.any_beside(register):
-                    context.moves.changed(register, None, mine=False)  # they may be swept ones, which wait for no bitmap
+                    context.moves.changed(register, None, mine=False)  # they may be swept packs, which wait for no bitmap
                 else:
                     context.moves.checked(register)
 
     async def check(self, sender: NodeId, message: Stage) -> str:
-        """``PackReplacement.check``. A peer is at work, so this node need not step in."""
+        """Calls ``PackReplacement.check``, and postpones this node's own job, because a peer is already doing it."""
         plans, job = (self._sweeps, self._collector) if message.marked else (self._plans, self._repack_job)
         if (plan := plans.get(message.repository)) is not None:
             plan.at = max(
@@ -174,14 +174,14 @@ class PackScheduler:
             await self._context.peers.transport.renew_copies(empty=False)
 
     def _patience_s(self, repository: RepoId, size: int) -> float:
-        """How long this node leaves a job to another one."""
+        """Returns how long this node waits for another node to do a job."""
         config = self._context.config
         replica = self._registry.peek(repository)
         voters = replica.voters.nodes if replica else self._context.catalog.wanted(repository)
         return (config.join_quiet_s / 8 + size / REPACK_BYTES_PER_S) * (1 + sum(node < config.me for node in voters))
 
     async def _look(self, move: DirtyEntry, removal: ObsoletePackRemoval) -> None:
-        with suppress(NodeError):  # whoever has checked the folder reports its damage
+        with suppress(NodeError):  # the component that checked the folder reports its damage
             if not (register := move.register).exists:
                 return
             if move.swept:
@@ -213,7 +213,7 @@ class PackScheduler:
             replica = await self._registry.get(repository)
             register = replica.register
             if not replica.votes:
-                pass  # P15
+                pass  # only voters propose changes (P15)
             elif joins and (packs := chosen(_repackable(register), self._thresholds, quiet=True)):
                 with self._context.report.packing(repository, sweeps=False):
                     await self._repack_job.join(register, packs)
@@ -225,7 +225,7 @@ class PackScheduler:
             done = True
         except Interrupted as why:
             log.info("packing called off", repository=repository, reason=str(why))
-            plan.pause_s = RETRY_S  # a faster peer whose packs are refused pauses ever longer, so this node gets its time
+            plan.pause_s = RETRY_S  # a faster peer whose packs are refused backs off, so this node gets its chance
         except NodeError as error:
             if joins:
                 log.info("packs not joined", repository=repository, reason=str(error))
@@ -266,5 +266,5 @@ def _first(due_at: float, *kinds: BoundedDict[RepoId, _Plan]) -> tuple[BoundedDi
 
 
 def _repackable(register: Register) -> list[PackRef]:
-    """K3: all but those that wait for the sweep."""
+    """Returns the packs that may be repacked: all except those that wait for a sweep (K3)."""
     return [each.pack for each in register.packs.values() if each.version > register.marked]

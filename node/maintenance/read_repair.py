@@ -1,4 +1,4 @@
-"""Requests that meet damage report it here. The repository is checked and repaired while the request waits.
+"""Handles damage that requests run into. The repository is checked and repaired while the request waits.
 
     before git reads a repository    whole()     compares the stat of its files; checks those that another program changed
     git, or a read, failed           failed()    the same, then the packs that the error names, then everything
@@ -6,9 +6,9 @@
     broken data
 
 ``whole`` costs milliseconds, names the files, and clients cannot provoke it. The other two read whole repositories, and clients
-can provoke them. So each check that finds nothing doubles the pause before the next one of that repository. Signs that only
-this disk can cause and signs that any client can cause are counted apart. The register says what must exist. An object that was
-requested and is absent, a bad pack or a broken connection is not damage.
+can provoke them. So each check that finds nothing doubles the pause before the next one of that repository. Symptoms that only
+this disk can cause are counted separately from those that any client can cause. The register defines what must exist: a request
+for an absent object, a bad pack or a broken connection is not damage.
 
 A request waits for ``HEAL_S`` at most. The repair continues without it.
 """
@@ -48,13 +48,13 @@ may cost more than the push, and ``index-pack`` checks what it reads. ``upload-p
 GROWTH = 2
 DISK_PAUSE_S, DISK_PAUSE_S_MAX = 10.0, 600.0
 CLIENT_PAUSE_S, CLIENT_PAUSE_S_MAX = 60.0, 6 * 3600.0
-"""Pauses after a full check that found nothing: for signs that only the disk can cause, and for those of clients."""
+"""The pauses after a full check that found nothing: for symptoms that only the disk can cause, and for those of clients."""
 
 LOOKS_MAX = 64
-"""While so many full checks wait or run for one kind of sign, no sign of that kind starts another. One of each kind runs."""
+"""The most full checks that wait or run per kind of symptom; further symptoms start none. One per kind runs at a time."""
 
 REPOSITORIES_MAX = 4096
-"""Repositories whose last check is remembered."""
+"""The most repositories whose last check is remembered."""
 
 _PACK = re.compile(r"pack-[0-9a-f]{40}")
 _DISK = re.compile(
@@ -65,7 +65,7 @@ _ABSENT = re.compile(r"not receive expected object|unresolved delta|missing|not 
 """Errors that a client can also cause, by asking for objects that never existed. Everything else that git reports is about the
 pack or the request."""
 _REPEATED = re.compile(r"'.*'|\b[0-9a-f]{40}: \w+: .*|\b(deepen|deepen-since|deepen-not|shallow line): .*", re.DOTALL)
-"""What git repeats from a request, or says about a pushed object: a client can put any of these words there."""
+"""Text that git echoes from a request or a pushed object. It is ignored, because a client can put any words there."""
 
 log = structlog.get_logger(__name__)
 
@@ -79,13 +79,13 @@ class Pauses:
         self._longest_s = longest_s
         self.turn = asyncio.Semaphore(1)
         self._next = BoundedDict[RepoId, tuple[float, float]](REPOSITORIES_MAX)
-        """(when the next check is allowed, how long the pause before it is)."""
+        """For each repository, when the next check is allowed, and the length of the pause before it."""
 
     def over(self, repository: RepoId) -> bool:
         return self._clock.now() >= self._next.get(repository, (0.0, 0.0))[0]
 
     def looked(self, repository: RepoId, *, found: bool) -> None:
-        """The pauses start again from the shortest once a repository was quiet for as long as its last pause."""
+        """Records a check. The pause resets to the shortest once a repository was quiet for as long as its last pause."""
         until, last_s = self._next.pop(repository, (0.0, 0.0))
         if found:
             return
@@ -112,18 +112,18 @@ class ReadRepair:
         self._checker = checker
         self._scrub = scrub
         self._looks: dict[tuple[RepoId, Pauses | None], asyncio.Task[str | None]] = {}
-        """For each repository at most one check of changed files (``None``), and one full check for each kind of sign: what the
-        disk says never waits for what clients cause. The result says why the repository is damaged; empty if it is not;
-        ``None`` if the check was not possible."""
+        """The running checks. A repository has at most one of changed files (``None``) and one full check per kind of symptom,
+        so disk errors never wait behind checks that clients cause. The result is why the repository is damaged: empty if it is
+        not, and ``None`` if the check was not possible."""
         self._comparisons: WeakValueDictionary[str, _Comparisons] = WeakValueDictionary()
         self._closed = False
         self._disk = Pauses(context.clock, DISK_PAUSE_S, DISK_PAUSE_S_MAX)
         self._client = Pauses(context.clock, CLIENT_PAUSE_S, CLIENT_PAUSE_S_MAX)
         self._fresh_to = BoundedDict[RepoId, float](REPOSITORIES_MAX)
-        """Until when the last comparison will do for a push."""
+        """The time until which each repository's last comparison is recent enough for a push."""
 
     async def run(self) -> None:
-        """Follows up the signs of damage that other parts leave. Runs until cancelled."""
+        """Checks the signs of damage that other components report. Runs until cancelled."""
         while True:
             self.doubt(*await self._context.damage_signs.take())
 
@@ -137,7 +137,7 @@ class ReadRepair:
 
     async def whole(self, register: Register, *, lately: bool = False) -> None:
         """Called before git reads the repository. Normally returns at once, otherwise when the repository is repaired.
-        ``lately``: a recent comparison will do (``LATELY_S``).
+        With ``lately``, a recent comparison is enough (``LATELY_S``).
 
         Raises:
             ReadUnavailable: the repair takes longer than ``HEAL_S``, or is not possible now.
@@ -162,7 +162,7 @@ class ReadRepair:
             pauses = self._pauses(said)
             if pauses is self._disk and self._worth_it(repository, pauses):
                 await self._joined((repository, pauses), lambda: self._everything(register, said, pauses))
-            elif _ABSENT.search(said):  # usually it never existed: no client waits until all is read
+            elif _ABSENT.search(said):  # usually the object never existed, so the client does not wait for a full check
                 self.doubt(register, said)
                 await self.settled(repository)
                 await self._scrub.repaired(repository)
@@ -256,7 +256,7 @@ class ReadRepair:
         return problem
 
     async def _examined(self, register: Register, packs: Collection[str] | None, *, lengths: bool = True) -> tuple[str, bool]:
-        """(why the repository cannot be used, whether anything was found). See ``ReplicaChecker.quick_check``."""
+        """Returns why the repository is unusable, and whether anything was found. See ``ReplicaChecker.quick_check``."""
         repository = register.repository
         try:
             findings = await self._checker.quick_check(repository, packs, lengths=lengths)

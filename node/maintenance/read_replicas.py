@@ -1,7 +1,7 @@
 """Keeps this node's read replicas: copies without a vote, of repositories whose home is another region.
 
-A read replica is made like a future voter's copy, and then follows its voters by ordinary catch-up (R2). Commits and heartbeats
-tell it when. The rebalancer's pass finds the copies that are missing or no longer wanted.
+A read replica is created like a future voter's copy, and then follows its voters by ordinary catch-up (R2), triggered by
+commits and heartbeats. The rebalancer's pass finds the copies that are missing or no longer wanted.
 """
 
 from collections.abc import Sequence
@@ -20,11 +20,11 @@ UNCREATED_MAX = 16_384
 
 
 class ReadReplicas:
-    """Of one node."""
+    """Creates this node's read replicas, and keeps them up to date."""
 
     def __init__(self, context: Context, registry: Registry, copies: IncomingCopies) -> None:
         self.uncreated = BoundedDict[RepoId, None](UNCREATED_MAX)
-        """Listed repositories of which their voters had no version. Nothing is to be copied until a peer announces one."""
+        """Listed repositories that their voters had not created yet. There is nothing to copy until a peer announces one."""
         self._context = context
         self._registry = registry
         self._copies = copies
@@ -40,7 +40,7 @@ class ReadReplicas:
     async def copy(self, repository: RepoId) -> None:
         """Makes the first copy. Raises ``NodeError``."""
         context = self._context
-        self.uncreated[repository] = None  # before the question, so that an announcement in between removes it
+        self.uncreated[repository] = None  # set before the query, so that an announcement in between removes it
         try:
             found = (await context.locator.find_all((repository,), sizes=True)).get(repository)
             if found is None:

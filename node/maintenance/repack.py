@@ -15,7 +15,7 @@ log = structlog.get_logger()
 
 
 class RepackJob:
-    """Both sides: the node that repacks, and a peer that checks. Methods raise ``NodeError``."""
+    """Runs repacks, and verifies those of peers. Methods raise ``NodeError``."""
 
     def __init__(self, context: Context, replacing: PackReplacement) -> None:
         self._clock = context.clock

@@ -1,4 +1,4 @@
-"""Repair without an operator (R3): damaged data is made again from intact data, on this node or on the peers, and verified.
+"""Automatic repair (R3): damaged data is rebuilt from intact data on this node or on its peers, and then verified.
 
     packs, refs, HEAD              ``repair_files.py``
     history and refs, as rows      ``repair_journal.py``
@@ -49,13 +49,13 @@ ROUNDS = 3
 """A repair can reveal damage that could not be checked before: a repository that was gone has no packs either."""
 
 BREAK_OFF_S = 30.0
-"""How long to wait for the end of a repair that is broken off. By then it only waits for a git check to finish."""
+"""How long to wait for an aborted repair to end. By then it is only waiting for a git check to finish."""
 SHOWN_MAX = 5
 REPORTED_MAX = 20
-"""Lines of a report. A folder that is gone may have had thousands of packs."""
+"""The most lines in a report. A missing folder may have had thousands of packs."""
 
 REPAIR_NUMBERS_MAX = 4096
-"""Repositories whose last repair is remembered."""
+"""The most repositories whose last repair is remembered."""
 AMNESIA = frozenset({DamagedPart.RECORD, DamagedPart.DATABASE})
 
 log = structlog.get_logger()
@@ -63,7 +63,7 @@ log = structlog.get_logger()
 
 @dataclass(frozen=True, slots=True)
 class _Running:
-    """A running repair: the timeout that breaks it off, and the event for its end."""
+    """A running repair: the timeout that aborts it, and the event that signals its end."""
 
     limit: asyncio.Timeout
     ended: asyncio.Event
@@ -85,8 +85,8 @@ class Repair:
         self._count = 0
 
     async def break_off(self) -> None:
-        """R4: the node is about to learn its data again, and no repair may write meanwhile. Writes that the journal has
-        accepted are written before the rejoin mark. Work in a repository has ended when this returns."""
+        """Aborts all repairs, because none may write while the node rejoins (R4). Writes that the journal has accepted are
+        written before the rejoin mark. Work in a repository has ended when this returns."""
         under_way = list(self._under_way.values())
         for running in under_way:
             running.limit.reschedule(0.0)
@@ -110,8 +110,8 @@ class Repair:
         return self._repair_numbers.get(repository, 0)
 
     async def run(self, repository: RepoId, damages: Sequence[JournalDamaged], findings: Sequence[Finding]) -> RepairReport:
-        """Repairs, checks again, and sets the replica aside and takes it back where needed. If the repair fails, the report
-        says so; nothing is raised. Repairs of one repository run one after another."""
+        """Repairs and checks again, setting the replica aside and returning it to service where needed. A failure is recorded
+        in the report, not raised. Repairs of one repository run one after another."""
         async with self._locks.setdefault(repository, asyncio.Lock()):
             return await self._run_one(repository, damages, findings)
 
@@ -120,7 +120,7 @@ class Repair:
     ) -> RepairReport:
         clock = self._context.clock
         known = None if damages or findings else await self._registry.aside(repository)
-        if not (damages or findings or known):  # another repair has taken it back meanwhile
+        if not (damages or findings or known):  # another repair has returned it to service meanwhile
             return RepairReport(repository, (), (), "", clock.wall_ms(), clock.wall_ms())
         seen = [*(f"journal: {damage.part.value}: {damage.detail}" for damage in damages), *map(str, findings)]
         found = seen or [str(known)]
@@ -150,7 +150,7 @@ class Repair:
         return RepairReport(repository, _first_of(found), _first_of(actions), problem, begun_at_ms, clock.wall_ms())
 
     async def plan(self, repository: RepoId, damages: Sequence[JournalDamaged], findings: Sequence[Finding]) -> str:
-        """What ``run`` would do; empty: there is nothing to repair."""
+        """Describes what ``run`` would do. Returns an empty string if there is nothing to repair."""
         if any(damage.part in AMNESIA for damage in damages):
             return (
                 "the whole node would rejoin and answer nothing for any repository meanwhile: "
@@ -220,7 +220,7 @@ class Repair:
             unsure: set[str] = set()
             for _ in range(ROUNDS):
                 packs = [finding.pack for finding in findings if finding.pack is not None]
-                lengths = any(finding.part == "repository" for finding in findings)  # then no pack was looked at yet
+                lengths = any(finding.part == "repository" for finding in findings)  # then no pack was checked yet
                 try:
                     await self._files.run(repository, findings, actions)
                 except (WrongKind, RepositoryAbsent):
@@ -244,8 +244,8 @@ class Repair:
             raise
 
     async def _gone_elsewhere(self, repository: RepoId, findings: Sequence[Finding]) -> bool:
-        """Whether this replica has missed a deletion, or changes that replace the damaged packs. Then only catching up
-        ends the damage. It checks the peer's word; if that was wrong, the next check finds the damage again."""
+        """Whether this replica has missed a deletion, or changes that replace the damaged packs. Then only a catch-up fixes the
+        damage. The catch-up verifies the peer's claim; if that was wrong, the next check finds the damage again."""
         register = (await self._context.journal.load(repository, self._context.config.voters)).register
         version, damaged = register.position.version, {finding.pack for finding in findings} - {None}
         for peer in sources(self._context, register):
@@ -257,8 +257,8 @@ class Repair:
         return False
 
     async def _rebuild(self) -> None:
-        """The rejoin mark is set and no replica runs. If this fails, the journal has failed, and the node is out until it is
-        restarted."""
+        """Rewrites the journal's file, while the rejoin mark is set and no replica runs. If this fails, the journal has failed,
+        and the node is out of service until it is restarted."""
         try:
             await self._context.journal.integrity.rebuild()
         except Exception as error:
@@ -267,7 +267,7 @@ class Repair:
         else:
             log.warning("repaired", repository="", actions=["the journal's file written anew"])
 
-    # ------------------------------------------------------------ set aside, and back
+    # ------------------------------------------------------------ setting aside, and returning to service
 
     async def _set_aside(self, repository: RepoId, aside: SetAside) -> None:
         detail = aside.detail.encode("utf-8", "backslashreplace").decode()  # it is stored, and sent to peers
@@ -275,15 +275,15 @@ class Repair:
         replica = self._registry.peek(repository)
         if replica is not None:
             replica.set_aside(aside)
-        with suppress(JournalDamaged):  # then the damaged row itself tells the next reader
+        with suppress(JournalDamaged):  # then the next reader sees the damaged row itself
             await self._context.journal.set_aside(repository, aside)
             # Nothing is learned or applied during the repair. A replica that was loaded a moment ago is set aside too.
             await self._registry.reload(repository, f"this replica is set aside: {aside}")
 
     async def _take_back(self, repository: RepoId, actions: list[str], known: SetAside | None, *, files: bool = True) -> None:
-        """Makes the ``files`` durable first. Then the replica votes and reads again, and asks for the changes that it missed.
-        After an internal error this happens only if ``known`` says that it was requested: the replica is loaded from the
-        journal, as after a crash, and nothing that it had not written was promised to another node."""
+        """Makes the ``files`` durable, and returns the replica to service: it votes and reads again, and fetches the changes
+        that it missed. After an internal error this happens only if ``known`` shows that it was requested: the replica is
+        loaded from the journal, as after a crash, and nothing that it had not written was promised to another node."""
         journal = self._context.journal
         loaded = await journal.load(repository, self._context.config.voters)
         if files:

@@ -33,7 +33,7 @@ from node.replica.registry import Registry
 T = TypeVar("T")
 
 DOWNLOADS_MAX = 8
-"""Packs of one repository that are downloaded at once."""
+"""The most packs of one repository that are downloaded at once."""
 
 
 class FileRepair:
@@ -47,7 +47,7 @@ class FileRepair:
     async def run(self, repository: RepoId, findings: Sequence[Finding], actions: list[str]) -> None:
         """Adds what it did to ``actions``. Raises ``Unrepaired``."""
         if any(finding.part == "objects" for finding in findings):
-            # All packs match their checksums, so a download would not help: no change ever brought the objects that git misses.
+            # All packs match their checksums, so a download would not help: no change ever contained the missing objects.
             raise Unrepaired(f"git misses objects although every pack is whole: {findings[0].detail}")
         packs = {finding.pack.sha256: finding.pack for finding in findings if finding.pack is not None}
         if packs:
@@ -61,7 +61,7 @@ class FileRepair:
             async with self._checker.still(repository) as register:
                 name = register.name
             await self._context.store.repairer.repair_index(name)
-            self._context.moves.checked(register)  # K5: its bitmap is gone
+            self._context.moves.checked(register)  # its bitmap is gone and must be rebuilt (K5)
             actions.append("the index over all packs made again")
 
     async def rewrite_all(self, register: Register) -> None:
@@ -80,7 +80,7 @@ class FileRepair:
         await self._durably(register.repository, self._context.store.sync(register.name))
 
     async def _durably(self, repository: RepoId, work: Awaitable[object]) -> None:
-        """A failed fsync is never simply tried again: the next one would succeed and prove nothing."""
+        """Fails the journal if an fsync fails. It is never retried, because the next one would succeed and prove nothing."""
         try:
             await work
         except DiskFailed as error:
@@ -88,7 +88,7 @@ class FileRepair:
             raise
 
     async def _download_packs(self, repository: RepoId, packs: Sequence[PackRef], actions: list[str]) -> None:
-        """Downloads a few packs at a time. The first that no peer has ends it."""
+        """Downloads a few packs at a time, and stops at the first pack that no peer has."""
         register = (await self._registry.get(repository)).placed_register
         small = {pack.sha256: pack for pack in packs if pack.size_bytes + pack.index_size_bytes <= INLINE_PACK_BYTES_MAX}
         if len(small) > DOWNLOADS_MAX:
@@ -157,7 +157,7 @@ class FileRepair:
 
 
 async def _side_by_side(work: Callable[[T], Awaitable[None]], things: Iterable[T]) -> None:
-    """``DOWNLOADS_MAX`` at once. The first error ends all."""
+    """Runs up to ``DOWNLOADS_MAX`` jobs at once. The first error cancels the rest."""
     left = iter(things)
 
     async def worker() -> None:

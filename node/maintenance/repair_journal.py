@@ -1,7 +1,7 @@
 """Repairs one repository's rows in the journal (R3).
 
 A committed change is downloaded from any voter; the next change, or the acceptor record, names its digest. A certificate is
-verified by its signatures. Refs and value are made again from history.
+verified by its signatures. Refs and value are rebuilt from history.
 """
 
 import asyncio
@@ -38,7 +38,7 @@ from node.replica.context import Context
 from node.replica.registry import Registry
 
 TRIES = 3
-"""History may grow while the value is made from it."""
+"""The number of attempts to rebuild the value, since history may grow meanwhile."""
 
 
 class JournalRepair:
@@ -50,7 +50,7 @@ class JournalRepair:
         self._checker = checker
 
     async def run(self, repository: RepoId, actions: list[str]) -> None:
-        """The order matters: history proves everything else."""
+        """Repairs history first, because it proves everything else."""
         integrity = self._context.journal.integrity
         await integrity.reindex()  # with a damaged index, rows seem to be missing
         damages = await self._checker.damages(repository)
@@ -72,14 +72,14 @@ class JournalRepair:
             actions.append("indexes made again")
 
     async def _fill(self, repository: RepoId) -> None:
-        """The value is made from all history, also from what a snapshot has skipped."""
+        """Backfills the history that a snapshot has skipped, because the value is rebuilt from all history."""
         try:
             await fill(self._context, repository)
         except HistoryRefused as error:
             raise Unrepaired(str(error)) from error
 
     async def _repair_history(self, repository: RepoId, versions: set[int], actions: list[str]) -> None:
-        """From the newest down, neighbours in one page: a damaged block lacks hundreds (K7)."""
+        """Repairs from the newest version down, with adjacent versions in one page: a damaged block loses hundreds (K7)."""
         left = sorted(versions)
         while left:
             count = sum(version == left[-1] - number for number, version in enumerate(reversed(left[-HISTORY_PAGE:])))
@@ -90,7 +90,7 @@ class JournalRepair:
             del left[-len(entries) :]
 
     async def _entries(self, repository: RepoId, last: Position, count: int) -> list[HistoryEntry]:
-        """At most ``count`` committed changes from a peer, and at least the one that leads to ``last``."""
+        """Fetches up to ``count`` committed changes from a peer, including at least the one that leads to ``last``."""
         in_force = await voters_at(self._context, repository, last.version)
         for peer in history_sources(self._context, repository):
             with suppress(TransportError, HistoryRefused):
@@ -117,7 +117,7 @@ class JournalRepair:
         return after.change.base
 
     async def _value(self, repository: RepoId) -> Register:
-        """The value that follows from history."""
+        """Rebuilds the repository's value from its history."""
         register = Register(repository, self._context.config.voters)
         while entries := await self._context.journal.history(repository, register.position.version, HISTORY_PAGE):
             for entry in entries:
@@ -126,7 +126,7 @@ class JournalRepair:
         return register
 
     async def _repair_small(self, repository: RepoId, actions: list[str]) -> None:
-        """Small packs that wait in the journal: downloaded, or dropped if the repository contains them already."""
+        """Repairs the small packs in the journal: downloads them, or drops them if the repository already contains them."""
         journal, store = self._context.journal, self._context.store
         register = (await journal.load(repository, self._context.config.voters)).register
         for pack in await journal.integrity.waited_for(repository):

@@ -1,4 +1,4 @@
-"""Where a repair gets intact data from: the other voters. Nothing that they send is used unchecked."""
+"""Finds the other voters from which a repair gets intact data. Everything that they send is verified before use."""
 
 from contextlib import suppress
 from hashlib import sha256
@@ -34,13 +34,13 @@ def sources(context: Context, register: Register) -> list[NodeId]:
 
 
 def history_sources(context: Context, repository: RepoId) -> list[NodeId]:
-    """Needs no row of the journal, which may be the damaged part. The likely voters come first, and suspected nodes last."""
+    """Returns the peers, likely voters first and suspected nodes last. It reads no journal row, as that may be damaged."""
     likely = context.catalog.wanted(repository)
     return sorted(context.nodes.others, key=lambda node: (node in context.peers.suspected, node not in likely))
 
 
 async def voters_at(context: Context, repository: RepoId, version: int) -> VoterSet:
-    """P12: the voters in force at ``version``. The history above it must be intact."""
+    """Returns the voters in force at ``version``, to verify certificates (P12). The history after it must be intact."""
     try:
         current = (await context.journal.load(repository, context.nodes.founders)).register.voters
     except JournalDamaged:
@@ -55,7 +55,7 @@ async def voters_at(context: Context, repository: RepoId, version: int) -> Voter
 
 
 async def _voters_of_peers(context: Context, repository: RepoId) -> VoterSet:
-    """If these are outdated, a repair loses certificates, but no change."""
+    """Asks the peers for the voters. If the answer is outdated, a repair loses certificates, but no change."""
     for peer in history_sources(context, repository) if context.nodes.listed else ():
         with suppress(TransportError):
             if voters := (await context.peers.ask(peer, Query(repository), timeout_s=ASK_TIMEOUT_S)).in_force:
@@ -66,7 +66,7 @@ async def _voters_of_peers(context: Context, repository: RepoId) -> VoterSet:
 async def history_up_to(
     context: Context, peer: NodeId, repository: RepoId, last: Position, count: int
 ) -> tuple[HistoryEntry, ...]:
-    """Not checked yet. A page is short if its changes are large, or if the peer has skipped some too."""
+    """Fetches unverified history up to ``last``. A page is short if its changes are large, or the peer has skipped some too."""
     while True:
         question = History(repository, last.version - count, count, with_packs=False)
         entries = (await context.peers.ask(peer, question, timeout_s=ASK_TIMEOUT_S)).entries

@@ -30,7 +30,7 @@ class NotChecked(StorageError):
 
 
 class TooMuchForGit(NotChecked):
-    """What this program checks itself is right, but git could not read the repository within its limits."""
+    """The node's own checks passed, but git could not read the repository within its limits."""
 
 
 class Pace:
@@ -42,7 +42,7 @@ class Pace:
         self._free_at = 0.0
         self.bytes = 0
         self.waited_for = False
-        """A request waits for one repository: read as fast as the disk allows."""
+        """Whether a request is waiting for one repository. The rate is then not limited."""
 
     async def spend(self, count: int) -> None:
         self.bytes += count
@@ -62,7 +62,7 @@ class ReplicaChecker:
         self.pace = Pace(context.config.scrub_bytes_per_s, context.clock)
 
     async def damages(self, repository: RepoId) -> list[JournalDamaged]:
-        """The journal's rows that are not as they were written."""
+        """Returns the journal's rows that differ from what was written."""
         found: list[JournalDamaged] = []
         since: int | None = 0
         while since is not None:
@@ -72,10 +72,10 @@ class ReplicaChecker:
         return found
 
     async def findings(self, repository: RepoId, *, fsck: bool = True) -> list[Finding]:
-        """The differences between the repository on disk and the journal. Without ``fsck`` git does not look for all objects.
+        """Returns the differences between the disk and the journal. Without ``fsck``, git does not check for missing objects.
 
         Raises:
-            NotLooked: the check has no result.
+            NotChecked: the check has no result.
             JournalDamaged: the journal has to be repaired first.
         """
         register, found = await self._refs(repository)
@@ -102,10 +102,10 @@ class ReplicaChecker:
         return [*found, *broken]
 
     async def quick_check(self, repository: RepoId, packs: Collection[str] | None, *, lengths: bool = True) -> list[Finding]:
-        """A faster ``findings`` for a request that waits; the rate is not limited. It checks the refs, that every pack exists
-        in full length, and the content of the packs in ``packs`` (``None``: of all). It does not ask git whether all objects
-        can be found: an unchanged pack still contains what it contained. Without ``lengths`` it looks at no other
-        packs. Raises what ``findings`` raises."""
+        """A faster ``findings`` for a waiting request, without a rate limit. It checks the refs, that every pack exists at full
+        length, and the content of the packs in ``packs`` (``None`` for all). It does not have git check for missing objects,
+        because an unchanged pack still has all its objects. Without ``lengths`` it checks no other packs. Raises the same
+        errors as ``findings``."""
         async with self.still(repository) as register:
             found = [*await self._context.store.checker.verify_refs(register)]
         if not register.exists or any(finding.part == "repository" for finding in found):
@@ -148,7 +148,7 @@ class ReplicaChecker:
     async def _broken(
         self, register: Register, spend: Spend, named: Collection[str] | None = None, *, lengths: bool = True
     ) -> list[Finding]:
-        """Packs that are not as they were written. If ``named`` is given, of other packs at most ``lengths`` are checked."""
+        """Returns the damaged packs. If ``named`` is given, other packs get only a length check, and only with ``lengths``."""
         store, broken = self._context.store, list[Finding]()
         self._context.moves.checked(register)
         listed = [pack for pack in register.needs(0).packs if lengths or named is None or pack.name in named]
@@ -167,7 +167,7 @@ class ReplicaChecker:
         return [finding for finding in broken if finding.pack is None or finding.pack.name in now.packs]  # else it was replaced
 
     async def _not_seen_whole(self, register: Register, packs: Sequence[PackRef], spend: Spend) -> list[PackRef]:
-        """Reads the small ones in one job. Returns those that need a check of their own, which takes seven."""
+        """Verifies the small packs in one job. Returns the packs that need a separate check, which takes seven jobs."""
         small = [pack for pack in packs if pack.size_bytes + pack.index_size_bytes <= INLINE_PACK_BYTES_MAX]
         whole = await self._context.store.checker.whole_packs(register.name, small) if small else frozenset()
         if whole:
@@ -176,4 +176,4 @@ class ReplicaChecker:
 
 
 async def _at_once(count: int) -> None:
-    """No limit, for requests that wait."""
+    """Applies no rate limit, for requests that wait."""

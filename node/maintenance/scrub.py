@@ -1,12 +1,12 @@
 """The scrub (R3): checks everything that this node stores from time to time, at a bounded rate, and repairs what is damaged.
 
 A pass checks all repositories in order of their keys (``replica_check.py``), then all folders (``leftovers.py``). A *thorough*
-pass also lets git check every repository, and SQLite the journal's whole file. That is the first pass, then one a week, and
-each that an operator asks for. The others ask git only where something has changed: elsewhere equal checksums are enough.
+pass also has git check every repository, and SQLite the journal's whole file. The first pass is thorough, then one a week, and
+each that an operator requests. The others run git only where something has changed; elsewhere equal checksums are enough.
 
-Damage that is met elsewhere (a vote reads a damaged row) is handled within a second, beside a running pass. Failed repairs are
-tried again with growing pauses. An operator can start a pass, or the check of one repository, at any time. Only those also
-read large files, which have a slower round of their own (``lfs_reconciler.py``).
+Damage found elsewhere (a vote reads a damaged row) is handled within a second, even during a pass. Failed repairs are retried
+with growing pauses. An operator can start a pass, or the check of one repository, at any time. Only those also read large
+files, which otherwise have a slower cycle of their own (``lfs_reconciler.py``).
 """
 
 import asyncio
@@ -32,7 +32,7 @@ from node.replica.context import Context
 from node.replica.registry import Registry
 
 POLL_S = 1.0
-"""How often the scrub looks for reported damage."""
+"""How often the scrub checks for reported damage."""
 
 RETRY_S = 10.0
 RETRY_S_MAX = 600.0
@@ -61,7 +61,7 @@ class Scrub:
         self._repair = repair
         self._files = files
         self._asked = False
-        """An operator has asked for the pass that runs."""
+        """Whether an operator requested the running pass."""
         self._registry = registry
         self._state = ScrubState(0, False, "", 0, 0, 0, 0, 0, 0, 0, ())
         self._reports: deque[RepairReport] = deque(maxlen=REPORTS_MAX)
@@ -69,7 +69,7 @@ class Scrub:
         """When a pass last checked a repository, or ended. A whole pass may take a week."""
         self._wanted: set[RepoId] = set()
         self._opened = False
-        """The node has begun to serve its repositories since the list of replicas that are set aside was last read."""
+        """Whether the node has begun to serve since the list of set-aside replicas was last read."""
         self._all_wanted = False
         self._thorough_at = float("-inf")
         self._passed = (0, 0)
@@ -80,14 +80,14 @@ class Scrub:
         """One check or repair at a time for each repository."""
         self._denied: dict[RepoId, str] = {}
         self._again: dict[RepoId, tuple[float, float]] = {}
-        """Repositories whose check or repair failed: (time of the next try, the pause after it)."""
+        """The repositories whose check or repair failed, each with the time of the next try and the pause after it."""
 
     def state(self) -> ScrubState:
         return replace(self._state, bytes_read=self._checker.pace.bytes, reports=tuple(self._reports))
 
     @property
     def last_repair(self) -> str:
-        """For /health, in one line; empty: no repair since the node started."""
+        """One line about the last repair, for /health. It is empty if there was none since the node started."""
         report = next((report for report in reversed(self._reports) if not report.problem), None)
         if report is None:
             return ""
@@ -95,12 +95,12 @@ class Scrub:
         return f"{report.repository or 'the journal'} repaired at {at}: {', '.join(report.found)[:SHOWN_CHARS_MAX]}"
 
     def enter(self) -> None:
-        """Called, not polled: a rejoin may be shorter than the time between two checks, and set replicas aside."""
+        """Notes that the node has begun to serve. Polling could miss a short rejoin, which may have set replicas aside."""
         self._opened = True
         self._wake.set()
 
     async def leave(self, reason: str) -> None:
-        """This node is about to learn its data again: breaks off running repairs. A check ends by itself."""
+        """Aborts running repairs, because this node is about to relearn its data. A check ends by itself."""
         await self._repair.break_off()
 
     def begin(self, repository: RepoId | None) -> int:
@@ -135,7 +135,7 @@ class Scrub:
         return report
 
     def denied(self, repository: RepoId, error: PermissionDenied) -> None:
-        """A check could not read a file. That is no damage: raises an alarm, and checks again until it is fixed."""
+        """Handles a file that a check may not read. That is not damage: it raises an alarm, and rechecks until it is fixed."""
         log.warning("not scrubbed", repository=repository, reason=str(error))
         self._denied[repository] = str(error)
         self._context.alarms.tell(repository, str(error))
@@ -162,7 +162,7 @@ class Scrub:
         while True:
             try:
                 if not self._registry.open:
-                    pass  # R4: a rejoining node learns its data again
+                    pass  # a rejoining node relearns its data (R4)
                 elif self._all_wanted or self._context.clock.now() >= due_at:
                     asked, self._all_wanted, due_at = self._all_wanted, False, self._context.clock.now() + interval_s
                     await self._pass(None, asked=asked)
@@ -199,7 +199,7 @@ class Scrub:
         wake.clear()
 
     async def _resume(self) -> None:
-        """After an unclean end, a damaged index should be found soon."""
+        """Checks the journal's file after an unclean shutdown, so that a damaged index is found early."""
         try:
             if not self._context.journal.integrity.untouched:
                 await self._file()
@@ -207,8 +207,8 @@ class Scrub:
             log.error("scrub interrupted", error=str(error))
 
     async def _take_up(self) -> None:
-        """Once the node serves its repositories: resumes repairs that a stop of the node broke off, and repairs what was
-        found damaged while it started or rejoined. If the journal cannot be read, this is tried again a moment later."""
+        """Once the node serves its repositories, resumes the repairs that a shutdown interrupted, and repairs damage found
+        during startup or a rejoin. If the journal cannot be read, this is retried shortly."""
         self._opened = False
         try:
             now = self._context.clock.now()
@@ -252,7 +252,7 @@ class Scrub:
                     await self._counted(repository)
         except Exception as error:
             if self._nameless:
-                self._later(_FILE)  # else everything would be checked again a second later, for ever
+                self._later(_FILE)  # otherwise everything would be rechecked every second, forever
             if not isinstance(error, NodeError | OSError):
                 raise
             log.error("scrub interrupted", error=str(error))
@@ -298,7 +298,7 @@ class Scrub:
                 return changed
 
     async def _counted(self, repository: RepoId, *, fsck: bool = True) -> None:
-        """One repository of a pass."""
+        """Checks one repository as part of a pass, and counts it."""
         self._state = replace(self._state, repository=repository, repositories=self._state.repositories + 1)
         if await self._guarded(repository, fsck=fsck, files=self._asked):
             self.looked_at_ms = self._context.clock.wall_ms()
@@ -345,7 +345,7 @@ class Scrub:
     async def _one(
         self, repository: RepoId, causes: Sequence[Cause] = (Cause.DAMAGED,), *, fsck: bool = True
     ) -> RepairReport | None:
-        """If nothing is damaged, a replica that was set aside for one of ``causes`` is taken back."""
+        """Checks and repairs a repository. An intact replica that was set aside for one of ``causes`` returns to service."""
         damages = await self._checker.damages(repository)
         findings = [] if damages else await self._checker.findings(repository, fsck=fsck)
         if not damages and not findings:
@@ -358,12 +358,12 @@ class Scrub:
         return report
 
     async def _large_files(self, repository: RepoId) -> None:
-        """The keeper goes on trying by itself."""
+        """Verifies the repository's large files. The reconciler retries failed downloads by itself."""
         if report := await self._files.verify(await self._checker.register(repository), self._checker.pace.spend):
             self._count(report)
 
     def _clean(self, repository: RepoId) -> None:
-        """The reported damage is gone: it was repaired, or only a page in memory was damaged."""
+        """Clears reported damage that is gone: it was repaired, or only a page in memory was damaged."""
         self._context.alarms.withdraw(repository, self._denied.pop(repository, ""))
         self._again.pop(repository, None)
         for damage in self._context.journal.damages:
@@ -383,15 +383,15 @@ class Scrub:
         self._later(repository)
 
     def _later(self, repository: RepoId, longest_s: float = RETRY_S_MAX) -> None:
-        """If a request has already tried before the next try was due, that try stays as planned."""
+        """Schedules a retry. One that is already scheduled keeps its time, even if a request has tried in between."""
         if not self._waits(repository):
             _, wait_s = self._again.get(repository, (0.0, RETRY_S))
             self._again[repository] = (self._context.clock.now() + wait_s, min(wait_s * 2, longest_s))
 
     async def _file(self) -> None:
-        """SQLite's own check. Damaged indexes are built again. Any other damage is amnesia, and the file is written again. If
-        the node is rejoining already, the check is repeated afterwards: nothing is learned into a file that is being written
-        again."""
+        """Runs SQLite's integrity check. Damaged indexes are rebuilt. Any other damage may have lost promises, so the file is
+        rewritten. If the node is already rejoining, the check is repeated afterwards: nothing may be learned into a file that
+        is being rewritten."""
         async with self._looking(_FILE):
             await self._check_journal_file()
 
@@ -418,4 +418,4 @@ class Scrub:
 
 
 _FILE = RepoId("")
-"""The journal's file as a whole, among repositories whose repair is tried again."""
+"""The key that stands for the journal's whole file among the repositories whose repair is retried."""

@@ -1,6 +1,6 @@
 """Counts the repositories of this node and their bytes, slowly and in the background. It keeps two sums and the largest few.
 
-A count begins only when somebody asks for the figures, and the last one is old.
+A count starts only when the figures are requested and the last count is old.
 """
 
 import asyncio
@@ -21,14 +21,14 @@ LARGEST = 20
 
 REST_TIMES = 100
 REST_S_MIN, REST_S_MAX = 10.0, 3600.0
-"""A count is good for so many times as long as it took, within these bounds."""
+"""Bounds on how long a count stays valid, which is otherwise ``REST_TIMES`` times as long as it took."""
 
 log = structlog.get_logger()
 
 
 @dataclass(frozen=True, slots=True)
 class Sizes:
-    """The result of one count. The repository of the access rights is not in it."""
+    """The result of one count. It excludes ``gitquorum/access``."""
 
     repositories: int
     bytes: int
@@ -36,7 +36,7 @@ class Sizes:
 
 
 class Usage:
-    """One node's count."""
+    """Caches the number and sizes of this node's repositories, and recounts them on demand."""
 
     def __init__(self, context: Context, tasks: Tasks) -> None:
         self._context = context
@@ -45,7 +45,7 @@ class Usage:
         self._due_at = float("-inf")
 
     def sizes(self) -> Sizes | None:
-        """The last count, at once."""
+        """Returns the last count without waiting, and starts a new one if it is due."""
         if self._context.clock.now() >= self._due_at and not self._context.fence.refusal:
             self._due_at = float("inf")
             self._tasks.spawn(self._renew())

@@ -1,10 +1,10 @@
-"""Whether this node may serve repositories at all (R4): it is a member, new, rejoining, or stopped for good.
+"""Decides whether this node may serve repositories (R4). It is a member, new, rejoining, or permanently stopped.
 
-All other parts ask ``refusal``: empty, or why the node answers nothing. It depends on
+Other components read ``refusal``, which is empty or the reason why the node answers nothing. It depends on
 
     the journal's record        new until its cluster is founded; rejoining until it has learned what it lost
-    the others, at the start    each is asked once, within a second, what it has seen of this node, before this node speaks
-    the others, at any time     every heartbeat says what its sender has seen of this node. If that is newer than this node's
+    the others, at the start    before this node serves, each peer has a second to report what it has seen of this node
+    the others, at any time     every heartbeat reports what its sender has seen of this node. If that is newer than this node's
                                 journal, the node marks itself, drops its machines and rejoins, without restart or operator
     the journal's files         what is written must be readable again. If the files are gone, there is no place for a mark:
                                 this object ends, and the process starts over with another journal (``serve.py``)
@@ -42,13 +42,13 @@ from node.replica.registry import Registry
 log = structlog.get_logger()
 
 HELLO_S = 1.0
-"""How long a starting node waits for each peer to say what it has seen of this node."""
+"""How long a starting node waits for each peer to report what it has seen of this node."""
 RELAY_S = 0.5
-"""How long a peer waits for those that it asks on a starting node's behalf."""
+"""How long a peer waits for the nodes that it queries on a starting node's behalf."""
 AGAIN_S = 5.0
 """Pause before rejoining starts again after an internal error."""
 MARK_PAUSE_S = 1.0
-"""Pause between tries to write the mark, if the disk refuses. The node answers nothing meanwhile."""
+"""The pause between attempts to write the mark after a disk error. The node answers nothing meanwhile."""
 MARK_WAIT_S = 0.1
 """How long the answer to a voucher waits for the mark."""
 CLUSTER_POLL_S = 0.1
@@ -58,7 +58,7 @@ JOINING = "it has been added to the cluster"
 
 @dataclass(frozen=True, slots=True)
 class View:
-    """For /health."""
+    """The node's membership state, as /health shows it."""
 
     standing: Literal["member", "new", "starting", "rejoining", "stopped"]
     reason: str = ""
@@ -67,7 +67,7 @@ class View:
 
 
 class Membership:
-    """The membership of one node. Decides whether the node has a voice (``peers/fencing.py``)."""
+    """Tracks one node's membership, and decides whether the node is fenced (``peers/fencing.py``)."""
 
     def __init__(
         self, context: Context, registry: Registry, tasks: Tasks, show: ShowVoucher | None = None, grace_s: float = 0.0
@@ -91,9 +91,9 @@ class Membership:
         """Peers whose ``members`` differ from this node's. A new node founds no cluster with them."""
         self._asked = False
         self._losing = ""
-        """The mark is being written, for this reason."""
+        """The reason for the mark that is being written, or empty."""
         self._before_learning = False
-        """``first`` of ``lose`` is not done yet: until it is, no attempt begins, not even by an operator's decision."""
+        """Whether the ``first`` step of ``lose`` is pending. Until it is done, no attempt begins, not even an operator's."""
         self._stopped = ""
         self.wants = "a new journal"
         """What a node whose journal is gone waits for."""
@@ -108,11 +108,11 @@ class Membership:
     def _others(self) -> tuple[NodeId, ...]:
         return self._context.nodes.others
 
-    # ------------------------------------------------------------ what others ask of it
+    # ------------------------------------------------------------ queries from other components
 
     @property
     def refusal(self) -> str:
-        """Empty, or why this node answers nothing for any repository."""
+        """The reason why this node answers nothing for any repository, or empty."""
         unsaid = self._losing or self._context.journal.gone or self._stopped
         if self._asked and not unsaid and self._epochs.member_record.state is MemberState.MEMBER:
             return ""
@@ -152,13 +152,13 @@ class Membership:
         return View("member", since_ms=record.since_ms, waits_for=self._restorer.waits_for)
 
     def met(self, peer: NodeId, message: Ping | Pong) -> None:
-        """A peer said where it stands, and what it has seen of this node."""
+        """Handles a peer's heartbeat, which reports the peer's own state and what it has seen of this node."""
         self.upgrade.observe(peer, message.levels)
         self._known_incarnation = max(self._known_incarnation, message.granted, message.seen.incarnation if message.seen else 0)
         if message.seen is not None:
             self._told(peer, self._epochs.epoch.behind(message.seen))
         if message.granted > self._epochs.epoch.incarnation:
-            # Perhaps no process ever used that number. Still, nothing that this node says counts until it rejoins.
+            # Perhaps no process ever used that number. Still, none of this node's answers count until it rejoins.
             mine = self._epochs.epoch.incarnation
             self._told(peer, f"incarnation {message.granted} of it was granted, this one is {mine}")
         if isinstance(message, Pong) and message.others:
@@ -176,13 +176,13 @@ class Membership:
         before = self._heard.get(peer)
         self._heard[peer] = (message.life.journal, message.member_record)
         if isinstance(message, Ping) and (before is None or before[1].state is not message.member_record.state):
-            self._context.peers.doubt(peer)  # its state changed: ask it now, not at the next heartbeat
+            self._context.peers.doubt(peer)  # its state changed, so send a heartbeat now
         self._consider()
 
     # ------------------------------------------------------------ the start
 
     async def start(self) -> None:
-        """Ask every peer once, directly or else through the others. Returns when each has answered or timed out."""
+        """Queries every peer once, directly or else through the others. Returns when each has answered or timed out."""
         await self._identity.save()
         if self._epochs.member_record.state is MemberState.REJOINING:
             self._begin(None)
@@ -230,13 +230,13 @@ class Membership:
         await asyncio.gather(*(self._hello(peer, replace(ping(peer), about=starting), RELAY_S) for peer in peers))
 
     def seen_of_others(self, ping: Ping) -> Seen | Unset:
-        """For ``Pong.others``."""
+        """Returns the value of ``Pong.others``: the epochs that this node has seen of other nodes."""
         if self._context.journal.levels.current.active == LOWEST:
             return UNSET
         return self._seen.among((ping.about,) if ping.about else sorted(self._context.peers.heartbeats.unanswering)) or UNSET
 
     def _consider(self) -> None:
-        """Found the cluster, or find out that it was founded without this journal."""
+        """Founds the cluster, or detects that it was founded without this journal."""
         if self._epochs.member_record.state is not MemberState.NEW or self._deciding or self._losing or not self._asked:
             return
         nodes = self._context.nodes
@@ -270,7 +270,7 @@ class Membership:
         self._open()
 
     async def _confirmed(self, verdict: Found) -> bool:
-        """Asks all members again, because the first answers may be old: a cluster may have come and gone since (I2)."""
+        """Queries all members again, because a cluster may have come and gone since the first answers (I2)."""
         await self._grace()
         pongs = await self._hello_all()
         fresh = {peer: (pong.journal, pong.member_record) for peer, pong in pongs.items() if pong and pong.member_record}
@@ -300,7 +300,7 @@ class Membership:
         return self._epochs.member_record.state is not MemberState.MEMBER
 
     def _stop(self, peer: NodeId, reason: str) -> None:
-        """For good: if there is another process, rejoining again would only replace it, and be replaced by it in turn."""
+        """Stops permanently. If another process has this identity, rejoining again would make the two replace each other."""
         self._stopped = (
             f"it has rejoined once since its start, and {peer} says again that {reason}: "
             f"another process uses the identity {self._context.config.me} (then stop one of them), "
@@ -313,8 +313,8 @@ class Membership:
         await self._context.fence.engage(self._stopped)
 
     def lose(self, reason: str, first: Callable[[], Awaitable[None]] | None = None) -> None:
-        """What this node has said may be lost: from now on it answers nothing, and it rejoins. ``first`` runs once the mark is
-        written, before anything is learned; not at all if the node is already rejoining."""
+        """Fences the node and starts a rejoin, because its promises may be lost. ``first`` runs once the mark is written,
+        before anything is learned; it does not run if the node is already rejoining."""
         rejoins = self._epochs.member_record.state is MemberState.REJOINING
         if rejoins or self._losing or self._stopped or self._context.journal.gone:
             return
@@ -342,14 +342,14 @@ class Membership:
             self._begin(None)
 
     async def part(self) -> bool:
-        """The journal is gone: end everything that serves it. False if this node has stopped for good, and must stay so."""
+        """Stops everything that uses the vanished journal. Returns false if this node has stopped permanently."""
         log.error("journal gone", reason=self._context.journal.gone)
         await self.close()
         await self._context.fence.engage(f"this node is rejoining: {self._context.journal.gone}")
         return not self._stopped
 
     def plan(self, sources: frozenset[NodeId], *, accept_loss: bool) -> str:
-        """``ports.Rejoins``: what ``take`` would do, in words."""
+        """Implements ``ports.Rejoins``: describes what ``take`` would do."""
         me, state = self._context.config.me, self._epochs.member_record.state
         if self._stopped:
             raise RejoinRefused(self._stopped)
@@ -389,7 +389,7 @@ class Membership:
         return f"{waiting}; it takes them from the nodes that answer{named}; whatever only other nodes held is lost"
 
     async def take(self, sources: frozenset[NodeId]) -> None:
-        """An operator's decision: learn what is left from these members, however few, and accept the loss of the rest.
+        """Rejoins from the members that an operator chose, however few, and accepts the loss of everything else.
 
         Raises:
             RejoinRefused, StorageError: the mark could not be written.
@@ -411,7 +411,7 @@ class Membership:
             self._begin(sources)
 
     async def _mark_again(self) -> None:
-        """The cancelled attempt may have been clearing the mark, and that write is still executed: mark again."""
+        """Writes the mark again, because the cancelled attempt may have queued a write that clears it."""
         try:
             await self._epochs.mark_rejoining("an operator decided", self._context.clock.wall_ms())
         except BaseException:
@@ -433,7 +433,7 @@ class Membership:
             try:
                 await self._rejoining.run()
             except Exception as error:
-                log.exception("rejoining failed")  # R4: interrupted, it starts again at 1
+                log.exception("rejoining failed")  # an interrupted rejoin starts over (R4)
                 self._broke_off = f"its next attempt; the last one ended by an internal error, see this node's log: {error!r}"
                 await asyncio.sleep(AGAIN_S)
                 self._broke_off = ""

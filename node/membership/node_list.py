@@ -1,7 +1,7 @@
 """Reads and writes the list of nodes in ``gitquorum/access``, and makes the changes that need no operator.
 
 One node, the first active one that is alive, activates joining and returning nodes and marks silent ones as gone. These are
-only opinions about where copies should be, so it does no harm if two nodes act at once. Each node publishes its own keys.
+only hints about where copies should be, so it does no harm if two nodes act at once. Each node publishes its own keys.
 """
 
 import asyncio
@@ -30,7 +30,7 @@ log = structlog.get_logger()
 
 
 class NodeListKeeper:
-    """One node's part in keeping the list."""
+    """Maintains the list of nodes on one node."""
 
     def __init__(self, context: Context) -> None:
         self.pongs: dict[NodeId, Pong] = {}
@@ -49,12 +49,12 @@ class NodeListKeeper:
             self._changed.set()
 
     async def refresh(self) -> None:
-        """Includes every change that was acknowledged before this call. Raises ``NodeError``."""
+        """Loads the list, including every change that was acknowledged before this call. Raises ``NodeError``."""
         await self._context.catalog.refresh()
         await self._adopt()
 
     async def change(self, actor: str, edit: Callable[[NodeList], NodeList]) -> None:
-        """Compare-and-set, so ``edit`` may be called several times. Raises what it raises, and ``NodeError``."""
+        """Edits the list by compare-and-set, so ``edit`` may run several times. Raises its errors, and ``NodeError``."""
 
         def write(lists: Lists) -> Mapping[str, bytes]:
             # Peers may remember a later list than the repository has, if an operator has accepted a loss of its history.
@@ -74,7 +74,7 @@ class NodeListKeeper:
             await self._nodes.adopt(decode_nodes(self._blob))
 
     async def survey(self) -> dict[NodeId, Pong]:
-        """Asks all peers now, and omits those that do not answer."""
+        """Pings all peers now, and omits those that do not answer."""
         peers, pongs = self._context.peers, {}
 
         async def ask(peer: NodeId) -> None:
@@ -85,7 +85,7 @@ class NodeListKeeper:
         return pongs
 
     def obstacle(self, node: NodeId, pongs: Mapping[NodeId, Pong]) -> str:
-        """Why a peer cannot take repositories, or empty."""
+        """Returns why a peer cannot accept repositories, or an empty string."""
         if (pong := pongs.get(node)) is None:
             reason = next((each.reason for each in self._context.peers.states() if each.node == node), "")
             return f"unreachable ({reason})" if reason else "unreachable"
@@ -125,7 +125,7 @@ class NodeListKeeper:
     async def _check_peers(self) -> None:
         context, current, now = self._context, self._nodes.current, self._context.clock.now()
         heard = context.peers.heartbeats.heard
-        # A node that hears nobody is cut off itself, and so is a region of which nobody is heard.
+        # If no peer answers, this node is the one cut off. If no node of a region answers, that region is only cut off.
         reached = {current.region_of(node) for node in (*heard, context.config.me)} if heard else ()
         silent = {node for node in self._nodes.others if node not in heard and current.region_of(node) in reached}
         self._silent_since = {node: self._silent_since.get(node, now) for node in silent}

@@ -1,7 +1,7 @@
-"""R4.4: before the mark is removed, every pack that the journal counts as stored must be on the disk.
+"""Checks that every pack which the journal counts as stored is on disk, before the rejoin mark is removed (R4.4).
 
-``rm -rf data`` takes a while. The node misses its journal and rejoins, and ``rm`` goes on to remove what was learned. Without
-this look the node would count as a copy until the scrub comes by, hours later.
+``rm -rf data`` takes a while. The node notices that its journal is missing and rejoins, while ``rm`` goes on to remove what was
+learned. Without this check the node would count as a copy until the next scrub, hours later.
 """
 
 import asyncio
@@ -15,7 +15,7 @@ from node.replica.replay import set_aside
 
 KEYS_PAGE = 256
 AGAIN_S = 1.0
-"""Pause before the next round: whatever has removed files may still be at work."""
+"""The pause before the next round, since whatever removed the files may still be running."""
 
 log = structlog.get_logger()
 
@@ -29,7 +29,7 @@ async def check_packs(context: Context) -> None:
 
 
 async def report_missing_packs(context: Context) -> None:
-    """The same for a node that already serves its replicas: they are checked and repaired in service."""
+    """Reports missing packs on a node that already serves its replicas, so that they are repaired while in service."""
     after = ""
     while page := await context.journal.integrity.keys(after, KEYS_PAGE):
         for repository in page:
@@ -57,7 +57,7 @@ async def _lack(context: Context, repository: RepoId) -> str:
         loaded = await context.journal.load(repository, context.config.voters)
         register = loaded.register
         if loaded.aside or not register.exists or loaded.synced < register.position.version:
-            return ""  # the scrub or the replica sees to it already
+            return ""  # the scrub or the replica already handles this
         absent = await context.store.checker.verify_presence(register.name, register.needs(0).packs)
     except (JournalDamaged, WrongKind) as error:
         return str(error)

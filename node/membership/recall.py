@@ -62,7 +62,7 @@ async def recall(
 
 
 def _merged(record: FoundingRecord | None, key_record: FoundingRecord | None) -> FoundingRecord:
-    """The record beside the key is the later one if they differ, unless that folder has become read-only."""
+    """Merges both records. If they differ, the one beside the key is newer, unless that folder has become read-only."""
     first, second = record or FoundingRecord(), key_record or FoundingRecord()
     grown_at = second.grown_at.later(first.grown_at) if second.grown_at else first.grown_at
     return FoundingRecord((), {**first.vouchers, **second.vouchers}, grown_at, first.wanted_id)
@@ -89,6 +89,6 @@ async def _save_nodes(data: NodeFolder, key: NodeFolder, nodes: NodeList) -> Non
 
 
 async def _drop_list(folder: NodeFolder) -> None:
-    """The list of another cluster must go before the file that gives it away is replaced."""
+    """Removes another cluster's list of nodes. This must happen before the file that identifies it as foreign is replaced."""
     if folder.writable:
         await folder.save_nodes(None)

@@ -1,4 +1,4 @@
-"""P14: asks all other nodes for their acceptor records of some repositories. Any of them may have become a voter."""
+"""Queries all other nodes for their acceptor records of some repositories, since any may have become a voter (P14)."""
 
 import asyncio
 from collections.abc import Mapping
@@ -21,9 +21,9 @@ log = structlog.get_logger()
 async def survey(
     context: Context, incarnation: int, first_voters: Mapping[RepoId, VoterSet], sources: frozenset[NodeId] | None
 ) -> dict[RepoId, Restore | Wait]:
-    """A verdict for each repository. It waits for a slow node only if a verdict depends on it.
+    """Returns a verdict for each repository. It waits for a slow node only if a verdict depends on it.
 
-    ``sources``: an operator has decided that the answers of these nodes are enough.
+    If ``sources`` is given, an operator has decided that the answers of these nodes are enough.
 
     Raises:
         StorageError: what the sources know of other nodes could not be stored.
@@ -58,7 +58,7 @@ async def survey(
 
 
 async def _remember(context: Context, pages: Mapping[NodeId, AcceptorPage]) -> None:
-    """The lost journal may have been the only other one to know these incarnations and epochs."""
+    """Stores the sources' incarnations and epochs, because the lost journal may have been the only other one to know them."""
     epochs = context.journal.epochs
     for node, incarnation in merged(*(page.incarnations for page in pages.values())):
         if node != context.config.me and incarnation > newest(epochs.incarnations, node):

@@ -1,4 +1,4 @@
-"""Runs the pure machine of a rejoining node (``protocol/rejoin.py``): asks, stores, restores, and clears the mark at the end.
+"""Drives the state machine of a rejoining node (``protocol/rejoin.py``): queries, stores, restores, and clears the mark.
 
 One attempt follows another until the machine is done or the task is cancelled. Meanwhile the node answers nothing for any
 repository; ``membership.py`` ensures that. In a cluster with lists this restores only ``gitquorum/access``, and
@@ -42,13 +42,13 @@ from node.replica.registry import Registry
 log = structlog.get_logger()
 
 BROKE_OFF = "broke off, see this node's log"
-"""An internal error. The machine still needs an event, or it would wait forever; it then starts over."""
+"""The problem reported after an internal error. The machine needs an event, or it would wait forever; it then starts over."""
 RESTORE_PAUSE_S = 0.5
 """Pause before a repository that could not be learned is tried again."""
 
 
 class Rejoining:
-    """One run of the machine. ``sources``: an operator's choice of members to learn from, however few."""
+    """One run of the state machine. ``sources`` are the members that an operator chose to learn from, however few."""
 
     def __init__(
         self,
@@ -58,7 +58,7 @@ class Rejoining:
         known: Callable[[], int],
         sources: frozenset[NodeId] | None = None,
     ) -> None:
-        """``known``: the newest incarnation of this node in any heartbeat."""
+        """``known`` returns the newest incarnation of this node seen in any heartbeat."""
         self._context = context
         self._seen = context.peers.epochs
         self._registry = registry
@@ -149,7 +149,7 @@ class Rejoining:
             self._events.put_nowait(Answered(to, answer))
 
     def _other_members(self, sender: NodeId, page: AcceptorPage) -> str:
-        """This node has no data to compare its ``members`` with, so it uses the first page of a peer's."""
+        """Detects a wrong ``members`` setting. This node has no data to compare it with, so it uses a peer's first page."""
         voters = self._context.config.voters
         stored = [record.voters for record in page.records if record.committed.version]
         if not stored or voters in stored or self._context.nodes.listed:
@@ -213,7 +213,7 @@ class Rejoining:
                     await context.journal.epochs.forget(damage.repository)
                     context.journal.repaired(damage)
             await self._registry.place_all()
-            await context.journal.integrity.erase_deleted()  # K3: history has brought small packs that are swept
+            await context.journal.integrity.erase_deleted()  # history has brought back small packs that were swept (K3)
             await check_packs(context)
             await self._seen.keep_all()
             await context.journal.epochs.clear_rejoining(effect.incarnation, effect.incarnations, context.clock.wall_ms())

@@ -16,7 +16,7 @@ log = structlog.get_logger()
 
 
 class RejoinSource:
-    """Only a member answers. ``enrol`` and ``records`` raise ``NotAMember`` otherwise."""
+    """Answers rejoining peers. ``enrol`` and ``records`` raise ``NotAMember`` unless this node is a member."""
 
     def __init__(self, context: Context, registry: Registry) -> None:
         self._context = context
@@ -24,7 +24,7 @@ class RejoinSource:
         self._epochs = context.journal.epochs
 
     async def enrol(self, node: NodeId, incarnation: int, epoch: str) -> Enrolment:
-        """R4, step 1. An enrolment is granted only once it is durable and known to every machine."""
+        """Grants an incarnation, but only once it is durable and known to every state machine (R4, step 1)."""
         self._registry.check()
         known = newest(self._epochs.incarnations, node)
         seen = self._context.peers.epochs.of(node)
@@ -38,8 +38,8 @@ class RejoinSource:
         return replace(enrolment, life=self._epochs.epoch)
 
     async def records(self, node: NodeId, message: AcceptorRecords) -> AcceptorPage:
-        """R4, step 2. Records go only to an enrolled incarnation. The check is repeated because another process may have
-        enrolled meanwhile. A node that names repositories already has its incarnation from a majority."""
+        """Returns acceptor records, but only to an enrolled incarnation (R4, step 2). The check is repeated because another
+        process may have enrolled meanwhile. A node that names repositories already has its incarnation from a majority."""
         context, epochs = self._context, self._epochs
         enrolment = await self.enrol(node, message.incarnation, message.life)
         granted = enrolment.newest == message.incarnation if message.repositories else enrolment.granted
@@ -52,7 +52,7 @@ class RejoinSource:
         return replace(page, records=held, incarnations=epochs.incarnations, life=epochs.epoch)
 
     def abstain(self, repository: RepoId) -> Status:
-        """P6: the answer to a query about an unrestored repository. An error or a delay would count against the whole node."""
+        """Answers a query about an unrestored repository (P6). An error or a delay would count against the whole node."""
         self._context.fence.hasten(repository)
         incarnation = self._epochs.epoch.incarnation
         return Status(repository, ORIGIN.digest, incarnation, ORIGIN, NO_BALLOT, ORIGIN, False, 0, set_aside=UNRESTORED)
@@ -70,6 +70,6 @@ class RejoinSource:
         return replace(page, records=tuple(records), more=more)
 
     def _as_it_answers(self, record: HeldRecord) -> HeldRecord:
-        """A replica may be set aside in memory only: the disk refused to record it."""
+        """Flags the record of a replica that is set aside in memory only, because writing that to disk failed."""
         replica = self._registry.peek(record.repository)
         return replace(record, set_aside=True) if replica is not None and replica.aside else record

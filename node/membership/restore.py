@@ -30,7 +30,7 @@ log = structlog.get_logger()
 
 
 class Restoring:
-    """Restores ``wanted``. ``lossy``: an operator accepted the loss of objects that no node has."""
+    """Restores ``wanted``. With ``lossy``, an operator has accepted the loss of objects that no node has."""
 
     def __init__(self, context: Context, wanted: Restore, first_voters: VoterSet, *, lossy: bool = False) -> None:
         self._context = context
@@ -44,7 +44,7 @@ class Restoring:
         """Version of the last known deletion: changes before it have no objects any more."""
 
     async def restore(self) -> str:
-        """Returns empty once the record is durable, else why it is not. May be tried again."""
+        """Returns an empty string once the record is durable, or else the reason why it is not. It can be retried."""
         try:
             loaded = await self._load()
             self._register = loaded.register
@@ -91,15 +91,15 @@ class Restoring:
             return await journal.load(self._repository, members)
 
     async def _keep_copy(self) -> None:
-        """The folder may have the last copy of pushes that are given up. Their packs would be removed as obsolete packs
-        (K4)."""
+        """Keeps a copy of the folder, which may hold the last copy of pushes that are given up. Their packs would otherwise be
+        removed as obsolete (K4)."""
         store, label = self._context.store, f"before-loss-{self._context.journal.identity.incarnation}"
         for name in await store.cleanup.namesakes(self._repository):
             if kept := await store.cleanup.keep_copy(name, self._register.packs, label):
                 log.warning("repository kept aside", repository=name, kept=kept)
 
     async def _learn_history(self, synced: int) -> None:
-        """R2, a page at a time; each is applied before the next is asked for, so that only one page is in memory."""
+        """Catches up one page at a time (R2). Each is applied before the next is requested, so only one is in memory."""
         context, committed = self._context, self._wanted.committed
         here = self._register.position
         if here.version == committed.version and here != committed:
@@ -131,14 +131,14 @@ class Restoring:
             await self._apply(synced)
 
     def _notify_maintenance(self) -> None:
-        """K3, K4: an old copy of the disk, or an early page of history, may have brought packs that are replaced by now."""
+        """Notifies maintenance, because an old disk copy or early history may have brought packs since replaced (K3, K4)."""
         if self._register.marked:
             self._context.moves.changed(self._register, None, mine=False)
         else:
             self._context.moves.checked(self._register)
 
     async def _unsorted(self, synced: int) -> bool:
-        """Whether a folder may have packs from before a deletion, or from after it. Only the last value says which stay."""
+        """Whether a folder may mix packs from before and after a deletion. Only the final value determines which stay."""
         return synced < self._register.deleted_at_version and bool(
             await self._context.store.cleanup.namesakes(self._repository)
         )
@@ -173,7 +173,7 @@ class Restoring:
             self._register = self._register.applied(step.change)
 
     async def _skip(self, holders: tuple[NodeId, ...]) -> None:
-        """K9."""
+        """Skips ahead by copying a peer's snapshot (K9)."""
         context, here = self._context, self._register
         snapshot = await staged_snapshot(context, self._packs, here, holders, {self._wanted.committed}, lossy=self._lossy)
         entry, register = snapshot.entry, snapshot.register
@@ -207,7 +207,7 @@ class Restoring:
         return f"history is shorter than what was accepted on it ({verdict.value})" if verdict is WriteVerdict.MOVED else ""
 
     async def _start_over(self, reason: str) -> str:
-        """Different is never newer: keep this node's version where no client sees it, and learn the repository from nothing."""
+        """Hides this node's divergent copy from clients, and relearns the repository. A divergent copy is never newer."""
         context = self._context
         label = f"{context.config.me}-{context.clock.wall_ms()}"
         if (synced := (await self._load()).synced) < self._register.position.version:
@@ -222,7 +222,7 @@ class Restoring:
         return f"{reason}; what was here is kept in {kept}, and it is learned from nothing"
 
     async def _set_aside(self, reason: str) -> str:
-        """Different is never newer: this replica stays set aside, and the node rejoins with its other replicas."""
+        """Sets this divergent replica aside, since it never counts as newer. The node rejoins with its other replicas."""
         log.error("alarm", repository=self._repository, reason=reason, set_aside=True)
         self._context.alarms.tell(self._repository, reason)
         await self._context.journal.set_aside(self._repository, SetAside(Cause.HISTORY, reason))

@@ -1,6 +1,6 @@
 """The first step of rejoining by repository: restores ``gitquorum/access``, and records which repositories must follow (P6).
 
-A repository is listed before anybody votes on it (N1), so the lost journal knew no others. A node that is still listed as
+A repository is listed before any node votes on it (N1), so the lost journal knew no others. A node that is still listed as
 ``joining`` has never been a voter, and has nothing to restore.
 """
 
@@ -55,7 +55,7 @@ async def _to_restore(context: Context, restored: Restore) -> set[RepoId]:
 
 
 async def _is_joining(context: Context, register: Register) -> bool:
-    """By the restored list: the one from heartbeats may be older."""
+    """Whether the restored list shows this node as joining. The list from heartbeats may be older."""
     me = context.config.me
     if context.nodes.state(me) != "joining" or (ref := register.refs.get(NODES_TAG)) is None:
         return False

@@ -18,13 +18,13 @@ log = structlog.get_logger()
 ANSWER_S = 2.0
 """How long a survey waits for each member."""
 FINALIZE_S, POLL_S = 5.0, 0.1
-"""How long ``finalize`` waits for the members to finish, and how often it asks them."""
+"""How long ``finalize`` waits for the members to finish, and how often it polls them."""
 RETRY_S = 5.0
 """Pause after the journal has refused to store a level."""
 
 
 class Upgrade:
-    """``ports.Upgrades``."""
+    """Implements ``ports.Upgrades``: tracks the peers' levels, and advances this node's."""
 
     def __init__(self, context: Context) -> None:
         self._context = context

@@ -56,7 +56,7 @@ class Vouchers:
         return self._seal(Voucher(self._identity.founders, peer, record.url, record.public_keys))
 
     async def check(self, sealed: bytes) -> bytes | None:
-        """Acts on a voucher that anybody may have sent. Returns ``None`` unless this node has signed it."""
+        """Handles a voucher from an unauthenticated sender. Returns ``None`` unless this node signed it."""
         context, me = self._context, self._context.config.me
         if (voucher := self._open(me, sealed)) is None or voucher.node == me:
             return None

@@ -1,1 +1,1 @@
-"""Shows the content of repositories as HTML, in worker processes: a hostile file must not stop the node that votes."""
+"""Renders repository content as HTML in worker processes, so that a malicious file cannot stop the node from voting."""

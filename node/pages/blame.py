@@ -15,7 +15,7 @@ from node.pages.jobs import Job, Made
 from node.pages.rendering import render
 
 RESERVE_S = 0.7
-"""Of the page's time, for rendering. Lines that git has not traced by then are shown without a commit."""
+"""The part of the page's time reserved for rendering. Lines that git has not traced by then are shown without a commit."""
 
 _HEAD = re.compile(rb"([0-9a-f]{40}) \d+ (\d+) (\d+)")
 
@@ -49,7 +49,7 @@ def make(git: Git, job: Job) -> Made:
 
 
 def _git_line_numbers(content: bytes, count: int) -> list[int]:
-    """Git ends a line at every byte 0x0A, which in UTF-16 is also a part of other characters."""
+    """Maps displayed lines to git's. Git ends a line at every 0x0A byte, which in UTF-16 also occurs in other characters."""
     if not (charset := wide_charset(content)):
         return list(range(1, count + 1))
     lines = content.decode(charset, "replace").split("\n")

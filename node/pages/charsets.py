@@ -20,7 +20,7 @@ _WIDE = {
     codecs.BOM_UTF16_BE: "UTF-16BE",
 }
 _CODECS = {"Shift_JIS": "cp932", "EUC-KR": "cp949", "GBK": "gb18030", "Big5": "big5hkscs", "windows-874": "cp874"}
-"""Where a name means a larger character set on the web than in Python, or is unknown to Python."""
+"""Python codecs for the names that mean a larger character set on the web than in Python, or that Python does not know."""
 
 
 def decode(raw: bytes, charset: str = "") -> str:
@@ -54,7 +54,7 @@ def sample(raw: bytes) -> bytes:
 
 
 def wide_charset(raw: bytes) -> str:
-    """UTF-16 or UTF-32 if this is such text with a byte order mark, else empty."""
+    """Returns the name of the UTF-16 or UTF-32 encoding for such text with a byte order mark, or else an empty string."""
     charset = next((name for mark, name in _WIDE.items() if raw.startswith(mark)), "")
     return charset if charset and "\0" not in raw[:SNIFF_BYTES].decode(charset, "replace") else ""
 

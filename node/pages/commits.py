@@ -1,4 +1,4 @@
-"""A list of commits, one commit, and what one branch has and another has not."""
+"""The pages for a list of commits, a single commit, and a comparison of two branches."""
 
 import shlex
 
@@ -13,7 +13,7 @@ from node.pages.rendering import render
 SHOWN = 50
 MESSAGE_BYTES_MAX = 64 * 1024
 CONTAINS_S = 0.05
-"""How long git looks for the branches that have a commit. The whole page has 0.15 s."""
+"""How long git searches for the branches that contain a commit. The whole page has 0.15 s."""
 CONTAINS_MAX = 5
 
 
@@ -50,7 +50,7 @@ def one(git: Git, job: Job) -> Made:
 
 
 def _having(refs: list[str], git: Git) -> list[str]:
-    """Some branches, the default one first, and the oldest tag: the first release that has the commit."""
+    """Selects some branches, the default one first, and the oldest tag, which is the first release with the commit."""
     head = text_of(git.whole("symbolic-ref", "HEAD")).strip() if refs else ""
     branches = sorted((ref for ref in refs if ref.startswith("refs/heads/")), key=lambda ref: ref != head)
     tags = [ref for ref in refs if ref.startswith("refs/tags/")]

@@ -1,4 +1,4 @@
-"""The difference of two commits, as git prints it, in rows for a page."""
+"""Parses git's diff of two commits into rows for a page."""
 
 import re
 from collections.abc import Iterator
@@ -16,9 +16,9 @@ from node.pages.jobs import IMAGES, Job
 from node.pages.word_diff import marked
 
 FOLDED_ABOVE = 400
-"""Lines of one file."""
+"""A file with more changed lines than this is shown collapsed."""
 LINES_MAX, BYTES_MAX = 5000, 1024**2
-"""Above that there are only names, and each has a page of its own."""
+"""A larger diff shows only file names, and each file gets a page of its own."""
 FILE_LINES_MAX = 12_000
 FILES_MAX = 1000
 WIDE_FILES_MAX = 20
@@ -54,7 +54,7 @@ class File:
     binary: bool = False
     rows: list[Row] = field(default_factory=list)
     charsets: tuple[str, ...] = ()
-    """Of the sides that have more than ASCII, the old one first."""
+    """The encodings of the sides that are not pure ASCII, the old side first."""
 
     @property
     def encoding(self) -> str:
@@ -79,7 +79,7 @@ class File:
 
 @dataclass(frozen=True, slots=True)
 class Diff:
-    """``shown`` are some of ``files``. Without ``rows`` there are only their names."""
+    """A diff. ``shown`` is a subset of ``files``. If ``rows`` is false, only their names are available."""
 
     files: list[File]
     shown: list[File]
@@ -123,7 +123,7 @@ def between(git: Git, job: Job, old: str, new: str) -> Diff:
 
 
 def _decode_rows(file: File) -> None:
-    """Each side has its own encoding."""
+    """Decodes the rows. The old and the new side may have different encodings."""
     raw = [(row, row.text.encode(errors="surrogateescape")) for row in file.rows]
     sides = [b"\n".join(text for row, text in raw if row.sign in signs) for signs in (" -", " +")]
     old, new = charsets = [charset_of(b"\n" + side) for side in sides]  # a hunk does not begin with a byte order mark
@@ -160,7 +160,7 @@ def _both(hunks: dict[tuple[str, str], list[Row]], file: File) -> list[Row]:
 
 
 def files_of(output: bytes) -> list[File]:
-    """Of ``-z --raw --numstat``. With ``-w`` a file may have no counts."""
+    """Parses the output of ``-z --raw --numstat``. With ``-w`` a file may have no counts."""
     fields, files = iter(text_of(output).split("\0")[:-1]), dict[str, File]()
     for head in fields:
         if head.startswith(":"):
@@ -181,7 +181,7 @@ def _hunks(patch: str) -> Iterator[tuple[tuple[str, str], list[Row]]]:
 
 
 def patches_of(patch: str) -> Iterator[tuple[tuple[str, str], str]]:
-    """By the ids of both sides, which say all: names in a patch are quoted in several ways."""
+    """Splits a patch by the object ids of both sides, which identify a file's diff. Names can be quoted in several ways."""
     for part in f"\n{patch}".split("\ndiff --git ")[1:]:
         head, found, body = part.partition("\n@@ ")
         if found and (index := next(filter(None, map(_INDEX.match, head.split("\n"))), None)):

@@ -1,4 +1,4 @@
-"""Finds the id of what is to be downloaded. The node streams it."""
+"""Finds the id of the object to download. The node then streams it."""
 
 from node.pages.charsets import SAMPLE_BYTES, charset_of, is_binary, sample
 from node.pages.git import Absent, Git

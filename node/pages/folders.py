@@ -62,7 +62,7 @@ def find_readme(git: Git, job: Job, entries: list[Entry]) -> Entry | None:
 
 
 def follow_symlinks(git: Git, job: Job, entry: Entry) -> Entry | None:
-    """Only within the repository's tree."""
+    """Follows symbolic links, but only within the repository's tree."""
     for _ in range(SYMLINKS_MAX):
         if entry.mode != LINK:
             return entry if entry.is_file else None

@@ -1,6 +1,6 @@
-"""Git for one page: every process has a limit in time and in bytes, and has ended when its call returns.
+"""Runs git for one page. Every process has a time limit and an output limit, and has ended when its call returns.
 
-Git gets ids, never a word of the reader as an option or a revision. Paths come after ``--``, and are literal.
+Git gets object ids, never user input as an option or a revision. Paths come after ``--``, and are literal.
 """
 
 import os
@@ -22,7 +22,7 @@ from node.pages.jobs import BEYOND_GIT, GIT_S, Job
 OUTPUT_BYTES_MAX = 8 * 1024**2
 READ_BYTES = 256 * 1024
 WORD_LENGTH_MAX = 16 * 1024
-"""A name in a tree may be longer than what the system passes to a program."""
+"""The longest argument. A name in a tree may be longer than the system allows for an argument."""
 
 COMMIT_FORMAT = "--format=%H%x00%P%x00%aN%x00%at%x00%ct%x00%<(400,trunc)%s%x00"
 COMMIT_FIELDS = 6
@@ -31,15 +31,15 @@ FOLDER, SUBMODULE, LINK = "040000", "160000", "120000"
 
 
 class Absent(Exception):
-    """The repository has no such thing. The text is a sentence for the reader."""
+    """The requested item is not in the repository. The message is shown to the user."""
 
 
 class TooMuch(Exception):
-    """Git took too long, said too much, or cannot show such content."""
+    """Git took too long, produced too much output, or cannot show such content."""
 
 
 class Unreadable(Exception):
-    """Git failed on what should be there. The text is git's."""
+    """Git failed to read something that should exist. The message is git's."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -54,7 +54,7 @@ class Commit:
 
 @dataclass(frozen=True, slots=True)
 class Entry:
-    """Of a tree. ``size`` is 0 for what is no file."""
+    """An entry of a tree. ``size`` is 0 for anything but a file."""
 
     mode: str
     oid: str
@@ -82,7 +82,7 @@ class ObjectReader:
         self._answers = answers
 
     def contents(self, *names: str) -> list[bytes | None]:
-        """``None`` for an absent object. Names have no line ends, and together fit into a pipe. Raises ``TooMuch``."""
+        """Returns ``None`` for an absent object. Names must have no newlines, and all fit into a pipe. Raises ``TooMuch``."""
         with suppress(BrokenPipeError):
             os.write(self._requests, "".join(f"{name}\n" for name in names).encode())
         return [self._next() for _ in names]
@@ -101,12 +101,12 @@ class ObjectReader:
 
 
 class Git:
-    """``advice`` is the command that shows this page in a clone."""
+    """Runs git in one repository. ``advice`` is the command that shows this page in a clone."""
 
     def __init__(self, folder: str) -> None:
         self.advice = "git log"
         self.exit_code = 0
-        """Of the last command."""
+        """The exit code of the last command."""
         self._environment = {**os.environ, "GIT_DIR": folder, "GIT_LITERAL_PATHSPECS": "1"}
         self._ends_at = time.monotonic() + GIT_S
 
@@ -140,7 +140,7 @@ class Git:
         enough: Callable[[bytes], bool] = lambda piece: False,
         may_find_nothing: bool = False,
     ) -> tuple[bytes, bool]:
-        """(what git said within the limits, whether that is all). ``enough`` gets each piece. ``stdin`` fits into a pipe."""
+        """Returns git's limited output, and whether it is complete. ``enough`` gets each chunk; ``stdin`` must fit a pipe."""
         with TemporaryFile() as errors, self._start(words, errors.fileno()) as git:
             try:
                 output, whole = _read(git, stdin, min(self._ends_at, time.monotonic() + for_s), bytes_max, enough)
@@ -171,10 +171,10 @@ class Git:
         pipe = subprocess.PIPE
         return subprocess.Popen(("git", *words), stdin=pipe, stdout=pipe, stderr=errors, env=self._environment, bufsize=0)
 
-    # ------------------------------------------------------------ what many pages ask
+    # ------------------------------------------------------------ queries that many pages share
 
     def object(self, oid: str, word: str) -> Entry:
-        """What an id stands for: a commit is a ``SUBMODULE``, as in a tree. Raises ``Absent``."""
+        """Looks up an object by id. A commit has the mode ``SUBMODULE``, as in a tree. Raises ``Absent``."""
         found = self.whole("cat-file", "--batch-check", stdin=f"{oid}^{{}}\n".encode()).decode().split() if oid else []
         if len(found) != 3 and oid not in ("", word.lower()):  # a ref names it
             raise Unreadable(f"missing object {oid}")
@@ -190,7 +190,7 @@ class Git:
         return found.oid
 
     def place(self, job: Job) -> tuple[str, Entry]:
-        """(the commit, what is at the path). Without a commit the job names a tree or a file by its id. Raises ``Absent``."""
+        """Returns the commit (empty if the job names a tree or file by id) and the entry at the path. Raises ``Absent``."""
         top = self.object(job.oid, job.rev)
         commit = top.oid if top.mode == SUBMODULE else ""
         if not job.path:
@@ -207,7 +207,7 @@ class Git:
         return commits_of(self.whole("log", COMMIT_FORMAT, *words))
 
     def blob(self, oid: str, bytes_max: int) -> bytes:
-        """Its beginning."""
+        """Returns the first ``bytes_max`` bytes of a blob."""
         output, whole = self.some("cat-file", "blob", oid, bytes_max=bytes_max)
         if not whole and len(output) < bytes_max:
             raise TooMuch
@@ -215,19 +215,19 @@ class Git:
 
 
 def is_plain(path: str) -> bool:
-    """No tree has another path, and git would fail on it as if the repository were damaged."""
+    """Whether the path is normalized. No tree contains any other path, and git would fail on it as if there were damage."""
     return not {"", ".", ".."} & set(path.split("/"))
 
 
 def entries_of(output: bytes) -> list[Entry]:
-    """Of ``ls-tree -z -l``, without an incomplete last one."""
+    """Parses the output of ``ls-tree -z -l``, and drops an incomplete last entry."""
     rows = (row.split(b"\t", 1) for row in output.split(b"\0")[:-1])
     parsed = ((facts.decode().split(), text_of(path)) for facts, path in rows)
     return [Entry(mode, oid, int(size) if size.isdigit() else 0, path) for (mode, _, oid, size), path in parsed]
 
 
 def commits_of(output: bytes) -> list[Commit]:
-    """Of ``COMMIT_FORMAT``. Git ends a message at its first NUL, so no field has one."""
+    """Parses output in ``COMMIT_FORMAT``. Git ends a message at its first NUL, so no field contains one."""
     fields = [decode(field) for field in output.split(b"\0")]
     rows = (fields[at : at + COMMIT_FIELDS] for at in range(0, len(fields) - COMMIT_FIELDS, COMMIT_FIELDS))
     return [
@@ -251,7 +251,7 @@ def _read(
 ) -> tuple[bytes, bool]:
     assert git.stdin is not None
     assert git.stdout is not None
-    with suppress(BrokenPipeError):  # git has ended; its exit code says why
+    with suppress(BrokenPipeError):  # git has exited; its exit code gives the reason
         git.stdin.write(stdin)
     git.stdin.close()
     output = bytearray()

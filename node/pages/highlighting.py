@@ -1,4 +1,4 @@
-"""Code as lines of HTML, in three colours beside ink: keywords, strings, comments.
+"""Highlights code as lines of HTML, with three colours: for keywords, strings and comments.
 
 Pygments may never finish on a hostile file. Python's regular expressions can be interrupted, so an alarm ends it, and the file
 is shown without colours.
@@ -21,7 +21,7 @@ from pygments.util import ClassNotFound
 from node.pages.html import visible
 
 _ALARMS = ((signal.ITIMER_PROF, signal.SIGPROF, 1.5), (signal.ITIMER_REAL, signal.SIGALRM, 3.5))
-"""Seconds of processor time, and by the clock. On a busy machine an honest file needs more of the second kind."""
+"""The limits in CPU time and wall-clock time. On a busy machine a harmless file needs more wall-clock time."""
 
 COLOURED_LENGTH_MAX = 512 * 1024
 
@@ -42,12 +42,12 @@ _CLASSES = (
 
 
 class OutOfTime(BaseException):
-    """No ``Exception``: a library must not catch it."""
+    """The time limit was reached. This is not an ``Exception``, so that libraries do not catch it."""
 
 
 @contextmanager
 def in_time(left_s: float) -> Iterator[None]:
-    """Raises ``OutOfTime`` in the block, after ``left_s`` at the latest. For the main thread, and not nested."""
+    """Raises ``OutOfTime`` in the block, after ``left_s`` at the latest. It works only in the main thread, and not nested."""
 
     def ring(*_: object) -> None:
         raise OutOfTime
@@ -63,7 +63,7 @@ def in_time(left_s: float) -> Iterator[None]:
 
 
 def file_lines(text: str, name: str, left_s: float) -> tuple[list[Markup], bool]:
-    """(its lines, whether the colours were left out for lack of time)."""
+    """Returns the file's lines as HTML, and whether highlighting was skipped for lack of time."""
     text = visible(text.replace("\r\n", "\n")).removesuffix("\n") + "\n"
     try:
         with in_time(left_s), suppress(ClassNotFound, RecursionError):
@@ -75,7 +75,7 @@ def file_lines(text: str, name: str, left_s: float) -> tuple[list[Markup], bool]
 
 
 def fenced(text: str, language: str, attributes: str) -> str:
-    """A code block of a document, or empty for an unknown language. The caller limits the time."""
+    """Highlights a document's code block. Returns an empty string for an unknown language. The caller limits the time."""
     try:
         return "\n".join(_lines(_tokens(text, get_lexer_by_name(language))))
     except ClassNotFound:
@@ -83,7 +83,7 @@ def fenced(text: str, language: str, attributes: str) -> str:
 
 
 def _tokens(text: str, lexer: Lexer) -> Iterable[tuple[str, str]]:
-    """A lexer that drops or adds anything is not believed: the reader must see the file."""
+    """Tokenizes the text. If the lexer drops or adds anything, its result is discarded: the user must see the real file."""
     tokens = [(_class(kind), value) for _, kind, value in lexer.get_tokens_unprocessed(text)]
     return tokens if "".join(value for _, value in tokens) == text else [("", text)]
 
@@ -94,7 +94,7 @@ def _class(kind: _TokenType) -> str:
 
 
 def _lines(tokens: Iterable[tuple[str, str]]) -> list[Markup]:
-    """No element spans two lines."""
+    """Renders tokens as lines of HTML. No element spans two lines."""
     html = []
     for name, run in groupby(tokens, itemgetter(0)):
         text = "".join(map(itemgetter(1), run))

@@ -1,4 +1,4 @@
-"""Templates, and the words that all pages share: names, times, sizes, numbers.
+"""The template environment, and the formatting that all pages share: names, times, sizes and numbers.
 
 Everything that a template prints is escaped and passes ``visible``, so control and bidi characters cannot disguise it.
 """
@@ -55,7 +55,7 @@ def exact(value: str) -> Markup:
 
 
 def numbered(lines: Iterable[Markup], first: int = 1) -> Markup:
-    """Lines of code, each with a link to itself. A template takes ten times as long."""
+    """Renders lines of code, each with a link to itself. A template would take ten times as long."""
     link = 'tabindex="-1" aria-hidden="true"></a>'
     rows = [
         f'<span id="L{n}"><a href="#L{n}" data-n="{n}" {link}{escape(line)}\n</span>' for n, line in enumerate(lines, first)
@@ -64,12 +64,12 @@ def numbered(lines: Iterable[Markup], first: int = 1) -> Markup:
 
 
 def text_of(raw: bytes) -> str:
-    """Bytes that are not UTF-8 are kept, and ``visible`` shows them."""
+    """Decodes UTF-8. Invalid bytes are kept, and ``visible`` shows them as escapes."""
     return raw.decode("utf-8", "surrogateescape")
 
 
 def visible(text: str) -> str:
-    """Control characters, those that change the direction of writing, and bytes that are not UTF-8, as escapes."""
+    """Escapes control characters, bidi controls, and bytes that are not UTF-8."""
     return _INVISIBLE.sub(_escaped, text)
 
 
@@ -79,12 +79,12 @@ def _escaped(found: re.Match[str]) -> str:
 
 
 def name(text: object) -> Markup:
-    """A name from outside, on one line."""
+    """Renders an untrusted name on one line."""
     return Markup("<bdi>{}</bdi>").format(visible(str(text)).replace("\n", "\\n").replace("\t", "\\t"))
 
 
 def when(at_s: float) -> Markup:
-    """A recent time is only marked: the page may be kept, and ``with_times`` says how long ago that is now."""
+    """Renders a time. A recent one becomes a placeholder, because the page may be cached; ``with_times`` fills in its age."""
     at_s = min(max(int(at_s), 0), TIME_MAX_S)
     at, now = datetime.fromtimestamp(at_s, UTC), datetime.now(UTC)
     words = f"\x00{at_s}\x00" if -DAY_S < now.timestamp() - at_s < RECENT_S else day(at, now)
@@ -106,7 +106,7 @@ def ago(at_s: int, now_s: float) -> str:
 
 
 def day(at: datetime, now: datetime) -> str:
-    """Without the year only while no reader can mistake it."""
+    """Formats a date, without the year if it is the current one."""
     return f"{at.day} {at:%B}" if at.year == now.year else f"{at.day} {at:%B %Y}"
 
 

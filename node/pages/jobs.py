@@ -1,4 +1,4 @@
-"""What a node asks of a process that makes pages, and what it gets back. Both travel as MessagePack behind their length."""
+"""The job that a node sends to a page worker, and its result. Both are sent as length-prefixed MessagePack."""
 
 import re
 
@@ -9,10 +9,10 @@ HTML_BYTES_MAX = 8 * 1024**2
 """The blame of a long file with many commits is the largest page."""
 
 GIT_S = 4.5
-"""For all of a page. The node ends the process half a second later."""
+"""The time limit for a whole page. The node kills the process half a second later."""
 
 BEYOND_GIT = re.compile(r"Timestamp (too large|before)|path too long|working-tree-encoding|memory")
-"""Git's words for content that it stores and cannot show. Whoever may push can cause them, and the copy is sound."""
+"""Git's errors for content that it can store but not show. Anyone who may push can cause them, and they are not damage."""
 
 IMAGES = {
     ".png": "image/png",
@@ -27,19 +27,19 @@ IMAGES = {
 
 
 class Job(msgspec.Struct, frozen=True):
-    """Everything that a page depends on, so it is also the key under which the page is kept."""
+    """Everything that a page depends on. It is therefore also the page's cache key."""
 
     kind: str
     folder: str
     repository: str
     copy: tuple[int, ...]
-    """``Folder.copy``."""
+    """The value of ``Folder.copy``."""
     rev: str
     oid: str
-    """What ``rev`` stands for, perhaps abbreviated. Empty: nothing."""
+    """The object id that ``rev`` resolves to, possibly abbreviated, or empty if there is none."""
     path: str = ""
     version: int = 0
-    """Only of pages that read refs."""
+    """The repository's version. It is set only for pages that read refs."""
     page: int = 1
     query: str = ""
     names_only: bool = False
@@ -61,25 +61,25 @@ class Job(msgspec.Struct, frozen=True):
 
 
 class Made(msgspec.Struct):
-    """The middle of a page."""
+    """The result of a job, usually the main content of a page."""
 
     title: str = ""
     html: bytes = b""
     status: int = 200
     commit: str = ""
-    """The whole id of the commit that is shown."""
+    """The full id of the commit that is shown."""
     oid: str = ""
-    """Of what is to be downloaded."""
+    """The id of the object to download."""
     large_file: str = ""
-    """What that points to, if it is a pointer of Git LFS."""
+    """The large file that the object points to, if it is a Git LFS pointer."""
     charset: str = ""
-    """Of a raw file. Empty if it is binary."""
+    """The encoding of a raw file, or empty if it is binary."""
     has_blame: bool = False
     is_file: bool = False
     facts: str = ""
-    """Of a file: lines and size."""
+    """A file's line count and size."""
     hurried: bool = False
-    """Something was left out for lack of time, so the page is kept only for a minute."""
+    """Whether something was left out for lack of time. The page is then cached only for a minute."""
     unfinished: bool = False
     """The next request continues the work, so the page is not cached."""
     unreadable: str = ""
@@ -87,11 +87,11 @@ class Made(msgspec.Struct):
     fault: str = ""
     """The traceback of a bug."""
     problem: str = ""
-    """For REST, like the fields below: the kind of refusal. ``title`` has the reason."""
+    """The kind of refusal; ``title`` has the reason. This field and those below are for REST."""
     compressed: bool = False
     """Whether ``html`` is gzipped."""
     total: int | None = 0
-    """The items on all pages. ``None``: more follow, and they were not counted."""
+    """The number of items on all pages. ``None`` means that more follow, and they were not counted."""
     pack: bytes = b""
     """The objects to push."""
 

@@ -18,7 +18,7 @@ from node.pages.jobs import Job
 
 WALK_S = 3.5
 RESERVE_S = 0.6
-"""Of the page's time, for what follows the walk."""
+"""The part of the page's time reserved for the work after the walk."""
 
 _ENTRY = re.compile(rb"[^\0]+\0.{20}", re.DOTALL)
 _PARENT = re.compile(rb"\nparent ([0-9a-f]{40})")
@@ -28,11 +28,11 @@ _FOLDER = b""
 """Stands for the folder itself among its entries, which are in the raw form of a tree object."""
 
 _progress = BoundedDict[tuple[object, ...], dict[bytes, str]](128)
-"""By folder and starting commit: the oldest commit that each entry was traced to."""
+"""For each folder and starting commit, the oldest commit that each entry was traced to."""
 
 
 def last_commits(git: Git, job: Job, start: str, names: Collection[str]) -> dict[str, Commit]:
-    """By name; the empty name is the folder itself. Entries that were not traced in time are missing."""
+    """Returns each entry's last commit by name; the empty name is the folder itself. Entries not traced in time are missing."""
     ends_at = time.monotonic() + min(WALK_S, git.left_s - RESERVE_S)
     with git.reader() as reader:
         walk = _Walk(reader, job, start)

@@ -8,12 +8,12 @@ PATH_LENGTH_MAX = 4096
 """Servers and proxies commonly refuse a request line above 8 KiB."""
 
 _NOT_IN_AN_ADDRESS = re.compile("[\\\\\x00-\x1f\x7f\ud800-\udfff]")
-"""The edge refuses these in every path."""
+"""The characters that the HTTP front end refuses in every path."""
 
 
 @dataclass(frozen=True, slots=True)
 class Links:
-    """``rev`` is the word that the reader chose: a branch, a tag or a commit."""
+    """Builds the URLs of a repository's pages. ``rev`` is the branch, tag or commit that the user chose."""
 
     repository: str
     rev: str = "HEAD"
@@ -27,7 +27,7 @@ class Links:
         return Links(self.repository, rev, self.root)
 
     def to(self, page: str, path: str = "", oid: str = "") -> str:
-        """A file whose name cannot stand in an address is linked by its ``oid``."""
+        """Returns the URL of a path. A file whose name cannot appear in a URL is linked by its ``oid``."""
         if not fits(path):
             return f"{self.root}/{self.repository}/{page}/{oid}"
         return f"{self.root}/{self.repository}/{page}/{quote(self.rev)}:{quote(path)}"
@@ -43,5 +43,5 @@ class Links:
 
 
 def fits(path: str) -> bool:
-    """Whether it can stand in an address."""
+    """Whether the path can appear in a URL."""
     return not _NOT_IN_AN_ADDRESS.search(path) and len(quote(path)) <= PATH_LENGTH_MAX

@@ -12,7 +12,7 @@ from node.pages.rendering import render
 from node.pages.revisions import candidates, link_name, short_name
 
 SHOWN = 100
-"""Of each kind on a page."""
+"""The number of branches, and of tags, on one page."""
 
 _FIELDS = ("%(refname)", "%(creatordate:unix)", "%(authorname)%(taggername)", "%(contents:subject)", "%(objecttype)%(type)")
 _FORMAT = f"--format={'%00'.join(_FIELDS)}%00"
@@ -47,7 +47,7 @@ def link_names(git: Git, refs: list[str]) -> dict[str, str]:
 
 
 def _named(prefix: str, part: str) -> tuple[str, ...]:
-    """Git's ``*`` stops at a slash."""
+    """Returns the patterns for refs whose name contains ``part``. Git's ``*`` stops at a slash."""
     if not part:
         return (prefix,)
     pattern = f"{prefix}/**/*" + re.sub(r"[*?[\\]", r"\\\g<0>", part) + "*"
@@ -58,7 +58,7 @@ def _newest(git: Git, page: int, named: tuple[str, ...]) -> list[Ref]:
     words = ("for-each-ref", f"--count={page * SHOWN + 1}", _FORMAT)
     try:
         output = git.whole(*words, "--sort=-creatordate", *named)
-    except TooMuch:  # by name, if one has a date that git cannot sort
+    except TooMuch:  # sort by name if a ref has a date that git cannot sort
         output = git.whole(*words, *named)
     fields, width = output.split(b"\0"), len(_FIELDS)
     rows = (map(decode, fields[at : at + width]) for at in range((page - 1) * SHOWN * width, len(fields) - width, width))

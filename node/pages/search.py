@@ -1,4 +1,4 @@
-"""Finds names of files, and then lines. The page and the REST API run the same ``git grep``."""
+"""Searches file names, and then file contents. The page and the REST API run the same ``git grep``."""
 
 import re
 from itertools import groupby
@@ -56,7 +56,7 @@ def make(git: Git, job: Job) -> Made:
 
 
 def as_json(git: Git, job: Job) -> Made:
-    """For REST. The title of a refusal is its reason."""
+    """Searches for the REST API. The title of a refusal is its reason."""
     try:
         commit, path = git.commit_id(job.oid, job.rev), git.place(job)[1].path
     except Absent as absent:
@@ -64,7 +64,7 @@ def as_json(git: Git, job: Job) -> Made:
     if job.regex:
         try:
             _grep(git, job, EMPTY_TREE, "", GREP_S)
-        except Unreadable as error:  # here it is no sign of damage
+        except Unreadable as error:  # here it is not a sign of damage
             return Made(f"The regular expression is not valid: {str(error).rpartition(': ')[2]}.", status=422)
     output, whole = _grep(git, job, commit, path, REST_GREP_S)
     found = _LINE.findall(output)
@@ -87,14 +87,14 @@ def _grep(git: Git, job: Job, top: str, path: str, for_s: float) -> tuple[bytes,
 
 
 def _names(paths: list[str], query: str) -> list[str]:
-    """Those that have every word. Those that have the last one in their own name come first, then the short ones."""
+    """Returns the paths that contain every word: first those with the last word in the file name, then the shortest."""
     words = query.lower().split()
     found = [path for path in paths if all(word in path.lower() for word in words)]
     return sorted(found, key=lambda path: (words[-1] not in path.lower().rpartition("/")[2], len(path))) if words else found
 
 
 def _lines(output: bytes, query: str) -> tuple[list[Hits], bool]:
-    """Also whether these are all files."""
+    """Groups the matches by file. Also returns whether all files are included."""
     files, shown = list[Hits](), 0
     for path, group in groupby(_LINE.findall(output), itemgetter(0)):
         if shown >= LINES_MAX:

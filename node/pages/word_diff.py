@@ -1,4 +1,4 @@
-"""What has changed within a line of a diff: all between the words that it begins and ends with on both sides."""
+"""Marks the changed part of a line in a diff: everything between the words that both sides begin and end with."""
 
 import re
 from collections.abc import Sequence
@@ -15,7 +15,7 @@ _WORD = re.compile(r"\w+|.", re.DOTALL)
 
 
 def marked(signs: str, texts: Sequence[str]) -> list[Markup]:
-    """The lines as HTML. Where as many lines came as went, each is compared with the one that it replaces."""
+    """Renders the lines as HTML. Where as many lines were added as removed, each is compared with the one that it replaces."""
     lines = [escape(visible(text)) for text in texts]
     for run in _REPLACED.finditer(signs):
         for old, new in zip(range(*run.span(1)), range(*run.span(2)), strict=True) if len(run[1]) == len(run[2]) else ():
@@ -24,7 +24,7 @@ def marked(signs: str, texts: Sequence[str]) -> list[Markup]:
 
 
 def _pair(*texts: str) -> list[Markup] | None:
-    """``None``: they have too little in common for a mark to help."""
+    """Marks the difference, or returns ``None`` if the lines are too long or have too little in common for a mark to help."""
     if (longest := max(len(text) for text in texts)) > LENGTH_MAX:
         return None
     sides = [_WORD.findall(text) for text in texts]

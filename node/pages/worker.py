@@ -1,4 +1,4 @@
-"""The process that makes pages: reads one job after the other, and ends when the node closes its input."""
+"""The worker process that renders pages. It reads one job at a time, and exits when the node closes its input."""
 
 import os
 import resource
@@ -15,7 +15,7 @@ from node.pages.jobs import HEAD_BYTES, HTML_BYTES_MAX, Job, Made, framed
 from node.pages.rendering import render, templates
 
 MEMORY_BYTES_MAX = 512 * 1024**2
-"""For this process, and for each git."""
+"""The memory limit for this process, and for each git process."""
 
 MAKERS: Mapping[str, Callable[[Git, Job], Made]] = {
     "files": files.make,
@@ -58,7 +58,7 @@ def main() -> None:
     resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
     jobs, answers, made = sys.stdin.buffer, sys.stdout.buffer, Made()
     while True:
-        answers.write(framed(made))  # the first one says that this process is ready
+        answers.write(framed(made))  # the first answer signals that this process is ready
         answers.flush()
         if not (head := jobs.read(HEAD_BYTES)):
             return

@@ -1,7 +1,7 @@
-"""The processes that make pages, as the node sees them: started when needed, limited, ended, and their pages kept.
+"""The pool of page worker processes: starts them on demand, limits and stops them, and caches their pages.
 
-This node's votes wait for its event loop. A large diff costs tens of milliseconds, and a regular expression holds the
-interpreter's lock for as long as a hostile file likes. So none of that runs here.
+This node's votes depend on its event loop. A large diff takes tens of milliseconds, and a malicious file can make a regular
+expression hold the interpreter lock indefinitely. So none of that runs in this process.
 """
 
 import asyncio
@@ -23,9 +23,9 @@ from node.protocol.ids import RepoId
 from node.service.concurrency_limiter import ConcurrencyLimiter
 
 AT_ONCE = 2
-"""Each client has one at most, and all who are not signed in are one client."""
+"""The number of concurrent jobs. Each client gets at most one, and all anonymous users count as one client."""
 WAITING, WAIT_S = 64, 5.0
-"""One client has a quarter of the places. There are so many that a crowd which hangs up leaves room for a reader who waits."""
+"""One client may fill a quarter of the queue. It is long enough that abandoned requests leave room for a waiting user."""
 NICE = 10
 START_S = 20.0
 MAKE_S = GIT_S + 0.5
@@ -41,7 +41,7 @@ TOO_MUCH = Made(
 
 
 class Workers:
-    """``environment`` is that of git: the processes know no secret of the node. Ended by ``close``."""
+    """Runs jobs in worker processes until ``close``. They get git's ``environment``, which has none of the node's secrets."""
 
     def __init__(self, environment: Mapping[str, str], nice: int = NICE, limiter: ConcurrencyLimiter | None = None) -> None:
         self._nice = nice
@@ -50,11 +50,11 @@ class Workers:
         self._idle: dict[Process, asyncio.TimerHandle] = {}
         self._ending = Tasks()
         self._kept: OrderedDict[Job, tuple[Made, float]] = OrderedDict()
-        """Each until when. The one that was used last is the last."""
+        """The cached pages with their expiry times, the most recently used last."""
         self._kept_bytes = 0
 
     async def make(self, job: Job, client: str | None, begins: Callable[[], object] = lambda: None) -> Made:
-        """``client`` is ``None`` without a sign-in. ``begins`` is called when the wait is over.
+        """Returns a job's result. ``client`` is ``None`` if anonymous. ``begins`` is called when the job leaves the queue.
 
         The caller has checked the rights. Raises ``Busy``.
         """
@@ -71,7 +71,7 @@ class Workers:
         return made
 
     async def close(self) -> None:
-        """After the front end has ended."""
+        """Stops the workers. Call this after the front end has stopped."""
         for process in list(self._idle):
             self._end(process)
         await self._ending.finished()
@@ -99,7 +99,7 @@ class Workers:
 
     async def _take(self) -> Process:
         while self._idle:
-            process, timer = self._idle.popitem()  # the newest, so that a second one comes to its end
+            process, timer = self._idle.popitem()  # reuse the newest, so that a spare one times out
             timer.cancel()
             if process.returncode is None:
                 return process
@@ -116,7 +116,7 @@ class Workers:
         return process
 
     def _end(self, process: Process) -> None:
-        """With its git."""
+        """Kills a worker together with its git processes."""
         if (timer := self._idle.pop(process, None)) is not None:
             timer.cancel()
         if process.returncode is None:
@@ -124,7 +124,7 @@ class Workers:
                 os.killpg(process.pid, signal.SIGKILL)
         self._ending.spawn(process.communicate(b""))
 
-    # ------------------------------------------------------------ pages that are kept
+    # ------------------------------------------------------------ the page cache
 
     def _recall(self, job: Job) -> Made | None:
         made, until = self._kept.get(job, (None, inf))
@@ -136,7 +136,7 @@ class Workers:
         return made
 
     def _keep(self, job: Job, made: Made) -> None:
-        """What was not found may be pushed a moment later."""
+        """Caches a page. A 404 is not cached, because the missing item may be pushed a moment later."""
         if made.status != 404 and not made.unfinished and not (job.request and made.hurried):
             self._kept[job] = made, asyncio.get_running_loop().time() + HURRIED_S if made.hurried else inf
             self._kept_bytes += _weight(job, made)

@@ -8,14 +8,14 @@ pings too:
                                                  ▲                                        │
                                                  └──────a failure or a slow one, twice the pause┘
 
-OPEN means that the peer is not waited for, as if it were suspected (C8). This is an opinion, never a fact: the quorum does not
-shrink, and no safety rule depends on it. Heartbeats continue, so recovery is always noticed. HALF_OPEN lets only a few requests
-through at once.
+OPEN means that the peer is not waited for, as if it were suspected (C8). This is only a hint: the quorum does not shrink, and
+no safety rule depends on it. Heartbeats continue, so recovery is always noticed. HALF_OPEN admits only a few concurrent
+requests.
 
 Slow is relative: a peer is slow if another one answered meanwhile, and it is skipped only while the others are still a write
-quorum. An overloaded node finds all its peers slow, and must not cut itself off for that. The same holds for the way back. If
+quorum. An overloaded node finds all its peers slow, and must not cut itself off for that. The same applies to recovery. If
 there is no write quorum without a peer, a slow answer is as good as a quick one. Otherwise, a peer that answers slowly after
-the pause gets requests again, but is not waited for. Without this, a peer that is far away would never come back.
+the pause gets requests again, but is not waited for. Without this, a distant peer would never come back.
 """
 
 from collections.abc import Callable, Iterable
@@ -32,7 +32,7 @@ FAILURES_MAX = 5
 """This many failed requests in a row open the circuit."""
 
 SLOW_S = 0.3
-"""An answer that takes longer is slow; three times the grace period in which a decided push waits to name all voters."""
+"""An answer that takes longer is slow. This is three times the grace period for which a decided push awaits all votes."""
 
 SLOW_MAX = 2
 """The circuit opens after this many slow answers in a row, if another peer answered meanwhile. An answer that does not come at
@@ -43,7 +43,7 @@ PAUSE_S_MAX = 8.0
 """The shortest time that the circuit stays open; doubles with each failed trial."""
 
 TRIALS_MAX = 3
-"""Concurrent requests to a peer on trial."""
+"""The most concurrent requests to a peer whose circuit is half-open."""
 
 GOOD_MAX = 4
 """This many quick answers in a row, pings included, close the circuit: two seconds of heartbeats if there is no traffic."""
@@ -53,11 +53,11 @@ class Circuit(Enum):
     """One peer's state."""
 
     CLOSED = "closed"
-    """Nothing is wrong."""
+    """The peer is healthy."""
     OPEN = "open"
-    """Not waited for."""
+    """The peer is not waited for."""
     HALF_OPEN = "half-open"
-    """On trial."""
+    """The peer gets a few trial requests."""
 
 
 @dataclass(slots=True)
@@ -83,7 +83,7 @@ class Breakers:
     def __init__(
         self, peers: Iterable[NodeId], *, needed: int, suspected: Callable[[], frozenset[NodeId]], on_change: Callable[[], None]
     ) -> None:
-        """``needed`` is the write quorum, this node included. ``suspected`` is the failure detector's opinion."""
+        """``needed`` is the write quorum, this node included. ``suspected`` returns the failure detector's suspects."""
         self._peers = {peer: _PeerCircuit() for peer in peers}
         self._unclosed: set[NodeId] = set()
         self._needed = needed
@@ -100,8 +100,7 @@ class Breakers:
 
     @property
     def open(self) -> frozenset[NodeId]:
-        """Peers that are not waited for. The slow ones are, from the moment that another peer is gone and a write quorum needs
-        them."""
+        """The peers that are not waited for. Slow ones are waited for again once another is gone and a quorum needs them."""
         if not self._unclosed:
             return frozenset()
         slow = self.late
@@ -110,7 +109,7 @@ class Breakers:
 
     @property
     def late(self) -> frozenset[NodeId]:
-        """Peers whose circuit is open because they are slow. They may still be asked."""
+        """The peers whose circuit is open because they are slow. They may still be sent requests."""
         if not self._unclosed:
             return frozenset()
         return frozenset(
@@ -119,11 +118,11 @@ class Breakers:
 
     @property
     def closed(self) -> bool:
-        """Whether all circuits are."""
+        """Whether all circuits are closed."""
         return not self._unclosed
 
     def reason(self, node: NodeId) -> str:
-        """Why ``node`` is not waited for, for people; empty if it is."""
+        """Returns a readable reason why ``node`` is not waited for, or an empty string."""
         peer = self._peers.get(node)
         return peer.reason if peer is not None and peer.circuit is Circuit.OPEN else ""
 
@@ -145,7 +144,7 @@ class Breakers:
     # ------------------------------------------------------------ results of requests
 
     def began(self, node: NodeId) -> None:
-        """A request other than a ping is under way; ``ended`` follows in any case."""
+        """Records the start of a request other than a ping. ``ended`` must always follow."""
         if (peer := self._peers.get(node)) is not None:
             peer.trials += 1
 
@@ -154,7 +153,7 @@ class Breakers:
             peer.trials -= 1
 
     def answered(self, node: NodeId, took_s: float, now: float, *, ping: bool = False) -> None:
-        """Any verified answer counts, even a refusal: the peer is alive."""
+        """Records an answer. Any verified answer counts, even a refusal, because it shows that the peer is alive."""
         peer = self._peers.get(node)
         if peer is None:
             return
@@ -180,8 +179,8 @@ class Breakers:
             self._on_change()
 
     def failed(self, node: NodeId, reason: str, began_at: float, now: float) -> None:
-        """No answer, or the connection was refused. If the peer gave other answers meanwhile, the request is slow (perhaps a
-        vote that waits for history), not the peer."""
+        """Records a timeout or a refused connection. If the peer gave other answers meanwhile, it is not counted: only this
+        request is slow, perhaps a vote that waits for history."""
         peer = self._peers.get(node)
         if peer is None or peer.spoke_at > began_at:
             return
@@ -191,13 +190,13 @@ class Breakers:
             self._open(node, peer, f"{FAILURES_MAX} requests in a row failed, the last one: {reason}", now)
 
     def slow(self, node: NodeId, began_at: float, now: float) -> None:
-        """No answer yet after ``SLOW_S``, or after another ``SLOW_S``."""
+        """Records that a request is still unanswered. It is called each time that ``SLOW_S`` passes."""
         peer = self._peers.get(node)
         if peer is None or peer.circuit is Circuit.OPEN:
             return
         others = [other for name, other in self._peers.items() if name != node]
         if not any(other.answered_at > began_at for other in others):
-            return  # all peers are slow, or no other was asked: the cause may be this node
+            return  # all peers are slow, or no other was queried: the cause may be this node
         peer.slow += 1
         if (peer.slow >= SLOW_MAX or peer.circuit is Circuit.HALF_OPEN) and self._spared(node):
             self._open(node, peer, f"slower than {SLOW_S:g} s while others answer", now)

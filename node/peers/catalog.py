@@ -1,7 +1,7 @@
 """The lists in ``gitquorum/access``, as every part of a node sees them: ids, names, first voters and cluster records.
 
-This is a view in memory. ``service/access.py`` keeps it current, and ``service/lists.py`` writes for it. Until the lists are
-enabled it is empty, and all members vote on everything.
+This is an in-memory view. ``service/access.py`` keeps it current, and ``service/lists.py`` performs its writes. Until the lists
+are enabled it is empty, and all members vote on everything.
 """
 
 from bisect import bisect_left, bisect_right
@@ -18,7 +18,7 @@ from node.protocol.names import RepositoryName
 from node.protocol.quorum import VoterSet
 
 INSERTS_MAX = 100
-"""With more new keys, the index is sorted again."""
+"""With more new keys than this, the index is sorted again instead of inserting each."""
 
 _WITHOUT_READ_REPLICAS = ("erased", "abandoned", "recovering", "outpost")
 
@@ -29,7 +29,7 @@ T = TypeVar("T")
 
 
 class Source(Protocol):
-    """``service.access.Access``."""
+    """Loads and refreshes the lists. ``service.access.Access`` implements it."""
 
     @property
     def known(self) -> bool: ...
@@ -40,7 +40,7 @@ class Source(Protocol):
 
 
 class Writer(Protocol):
-    """``service.lists.ListWriter``."""
+    """Writes the lists. ``service.lists.ListWriter`` implements it."""
 
     async def update(self, actor: str, edit: Edit) -> None: ...
 
@@ -48,7 +48,7 @@ class Writer(Protocol):
 
 
 class Catalog:
-    """One node's view."""
+    """This node's in-memory view of the lists."""
 
     source: Source
     writer: Writer
@@ -56,12 +56,12 @@ class Catalog:
     def __init__(self, nodes: Nodes) -> None:
         self.lists = Lists()
         self.version = 0
-        """Of ``gitquorum/access``."""
+        """The version of ``gitquorum/access`` that the view reflects."""
         self.loaded = False
         """Whether it shows at least what the journal had at the start."""
         self.enabled = self.complete = False
         self.trash: dict[RepoId, int] = {}
-        """With ``Listing.until_ms``."""
+        """The repositories in the trash, each with its ``Listing.until_ms``."""
         self.pending: set[RepoId] = set()
         """Repositories with an unfinished transition."""
         self.listeners: list[Callable[[Collection[RefName]], None]] = []
@@ -79,12 +79,12 @@ class Catalog:
         return VoterSet.of(self._nodes.place(placement_id, home))
 
     def home_of(self, repository: RepoId) -> str:
-        """The region that should vote on it."""
+        """Returns the region that should vote on the repository."""
         listing, nodes = self.get(repository), self._nodes
         return listing.home if listing and listing.home in nodes.regions else nodes.home
 
     def wanted(self, repository: RepoId) -> tuple[NodeId, ...]:
-        """The nodes that should vote on it, best first."""
+        """Returns the nodes that should vote on the repository, best first."""
         return self._nodes.place(self.placement_id(repository), self.home_of(repository))
 
     def read_replicas(self, repository: RepoId) -> tuple[NodeId, ...]:
@@ -118,7 +118,7 @@ class Catalog:
         return RepoId(listing.placed_by) if listing and listing.placed_by else repository
 
     def ids(self, after: str, limit: int) -> list[RepoId]:
-        """In order, in every state. ``gitquorum/access`` is not listed."""
+        """Returns a page of sorted ids, of repositories in any state. ``gitquorum/access`` is not listed."""
         return self._page(after, limit, lambda key: key if self.lists.entries[key].listing else None)
 
     def ids_at(self, offset: int, limit: int) -> tuple[list[RepoId], int]:
@@ -127,7 +127,7 @@ class Catalog:
         return ids, bisect_right(self._keys, ids[-1]) if ids else offset
 
     def names(self, after: str, limit: int) -> list[tuple[RepoId, RepoId]]:
-        """(name in lower case, id) of live repositories, in the order of their names."""
+        """Returns a page of (lower-case name, id) pairs of live repositories, sorted by name."""
         return self._page(after, limit, lambda key: (key, found) if (found := self.lists.holder(key)) else None)
 
     def _page(self, after: str, limit: int, item: Callable[[RepoId], T | None]) -> list[T]:
@@ -135,7 +135,7 @@ class Catalog:
         return list(islice(filter(None, map(item, keys)), limit))
 
     async def find(self, repository: RepoId) -> Listing | None:
-        """Asks a majority before it answers ``None``. Raises ``NodeError``."""
+        """Returns the listing. It queries a majority before it returns ``None``. Raises ``NodeError``."""
         if self.get(repository) is None and (self.enabled or not self.loaded):
             await self.source.load()
             if self.get(repository) is None and self.enabled:
@@ -143,7 +143,7 @@ class Catalog:
         return self.get(repository)
 
     async def first_voters(self, repository: RepoId) -> VoterSet | None:
-        """N2. ``None``: there is no such repository. Raises ``NodeError``."""
+        """Returns the voters that decide the creation (N2), or ``None`` for an unknown repository. Raises ``NodeError``."""
         if repository == REGISTER.key:
             return self.founders
         if listing := await self.find(repository):
@@ -151,7 +151,7 @@ class Catalog:
         return None if self.complete else self.founders
 
     async def refresh(self) -> None:
-        """Includes every write that was acknowledged before this call. Raises ``ReadUnavailable``."""
+        """Loads the lists, including every write that was acknowledged before this call. Raises ``ReadUnavailable``."""
         await self.source.refresh()
 
     async def update(self, actor: str, edit: Edit) -> None:
@@ -167,11 +167,11 @@ class Catalog:
         await self.writer.enable(actor)
 
     async def confirm(self, name: RepositoryName, label: int = 0) -> int:
-        """N5: checks a request against a list that is at least as new as the repository's ``label``. Returns its version.
+        """Checks a request against a list at least as new as the repository's ``label``, and returns its version (N5).
 
         Raises:
             RepositoryAbsent: it was deleted.
-            ReadUnavailable: the client's name leads elsewhere by now, or may do so.
+            ReadUnavailable: the client's name now resolves to another repository, or may do so.
         """
         if label > self.version:
             await self.refresh()
@@ -184,14 +184,15 @@ class Catalog:
                 raise ReadUnavailable(f"the name {asked} has just passed to another repository; try again")
         if not self.lists.is_live(repository):
             raise RepositoryAbsent(f"repository {asked} does not exist")
-        if repository != name.key and ((outpost := self.lists.outpost(name.key)) is None or outpost.state != "active"):  # H11
+        # An outpost must stop accepting pushes before it can be erased (H11).
+        if repository != name.key and ((outpost := self.lists.outpost(name.key)) is None or outpost.state != "active"):
             raise ReadUnavailable(f"the outpost of {asked} in this region is being removed; try again")
         return max(self.version, label)  # after an accepted loss, the label may name a version that no node has
 
     def advance(self, lists: Lists, version: int, changed: Collection[RefName]) -> None:
-        """Takes a newer version. Its cost depends on ``changed`` alone."""
+        """Switches to a newer version. The cost depends only on ``changed``."""
         keys = [key for key in map(key_of, changed) if key]
-        if lost := {key for key in keys if key not in lists.entries}:  # with a divergent history
+        if lost := {key for key in keys if key not in lists.entries}:  # possible after a divergent history
             keys, self._keys = [key for key in keys if key not in lost], [key for key in self._keys if key not in lost]
             self.trash = {key: until_ms for key, until_ms in self.trash.items() if key not in lost}
             self.pending -= lost

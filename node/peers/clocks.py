@@ -1,7 +1,7 @@
 """Decides whether data is old enough to be removed. A majority of the members' clocks must agree.
 
 An age has two ends, and a wrong clock can falsify either: one that is ahead misreads the present, and one that is behind writes
-timestamps that look old at once. So peers are asked for both. Every doubt counts as "too young", which only costs disk space.
+timestamps that look old at once. So peers are queried for both. Any doubt counts as "too young", which costs only disk space.
 Heartbeats are not used for this: a node that has just started has none, and one that is cut off has stale ones.
 """
 
@@ -19,7 +19,7 @@ TIMEOUT_S = 2.0
 
 
 class ClockQuorum:
-    """Serves one decision. A peer that fails to answer is not asked again, so it costs one timeout at most."""
+    """Queries the peers' clocks for one decision. A peer that fails is not queried again, so it costs at most one timeout."""
 
     def __init__(self, peers: Peers, clock: Clock) -> None:
         self._peers = peers

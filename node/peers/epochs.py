@@ -1,8 +1,8 @@
-"""Who speaks (R4): what this node's envelopes say of it, and what it has seen of the others' journals.
+"""Tracks journal epochs: the one that this node's envelopes carry, and those that it has seen of its peers (R4).
 
-An answer from an older epoch of its sender does not count. Every envelope says where its sender's journal stands. The newest
-epoch of each node is kept in memory at once, and on disk a few seconds later. That is off the hot path, and early enough to
-detect a loss after all nodes have restarted.
+An answer from an older epoch of its sender does not count. Every envelope carries its sender's journal epoch. The newest epoch
+of each node is kept in memory at once, and on disk a few seconds later. That is off the hot path, and early enough to detect a
+loss after all nodes have restarted.
 """
 
 import asyncio
@@ -61,7 +61,7 @@ class SeenEpochs:
 
     @property
     def incarnations(self) -> Incarnations:
-        """The newest incarnation of each node that this node has granted or was told of. Machines decide what counts by it."""
+        """The newest incarnation of each node that this node has granted or learned of. It determines which answers count."""
         own = self._epochs.incarnations
         return merged(own, self._told) if self._told else own
 
@@ -71,7 +71,7 @@ class SeenEpochs:
         return self._seen.get(node)
 
     def accept(self, node: NodeId, epoch: JournalEpoch | None) -> bool:
-        """Remember where ``node`` stands. False if a newer epoch of it was seen."""
+        """Records the epoch of ``node``. Returns false if a newer epoch of that node was seen."""
         if epoch is None:
             return True
         known = self._seen.get(node)
@@ -83,7 +83,7 @@ class SeenEpochs:
 
     @property
     def all(self) -> Seen:
-        """For a node that rejoins and has lost what it had seen."""
+        """All epochs seen, for a rejoining node that has lost its own record of them."""
         return tuple(sorted(self._seen.items()))
 
     def among(self, nodes: Iterable[NodeId]) -> Seen:
@@ -99,13 +99,13 @@ class SeenEpochs:
                 self._unkept.add(node)
 
     async def run(self) -> None:
-        """Write new epochs to disk now and then; runs until cancelled."""
+        """Writes new epochs to disk periodically, until cancelled."""
         while True:
             await asyncio.sleep(KEEP_EVERY_S)
             await self.keep()
 
     async def keep_all(self) -> None:
-        """Write all of them, before the mark of a rejoining node is cleared. Raises ``StorageError``."""
+        """Writes all epochs, before the mark of a rejoining node is cleared. Raises ``StorageError``."""
         if self._seen:
             await self._epochs.keep_seen(dict(self._seen))
 

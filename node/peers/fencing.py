@@ -1,7 +1,7 @@
 """Fencing: whether this node may serve its repositories at all (R4): vote, answer reads, provide history, repair.
 
-Membership decides. Every part that serves repositories asks here first, and is notified when the node is fenced or
-unfenced. Until membership has decided, the answer is no.
+Membership decides. Every component that serves repositories checks here first, and is notified when the node is fenced or
+unfenced. Until membership has decided, the node is fenced.
 
 In a cluster with lists, a node that has rejoined stays fenced for each repository until that one is restored (P6).
 """
@@ -19,11 +19,11 @@ UNRESTORED = "this node has rejoined, and has not restored the repository yet; t
 
 
 class Decider(Protocol):
-    """``membership.Membership``."""
+    """Decides whether the node is fenced. ``membership.Membership`` implements it."""
 
     @property
     def refusal(self) -> str:
-        """Empty, or why this node answers nothing for any repository."""
+        """The reason why this node answers nothing for any repository, or empty."""
         ...
 
 
@@ -40,13 +40,13 @@ class Fenced(Protocol):
 
 
 class Backlog(Protocol):
-    """``membership.Restorer``."""
+    """The repositories that are not restored yet. ``membership.Restorer`` implements it."""
 
     @property
     def left(self) -> Collection[RepoId]: ...
 
     def hasten(self, repository: RepoId) -> asyncio.Task[None] | None:
-        """The attempt to restore it ahead of the others, unless too many are under way."""
+        """Returns an attempt to restore the repository ahead of the others, unless too many are under way."""
         ...
 
 
@@ -57,11 +57,11 @@ class Fence:
         self.decider: Decider | None = None
         self.backlog: Backlog | None = None
         self.components: list[Fenced] = []
-        """Notified in this order."""
+        """The components, in the order in which they are notified."""
 
     @property
     def refusal(self) -> str:
-        """Empty, or why this node answers nothing for any repository."""
+        """The reason why this node answers nothing for any repository, or empty."""
         return self.decider.refusal if self.decider else "this node is starting"
 
     def check(self) -> None:
@@ -71,7 +71,7 @@ class Fence:
 
     @property
     def restoring(self) -> int:
-        """How many repositories are not restored yet. Until none is, the journal does not name all files that are needed."""
+        """How many repositories are not restored yet. Until all are, the journal does not list every needed file."""
         return len(self.backlog.left) if self.backlog else 0
 
     def unrestored(self, repository: RepoId) -> bool:

@@ -1,9 +1,9 @@
-"""The failure detector: which peers are not worth waiting for (C8). An opinion, never a fact; no safety rule depends on it.
+"""The failure detector: finds the peers that are not worth waiting for (C8). It is a hint; no safety rule depends on it.
 
-Each peer is asked over direct HTTP at every heartbeat. It is suspected if it does not answer, refuses the connection, has lost
+Each peer is pinged over direct HTTP at every heartbeat. It is suspected if it does not answer, refuses the connection, has lost
 a broker that it needs, or is not a member (new, rejoining). Its next good answer clears it. The quorum never shrinks.
 
-A cluster that is well and idle has a slow pulse. A change, a failed request or a check of ``/health`` ends that at once.
+A healthy, idle cluster sends heartbeats less often. A change, a failed request or a check of ``/health`` ends that at once.
 """
 
 import asyncio
@@ -30,12 +30,12 @@ from node.protocol.messages import Ping, Pong
 from node.protocol.unset import UNSET, Unset
 
 IDLE_BEATS = 20
-"""After so many heartbeats in which nothing happened, the node is idle."""
+"""The node is idle after this many heartbeats without activity."""
 IDLE_SLOWER = 10
-"""Then heartbeats are so many times rarer."""
+"""The factor by which an idle node's heartbeat interval grows."""
 
 ROUND_TRIPS = 8
-"""The shortest of so many heartbeats is the distance to a peer: load only adds to it."""
+"""The distance to a peer is the shortest of this many round trips, because load can only lengthen them."""
 
 OVERDUE_S = 0.2
 """If a time limit is noticed this much too late, this process was suspended."""
@@ -44,7 +44,7 @@ log = structlog.get_logger()
 
 
 class _Stopped(Exception):
-    """The question was asked before this process was suspended."""
+    """The ping was sent before this process was suspended."""
 
 
 @dataclass(slots=True)
@@ -53,14 +53,14 @@ class _Peer:
     last_seen_at: float | None = None
     suspected: bool = True
     answers: bool = False
-    """Whether it answers at all, with or without a broker: enough for reads, which need no broker."""
+    """Whether the peer answers queries, with or without a broker. That is enough for reads, which need no broker."""
     answered_at: float | None = None
-    """When that was last so."""
+    """When ``answers`` was last confirmed."""
     heard: bool = False
     """Whether it answers heartbeats. A node that is not a member answers nothing else."""
     reason: str = "not reached yet"
     booted_ms: float | None = None
-    """Time by its clock when this machine's monotonic clock was 0: a jump of this machine's own clock does not change it."""
+    """The peer's wall time when this machine's monotonic clock was 0. Jumps of the local wall clock do not affect it."""
     round_trips_s: deque[float] = field(default_factory=lambda: deque(maxlen=ROUND_TRIPS))
 
 
@@ -83,16 +83,16 @@ class Heartbeats:
         well: Callable[[], bool] = lambda: True,
         nodes: Nodes | None = None,
     ) -> None:
-        """``well``: whether nothing else waits for heartbeats."""
+        """``well`` returns whether nothing else depends on frequent heartbeats."""
         self.since: Callable[[NodeId], int | Unset] = lambda peer: UNSET
-        """For ``Ping.since``. Only with a list of nodes: earlier releases do not know it."""
+        """Supplies ``Ping.since``. It is used only with a list of nodes, because earlier releases do not know the field."""
         self.sent = 0
         self._well = well
         self._nodes = nodes
         self._active_at: float | None = None
         self._sequence = journal.sequence
         self._idle: set[NodeId] = set()
-        """Peers whose next heartbeat is far away."""
+        """The peers that are on the longer, idle heartbeat interval."""
         self._supervisor = supervisor or Supervisor(clock)
         self._journal = journal
         self._seen = seen
@@ -128,7 +128,7 @@ class Heartbeats:
 
     @property
     def unanswering(self) -> frozenset[NodeId]:
-        """Peers that are not worth asking anything."""
+        """The peers that do not answer queries."""
         return frozenset([node for node, peer in self._table.items() if not peer.answers])
 
     @property
@@ -144,27 +144,27 @@ class Heartbeats:
         return min(self._table[node].round_trips_s, default=math.inf)
 
     def unheard_s(self, count: int, among: Container[NodeId]) -> float:
-        """For how long fewer than ``count`` peers have been worth asking."""
+        """Returns how long fewer than ``count`` of these peers have been answering queries."""
         now, peers = self._clock.now(), (peer for node, peer in self._table.items() if node in among)
         ages = sorted(0.0 if peer.answers else now - (peer.answered_at or self._started_at) for peer in peers)
         return max(ages[:count], default=0.0)
 
     def unheard_for(self, seconds: float) -> frozenset[NodeId]:
-        """The peers that have not been worth asking for so long."""
+        """Returns the peers that have not been answering queries for at least this long."""
         before = self._clock.now() - seconds
         peers = self._table.items()
         return frozenset(node for node, peer in peers if not peer.answers and (peer.answered_at or self._started_at) <= before)
 
     def wall_ms(self) -> int:
-        """The median of the members' clocks, as far as they have answered; of an even number, the earlier. One clock that
-        jumps by a year changes nothing."""
+        """Returns the median clock of the members that have answered; for an even number, the earlier one. A single clock that
+        jumps by a year has no effect."""
         now_ms = 1000 * self._clock.now()
         others = (int(peer.booted_ms + now_ms) for peer in self._table.values() if peer.booted_ms is not None)
         times = sorted((self._clock.wall_ms(), *others))
         return times[(len(times) - 1) // 2]
 
     def states(self) -> tuple[PeerState, ...]:
-        """For /health and ``status``."""
+        """Returns the peers' states for /health and ``status``."""
         self.mark_active()
         now = self._clock.now()
         return tuple(
@@ -179,7 +179,7 @@ class Heartbeats:
         )
 
     def ping(self, peer: NodeId) -> Ping:
-        """The heartbeat for a peer: where this node stands, and what it has seen of that peer (R4)."""
+        """Builds the heartbeat for a peer: this node's own state, and what it has seen of that peer (R4)."""
         epochs, gone = self._journal.epochs, self._journal.gone
         record = replace(epochs.member_record, state=MemberState.REJOINING, reason=gone) if gone else epochs.member_record
         return Ping(
@@ -194,13 +194,13 @@ class Heartbeats:
         )
 
     def doubt(self, node: NodeId) -> None:
-        """A request to ``node`` failed: ask it at once instead of at the next heartbeat."""
+        """Pings ``node`` now instead of at the next heartbeat, for example because a request to it failed."""
         self.mark_active()
         if node in self._hurry:
             self._hurry[node].set()
 
     def mark_active(self) -> None:
-        """Something happens: the node is not idle."""
+        """Records activity, which ends the idle state."""
         self._active_at = self._clock.now()
         while self._idle:
             self._hurry[self._idle.pop()].set()
@@ -242,7 +242,7 @@ class Heartbeats:
                     await self._hurry[node].wait()
             except TimeoutError:
                 continue
-            await asyncio.sleep(0.05)  # however many doubts are raised, at most 20 questions a second
+            await asyncio.sleep(0.05)  # at most 20 pings a second, however many doubts are raised
 
     async def _ask(self, node: NodeId) -> None:
         try:
@@ -259,7 +259,7 @@ class Heartbeats:
         try:
             pong = await self._peers.ask(node, ping, timeout_s=self._suspect_after_s)
         except TransportError as error:
-            # After SIGSTOP, or on a machine that was suspended, an expired time limit says nothing about the peer.
+            # After SIGSTOP, or on a machine that was suspended, a timeout says nothing about the peer.
             if not again and self._clock.now() - began_at > self._suspect_after_s + OVERDUE_S:
                 raise _Stopped from error
             self._not_answered(peer, error)

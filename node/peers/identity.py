@@ -1,6 +1,6 @@
 """Which cluster this node belongs to, and which of its peers belong to another one (I1).
 
-Every heartbeat names its sender's cluster. A journal that has none joins the first cluster that it hears of, for good.
+Every heartbeat names its sender's cluster. A journal without a cluster permanently joins the first one that it learns of.
 """
 
 import asyncio
@@ -21,7 +21,7 @@ log = structlog.get_logger()
 
 
 class ClusterIdentity:
-    """The journal holds the identity, and ``folders`` hold copies of it. Each is given with the record that it has now."""
+    """This node's cluster identity, held in the journal with copies in ``folders``, each given with its current record."""
 
     def __init__(
         self,

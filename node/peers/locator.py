@@ -1,7 +1,7 @@
 """Finds the current voters of a repository (N3).
 
-The list of repositories names only the first voters. So a node asks the voters that it last heard of, then those that placement
-would choose, then all other nodes. Any answer may name a newer set, whose voters are asked next.
+The list of repositories names only the first voters. So a node queries the voters that it last knew, then those that placement
+would choose, then all other nodes. Any answer may name a newer set, whose voters are queried next.
 """
 
 import asyncio
@@ -31,7 +31,7 @@ class Locator:
 
     def __init__(self, config: Config, peers: Peers, nodes: Nodes, catalog: Catalog) -> None:
         self.known = BoundedDict[RepoId, VoterSet](KNOWN_MAX)
-        """The newest voters heard of. They may be outdated."""
+        """The newest known voters of each repository. They may be outdated."""
         self.pins = Counter[RepoId]()
         self._config = config
         self._peers = peers
@@ -51,7 +51,7 @@ class Locator:
         return self.ranked(repository, nodes)[0]
 
     async def find(self, repository: RepoId, *, fresh: bool = False) -> Location:
-        """A voter's view; with ``fresh``, a linearizable one. Raises ``ReadUnavailable``: silence never means absence."""
+        """Returns a voter's view, linearizable if ``fresh``. Raises ``ReadUnavailable``: silence never means absence."""
         if found := await self.find_all((repository,), fresh=fresh):
             return found[repository]
         voters = self.known.get(repository)
@@ -61,7 +61,7 @@ class Locator:
     async def find_all(
         self, repositories: Sequence[RepoId], *, fresh: bool = False, sizes: bool = False
     ) -> dict[RepoId, Location]:
-        """Omits those for which no voter answers."""
+        """Locates several repositories, and omits those for which no voter answers."""
         found: dict[RepoId, Location] = {}
         for start in range(0, len(repositories), LOCATIONS_MAX):
             found |= await self._search(repositories[start : start + LOCATIONS_MAX], fresh, sizes)
@@ -99,7 +99,7 @@ class Locator:
 
     def _candidates(self, repository: RepoId, *, everywhere: bool) -> Iterator[NodeId]:
         yield self._config.me
-        if self._catalog.enabled:  # until then every node stores everything, and older releases do not know the question
+        if self._catalog.enabled:  # until then every node stores everything, and older releases do not know the query
             if voters := self.known.get(repository):
                 yield from self.ranked(repository, self._peers.others.intersection(voters.nodes))
             if everywhere:

@@ -1,8 +1,8 @@
-"""Asks R5's question, "what have you committed and accepted?", until a majority of the voters has answered.
+"""Queries voters for what they have committed and accepted, until a majority has answered (R5).
 
-Questions go over direct HTTP, to as many peers as make a majority, in rotation. If one fails or is slow, the others are asked
+Queries go over direct HTTP, to as many peers as make a majority, in rotation. If one fails or is slow, the others are queried
 too (a hedged request: Dean and Barroso, "The Tail at Scale", 2013). So reads work while the broker is down, cost no more
-questions than necessary, and wait for a slow peer only a moment.
+queries than necessary, and wait only briefly for a slow peer.
 """
 
 import asyncio
@@ -20,14 +20,14 @@ from node.protocol.quorum import VoterSet
 ASK_TIMEOUT_S = 1.0
 
 HEDGE_S = 0.01
-"""How long to wait for the first peers before the others are asked too: several times what an answer takes."""
+"""How long to wait for the first peers before querying the others too: several times the usual response time."""
 
 LATE_MAX = 256
-"""Late answers that are still received, though no read waits for them: cancelling them would cost their connection."""
+"""The most late answers that are still received although no read waits for them. Cancelling one would close its connection."""
 
 
 class VotersChanged(ReadUnavailable):
-    """P1: an answer was for another set. ``later`` is that set if it is newer; otherwise a voter is still catching up."""
+    """An answer was for another voter set (P1). ``later`` is that set if it is newer; otherwise a voter is catching up."""
 
     def __init__(self, later: Moved | None = None) -> None:
         super().__init__("the repository is moving to other nodes; try again")
@@ -35,7 +35,7 @@ class VotersChanged(ReadUnavailable):
 
 
 class Majority:
-    """Asks the questions of one node."""
+    """Collects a majority's answers for this node's reads."""
 
     def __init__(self, me: NodeId, peers: Peers, clock: Clock) -> None:
         self._me = me
@@ -110,12 +110,12 @@ class Majority:
         return not own.set_aside and self._me in voters.nodes
 
     def _in_reach(self, voters: VoterSet) -> list[NodeId]:
-        """The other voters that are worth asking."""
+        """Returns the other voters that are expected to answer."""
         silent = self._peers.silent
         return [node for node in voters.others(self._me) if node not in silent]
 
     def _slow(self, voters: VoterSet) -> list[NodeId]:
-        """Asked last: the others may have frozen, and not be suspected yet."""
+        """Returns the slow voters. They are the last resort if the others have frozen and are not suspected yet."""
         late = self._peers.late
         return [node for node in voters.others(self._me) if node in late]
 
@@ -125,7 +125,7 @@ class Majority:
         return ReadUnavailable(f"an up-to-date read needs {needed} voters; no answer from {silent}")
 
     def _in_turn(self, peers: list[NodeId]) -> list[NodeId]:
-        """A different peer first each time, so that no peer answers all of this node's reads."""
+        """Rotates the peers, so that no single peer answers all of this node's reads."""
         self._turn += 1
         first = self._turn % len(peers) if peers else 0
         return peers[first:] + peers[:first]

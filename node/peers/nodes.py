@@ -54,12 +54,12 @@ class Nodes:
         self.listed = current.version > 0
         self.replicas = current.replicas
         self.founders = VoterSet.of(current.founders)
-        """Only a guess while a node with ``existing_cluster`` has no list."""
+        """The founders. This is only a guess while a node with ``existing_cluster`` has no list."""
         self.members = current.having("joining", "active", "draining", "gone")
         self.others = tuple(node for node in self.members if node != self._config.me)
         merged = {node: _merged(record, self._configured.get(node)) for node, record in current.nodes.items()}
         self.records = self._vouched | self._configured | merged
-        """With the addresses and keys that apply on this node. Includes removed nodes."""
+        """All nodes, including removed ones, with the addresses and keys that apply on this node."""
         self.urls = {node: self.records[node].url for node in self.members}
         self.public_keys = {node: record.public_keys for node, record in self.records.items() if record.public_keys}
         self.retired_keys = {node: record.retired_keys for node, record in self.records.items()}
@@ -71,7 +71,7 @@ class Nodes:
                 Candidate(node, merged[node].zone, merged[node].weight)
             )
         self.regions = tuple(self._candidates)
-        """Those with an active node, the home region first."""
+        """The regions with an active node, the home region first."""
         self.copies = self._copies(self.home)
         """How many voters a repository of the home region should have."""
 
@@ -118,7 +118,7 @@ class Nodes:
             raise RecordRefused(f"there is no region {region[:40]!r}; this cluster has: {', '.join(self.regions)}")
 
     def first_list(self, replicas: int | None = None) -> NodeList:
-        """What to write when ``gitquorum/access`` has no list."""
+        """Returns the list to write when ``gitquorum/access`` has none."""
         return self.current if self.listed else replace(self.current, version=1, replicas=replicas)
 
     # ------------------------------------------------------------ changes

@@ -1,14 +1,14 @@
 """The outbox: how claims, prepares, aborts and commits reach the other voters, and their replies come back.
 
-A message goes into the box of its receiver, and the call returns. At the end of that turn of the event loop each box that is
-not empty becomes one envelope. There is no timer, so a lone push never waits; in a crowd, batches form by themselves, because
-one journal transaction wakes all its writers in one turn.
+Sending puts a message into its receiver's queue and returns. At the end of that event loop iteration, each non-empty queue
+becomes one envelope. There is no timer, so a single push never waits; under load, batches form by themselves, because one
+journal transaction wakes all its writers in one iteration.
 
-A reply finds its request by id, and the machine by the repository that it names. No task or future waits for it. If there is no
-reply, the machine sends its request again. This module only notices how long a peer is silent while a reply is due, and tells
-the circuit breakers. ``router.py`` chooses between the broker and HTTP.
+A reply is matched to its request by id, and to a state machine by the repository that it names. No task or future waits for it.
+Without a reply, the machine resends its request. This module only tracks how long a peer is silent while a reply is due, and
+reports that to the circuit breakers. ``router.py`` chooses between the broker and HTTP.
 
-Rules M1–M6 are about this module. It keeps nothing that a crash may not lose.
+Rules M1–M6 govern this module. All its state may safely be lost in a crash.
 """
 
 import asyncio
@@ -42,13 +42,13 @@ from node.protocol.messages import (
 )
 
 WAITING_MAX = 4096
-"""Requests of this node without a reply; further ones are not sent."""
+"""The most requests of this node that await a reply. Further ones are not sent."""
 OWED_MAX = 1024
-"""Requests of peers that this node has not answered; further ones are ignored."""
+"""The most requests of peers that this node has yet to answer. Further ones are ignored."""
 OWED_S = 60.0
 """A request that is older will never be answered."""
 DOUBT_S = 0.15
-"""If a reply takes longer, the peer is asked at once whether it is alive, instead of at the next heartbeat."""
+"""If a reply takes longer, the peer is pinged at once, instead of at the next heartbeat."""
 POLL_S = 0.05
 """Interval between checks for overdue replies, while any is due."""
 STOP_S = 3.0
@@ -58,10 +58,10 @@ log = structlog.get_logger()
 
 
 class MessageHandler(Protocol):
-    """Who reads the messages: ``service/peers.py``."""
+    """Handles incoming messages. ``service/peers.py`` implements it."""
 
     def on_request(self, sender: NodeId, number: str, message: TransportRequest) -> None:
-        """``Outbox.reply`` with the same number answers it, once the effects of the answer are durable. Not a commit."""
+        """Handles a request. Except for a commit, ``Outbox.reply`` answers it with this number once its effects are durable."""
         ...
 
     def on_reply(self, sender: NodeId, message: TransportReply) -> None: ...
@@ -77,7 +77,7 @@ class _Request:
     deadline_at: float
     doubted: bool = False
     failed: bool = False
-    """Messages to the peer did not arrive since: counted already."""
+    """Whether a delivery failure to the peer has already been counted for this request."""
 
 
 class Outbox:
@@ -135,7 +135,7 @@ class Outbox:
     # ------------------------------------------------------------ sending
 
     def send(self, to: NodeId, message: TransportRequest, wait_s: float) -> None:
-        """Send a request. Its reply is taken within ``wait_s``."""
+        """Sends a request. Its reply is accepted within ``wait_s``."""
         if len(self._waiting) >= WAITING_MAX or not self._breakers.admits(to):
             self.counters["refused"] += 1
             return
@@ -154,16 +154,16 @@ class Outbox:
             self.counters["refused"] += 1
 
     def refuse(self, to: NodeId, number: str, request: TransportRequest, reason: str) -> None:
-        """A request cannot be handled."""
+        """Refuses a request that cannot be handled."""
         if not isinstance(request, Commit):
             self.reply(to, number, refused(request, reason))
 
     def arrived_at(self, sender: NodeId, number: str) -> float:
-        """When a request came that is not answered yet; now, if it is not known."""
+        """Returns when an unanswered request arrived, or the current time if that is not known."""
         return self._owed.get((sender, number)) or self._clock.now()
 
     def reply(self, to: NodeId, number: str, message: TransportReply) -> None:
-        """M1: what the reply promises is durable."""
+        """Sends a reply. Whatever it promises must already be durable (M1)."""
         if self._owed.pop((to, number), None) is not None:
             self._put(self._replies, to, TaggedMessage(number, message))
         if not self._owed:
@@ -176,7 +176,7 @@ class Outbox:
         boxes.setdefault(to, []).append(tagged)
 
     def _empty(self) -> None:
-        """M2. M4: this calls no replica. A peer that cannot be reached is reported in the next turn."""
+        """Flushes all queues (M2). It calls no replica: an unreachable peer is reported in the next iteration (M4)."""
         requests, self._requests = self._requests, {}
         replies, self._replies = self._replies, {}
         for boxes in (requests, replies):
@@ -189,7 +189,7 @@ class Outbox:
     # ------------------------------------------------------------ receiving
 
     def deliver(self, sender: NodeId, messages: Sequence[TaggedMessage]) -> None:
-        """M3: each message alone. A broken replica does not keep the others from theirs."""
+        """Delivers each message separately, so that one broken replica does not block the others (M3)."""
         for tagged in messages:
             try:
                 self._deliver(sender, tagged)
@@ -222,7 +222,7 @@ class Outbox:
             raise
 
     def _on_reply(self, sender: NodeId, number: str, message: TransportReply) -> None:
-        """M6: taken only for a request that still waits, and only from the peer and for the repository that it was about."""
+        """Accepts a reply only if its request is still pending, and the peer and repository match (M6)."""
         request = self._waiting.get(number)
         if request is None:
             self.counters["late"] += 1
@@ -241,7 +241,7 @@ class Outbox:
     # ------------------------------------------------------------ silence
 
     def undeliverable(self, to: NodeId, reason: str, after_s: float = 0.0) -> None:
-        """Other messages to that peer may have arrived, so requests go on waiting for their replies."""
+        """Records a delivery failure. Requests keep waiting, because other messages to that peer may have arrived."""
         self._failed(to, reason, self._clock.now() - after_s)
         for request in self._waiting.values():
             if request.to == to and not request.failed:
@@ -254,7 +254,7 @@ class Outbox:
             self._timer = asyncio.get_running_loop().call_later(POLL_S, self._look)
 
     def _look(self) -> None:
-        """Doubt peers that are silent while a reply is due, and give up what is overdue."""
+        """Pings peers that are silent while a reply is due, and abandons overdue requests."""
         self._timer, now = None, self._clock.now()
         for number, request in list(self._waiting.items()):
             if now >= request.deadline_at:

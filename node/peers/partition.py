@@ -1,11 +1,11 @@
 """A partition for drills: for a while this node exchanges nothing with its peers, but stays up and serves clients.
 
-For staging only, and only if the setting ``drills`` allows it (``api/rest/drills.py`` is the switch). Messages are lost at a
-gate in both directions. Questions wait there, like packets on a cut line: one that is not over within its own time limit gets
-no answer, and what still waits when the gate opens continues, late. The gate opens by itself after ``ISOLATION_S_MAX`` at most,
-even if the client that closed it is gone.
+For staging only, and only if the setting ``drills`` allows it (``api/rest/drills.py`` is the switch). A gate drops messages in
+both directions. Queries wait at the gate, like packets on a cut link: one that exceeds its own time limit gets no answer, and
+those still waiting when the gate opens continue, late. The gate opens by itself after ``ISOLATION_S_MAX`` at most, even if the
+client that closed it is gone.
 
-Broker and clients stay reachable: only the line between the nodes is cut.
+The broker and clients stay reachable: only the link between the nodes is cut.
 """
 
 import asyncio
@@ -73,7 +73,7 @@ class Isolation:
 
 
 class GatedTransport:
-    """``ports.Transport`` behind the gate."""
+    """Implements ``ports.Transport``: drops messages while the gate is closed."""
 
     def __init__(self, inner: Transport, gate: Isolation) -> None:
         self.name = inner.name
@@ -106,7 +106,7 @@ class GatedTransport:
 
 
 class _GatedMailbox:
-    """``ports.Mailbox`` behind the gate."""
+    """Implements ``ports.Mailbox``: drops incoming messages while the gate is closed."""
 
     def __init__(self, inner: Mailbox, gate: Isolation) -> None:
         self._inner = inner
@@ -121,7 +121,7 @@ class _GatedMailbox:
 
 
 class GatedPeers:
-    """``ports.Direct`` behind the gate."""
+    """Implements ``ports.Direct``: holds outgoing requests and their answers while the gate is closed."""
 
     def __init__(self, inner: Direct, gate: Isolation) -> None:
         self._inner = inner
@@ -162,7 +162,7 @@ class GatedPeers:
 
 
 class GatedEndpoint:
-    """``ports.DirectEndpoint`` behind the gate."""
+    """Implements ``ports.DirectEndpoint``: holds incoming requests and their answers while the gate is closed."""
 
     def __init__(self, inner: DirectEndpoint, gate: Isolation) -> None:
         self._inner = inner

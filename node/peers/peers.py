@@ -1,11 +1,11 @@
-"""The other nodes, as one object: how to ask them, which are worth waiting for, and whose answers count.
+"""The other nodes, as one object: how to query them, which are worth waiting for, and whose answers count.
 
-Every question of this node to another one is asked here, and every request of the protocol is sent by ``mail``. So the circuit
-breakers and the retry budget count all of them. A question that a breaker does not admit fails at once, as if the connection
-had been refused. Kinds that are not ``GUARDED`` always pass: heartbeats, which notice recovery, and what a node needs before it
-may answer anything else.
+Every query from this node to another goes through here, and every protocol request through ``outbox``. So the circuit breakers
+and the retry budget count all of them. A query that a breaker does not admit fails at once, as if the connection had been
+refused. Kinds that are not ``GUARDED`` always pass: heartbeats, which detect recovery, and what a node needs before it may
+answer anything else.
 
-Two sets say which nodes to leave out. The vote of a ``suspected`` node is not waited for; a ``silent`` node is not asked.
+Two sets define which nodes to skip. The vote of a ``suspected`` node is not waited for; a ``silent`` node is not queried.
 """
 
 import asyncio
@@ -173,22 +173,22 @@ class Peers:
 
     @property
     def silent(self) -> frozenset[NodeId]:
-        """Peers that are not worth asking. A peer that lost its broker still answers questions."""
+        """The peers that are not worth querying. A peer that lost its broker still answers queries."""
         return self.heartbeats.unanswering | self._breakers.open
 
     @property
     def late(self) -> frozenset[NodeId]:
-        """Silent peers that do answer, but slowly: worth asking if the others do not answer either."""
+        """The ``silent`` peers that do answer, but slowly. They are worth querying if the others do not answer either."""
         return self._breakers.open & self._breakers.late - self.heartbeats.unanswering
 
     @property
     def without_home_s(self) -> float:
-        """For how long this node has heard no majority of the home region."""
+        """How long this node has had no contact with a majority of the home region."""
         members = self.nodes.members_of(self.nodes.home)
         return self.heartbeats.unheard_s(len(members) // 2 + (self._config.me not in members), members)
 
     def doubt(self, node: NodeId) -> None:
-        """A request to ``node`` failed: ask it now whether it is alive."""
+        """Pings ``node`` now, for example because a request to it failed."""
         self.heartbeats.doubt(node)
 
     def may_repeat(self) -> bool:
@@ -196,7 +196,7 @@ class Peers:
         return self._budget.take()
 
     def states(self) -> tuple[PeerState, ...]:
-        """For /health. A peer with good heartbeats may still not be waited for."""
+        """Returns the peers' states for /health. A peer with good heartbeats may still not be waited for."""
         return tuple(
             replace(peer, state="suspected", reason=self._breakers.reason(peer.node))
             if peer.node in self._breakers.open and peer.state == "alive"
@@ -239,7 +239,7 @@ class Peers:
                 was_up = up
             await self.transport.turned()
 
-    # ------------------------------------------------------------ how to ask them
+    # ------------------------------------------------------------ querying peers
 
     @overload
     async def ask(self, to: NodeId, message: Ping, *, timeout_s: float) -> Pong: ...
@@ -270,7 +270,7 @@ class Peers:
     @overload
     async def ask(self, to: NodeId, message: DirectRequest, *, timeout_s: float) -> DirectReply: ...
     async def ask(self, to: NodeId, message: DirectRequest, *, timeout_s: float) -> DirectReply:
-        """Ask a question, over direct HTTP. An answer of another kind is no answer (``broker/kinds.py``)."""
+        """Sends a query over direct HTTP. A reply of the wrong kind counts as no answer (``broker/kinds.py``)."""
         if isinstance(message, GUARDED):
             self._check(to)
         ping = isinstance(message, Ping)
@@ -295,7 +295,7 @@ class Peers:
         except StorageError as error:
             if not self.identity.founders:
                 return f"the cluster ID cannot be stored: {error}"
-            same = True  # only founders that it did not know yet were to be added
+            same = True  # the failed write would only have added further founders
         # Earlier releases rejoin before they know their cluster.
         self.epochs.set_admitted(peer, heartbeat.life, same and (bool(founders) or heartbeat.levels.supported < IDENTITY_LEVEL))
         if not same:
@@ -326,7 +326,7 @@ class Peers:
 
     @contextmanager
     def _watched(self, to: NodeId, *, quick: bool, ping: bool) -> Iterator[None]:
-        """Watch one question."""
+        """Reports the duration and result of one query to the circuit breakers."""
         breakers, began_at = self._breakers, self._clock.now()
         slow = repeating(SLOW_S, lambda: breakers.slow(to, began_at, self._clock.now())) if quick else None
         if not ping:

@@ -1,9 +1,9 @@
 """The retry budget: at most a tenth of this node's requests to its peers may be retries, and a few per second always.
 
-If every failure causes another request, a storm feeds itself. So each retry takes a token first, or waits for its next occasion
-if there is none. Each first request earns a tenth of a token. The floor lets a quiet node, whose few requests earn nothing,
-still retry what it must. A refused retry loses nothing: to the protocol it is one more lost message, and a timer brings the
-next occasion.
+If every failure causes another request, a retry storm sustains itself. So each retry first takes a token, or is postponed if
+there is none. Each first request earns a tenth of a token. The floor lets a quiet node, whose few requests earn almost nothing,
+still retry what it must. A refused retry loses nothing: to the protocol it is one more lost message, and a timer triggers the
+next attempt.
 """
 
 from node.ports.system import Clock
@@ -28,7 +28,7 @@ class RetryBudget:
         return f"<RetryBudget {self._tokens:.1f} tokens, {self.taken} taken, {self.refused} refused>"
 
     def earn(self) -> None:
-        """A request is made for the first time, or counts as such."""
+        """Credits the budget for a request that is not a retry."""
         self._tokens = min(TOKENS_MAX, self._tokens + RATIO)
 
     def take(self) -> bool:

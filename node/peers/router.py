@@ -31,7 +31,7 @@ COPY_S = 1.0
 """A silent broker gets copies of all requests for this long, and then one envelope per ``COPY_S``: it delivers its whole
 backlog when it wakes up."""
 TRACKED_MAX = 4096
-"""Unanswered requests of one peer whose path is remembered. The reply to an older one takes the default path."""
+"""The most unanswered requests of one peer whose path is remembered. The reply to an older one takes the default path."""
 
 _BROKER, _HTTP = 1, 2
 """Paths, as bits."""
@@ -173,7 +173,7 @@ class Router:
                     self._divert(peer, route)
 
     def forget(self, to: NodeId, number: str) -> None:
-        """The deadline of a request has passed."""
+        """Forgets a request whose deadline has passed."""
         if to in self._routes:
             self._routes[to].in_flight.pop(number, None)
 
@@ -187,7 +187,7 @@ class Router:
             self._mailbox.undeliverable(peer, str(error))
 
     def _returned(self, to: NodeId, reason: str, after_s: float) -> None:
-        """The broker has no queue for that peer."""
+        """Handles messages that the broker returned because it has no queue for that peer."""
         if (route := self._routes.get(to)) is not None and route.accepts_http:
             self._divert(to, route)
         else:

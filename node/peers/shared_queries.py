@@ -1,7 +1,7 @@
-"""M7: reads that want to ask one peer at the same time share a request.
+"""Lets reads that query one peer at the same time share a request (M7).
 
-A query goes out at once if none is under way. Otherwise it waits for company until one ends, for ``GATHER_S`` at most. Queries
-about the same repository become one message. Nobody joins a group that is on its way: its answer may be older than the read.
+A query is sent at once if none is in flight. Otherwise it is batched until one ends, for ``GATHER_S`` at most. Queries about
+the same repository become one message. No read joins a group that was already sent: its answer may be older than the read.
 The circuit breakers count a group as one request.
 """
 
@@ -25,7 +25,7 @@ class _Group:
         self.closed = asyncio.Event()
         self.answers: asyncio.Task[Answers]
         self.again: dict[Query, asyncio.Task[DirectReply]] = {}
-        """Queries that the peer left out. Each is asked again once, however many reads wait for it."""
+        """The queries that the peer left out. Each is repeated once, however many reads wait for it."""
 
 
 class SharedQueries:
@@ -37,11 +37,11 @@ class SharedQueries:
         self._timeout_s = timeout_s
         self._under_way = 0
         self._group: _Group | None = None
-        """The newest."""
+        """The newest group."""
         self._tasks: set[asyncio.Task[Any]] = set()
 
     async def ask(self, query: Query) -> DirectReply:
-        """A query that the peer leaves out of a shared answer is asked again alone, in what is left of its time."""
+        """Queries the peer. A query that is left out of a shared answer is repeated alone, in the rest of its time."""
         if not self._under_way:
             return await self._ask_alone(query, self._timeout_s)
         loop = asyncio.get_running_loop()
@@ -92,7 +92,7 @@ class SharedQueries:
     def _forget(self, task: asyncio.Task[Any]) -> None:
         self._tasks.discard(task)
         if not task.cancelled():
-            task.exception()  # it is for the readers, who may all have left
+            task.exception()  # mark it as retrieved: all readers may have left
 
     def _ended(self) -> None:
         self._under_way -= 1
@@ -101,7 +101,7 @@ class SharedQueries:
 
 
 async def _result(request: asyncio.Task[T]) -> T:
-    """A read that is cancelled leaves the request to the others."""
+    """Awaits a shared request. Cancelling one read does not cancel the request for the others."""
     await asyncio.wait([request])
     if request.cancelled():
         raise PeerUnreachable("this node is stopping")

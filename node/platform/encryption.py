@@ -1,6 +1,6 @@
-"""Whether a folder lies on an encrypted disk: below LUKS or another dm-crypt, or in a folder of fscrypt.
+"""Detects whether a folder is encrypted at rest: by LUKS or another dm-crypt device, or by fscrypt.
 
-A drive that encrypts by itself, a cloud's volume and ZFS do not show it.
+Self-encrypting drives, encrypted cloud volumes and ZFS encryption cannot be detected.
 """
 
 import fcntl
@@ -15,7 +15,7 @@ FS_ENCRYPT_FL = 0x800
 
 
 def encrypted(folder: Path, devices: Path = DEVICES) -> bool | None:
-    """``None``: this machine does not show on which disk the folder lies, as for tmpfs, btrfs, or in a container."""
+    """Returns ``None`` if the folder's device cannot be determined, as for tmpfs, btrfs, or in a container."""
     if _by_fscrypt(folder):
         return True
     number = folder.stat().st_dev
@@ -24,7 +24,7 @@ def encrypted(folder: Path, devices: Path = DEVICES) -> bool | None:
 
 
 def _is_crypt(device: Path) -> bool:
-    """Itself, or all that it is made of: LVM and RAID lie above encrypted disks as often as below them."""
+    """Whether the device or all its underlying devices are encrypted. LVM and RAID can be above or below dm-crypt."""
     with suppress(FileNotFoundError):
         if (device / "dm" / "uuid").read_text().startswith("CRYPT-"):
             return True

@@ -1,7 +1,7 @@
-"""How busy this machine is, and what its operator has set up on it: sampled in a thread, read without waiting.
+"""Samples this machine's load and setup in a thread, so that callers can read them without waiting.
 
-psutil reads ``/proc``; that is quick, but it is a file system, and the event loop waits for no file system. So a sample is
-taken every ``INTERVAL_S`` by a worker thread, and callers get the last one, with the time at which it was taken.
+psutil reads ``/proc``. That is quick, but the event loop must never wait for a file system. So a worker thread takes a sample
+every ``INTERVAL_S``, and callers get the last one, with the time at which it was taken.
 """
 
 import asyncio
@@ -24,7 +24,7 @@ INTERVAL_S = 5.0
 
 @dataclass(frozen=True, slots=True)
 class Sample:
-    """Whole machine, 0 to 100."""
+    """One sample. The percentages are for the whole machine, from 0 to 100."""
 
     cpu_percent: float
     memory_percent: float
@@ -32,7 +32,7 @@ class Sample:
     encrypted: bool | None = None
     """Whether ``data_dir`` lies on an encrypted disk; ``None`` if that cannot be determined."""
     pre_receive: str = ""
-    """What validates pushes: the SHA-256 of that program, or why it cannot be read. Empty: there is none."""
+    """The SHA-256 of the program that validates pushes, or why it cannot be read. Empty if there is no such program."""
 
 
 class Sampler:
@@ -66,7 +66,7 @@ class Sampler:
 
 
 def take(config: Config) -> Sample:
-    """One sample. CPU is the mean since the sample before; the very first one of a process is 0."""
+    """Takes one sample. CPU usage is the mean since the previous sample, and 0 in a process's first one."""
     return Sample(
         cpu_percent=min(100.0, max(0.0, psutil.cpu_percent(interval=None))),
         memory_percent=psutil.virtual_memory().percent,
@@ -79,7 +79,7 @@ def take(config: Config) -> Sample:
 def _encrypted(data: Path) -> bool | None:
     try:
         return encrypted(data)
-    except OSError:  # it is gone; the node says so elsewhere
+    except OSError:  # the folder is gone, which the node reports elsewhere
         return None
 
 
@@ -93,6 +93,6 @@ def _fingerprint(program: Path) -> str:
 
 @lru_cache(maxsize=1)
 def _sha256(program: Path, *_version: int) -> str:
-    """Read again only if the file has changed."""
+    """Hashes the program. The result is cached until the file changes."""
     with program.open("rb") as file:
         return hashlib.file_digest(file, "sha256").hexdigest()

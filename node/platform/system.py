@@ -1,4 +1,4 @@
-"""The real clock and the real chance behind ``ports.Clock`` and ``ports.Entropy``."""
+"""Implements ``ports.Clock`` and ``ports.Entropy`` with the system's clock and randomness."""
 
 import secrets
 import time
@@ -9,7 +9,6 @@ from node.protocol.ids import TxnId
 from node.protocol.staleness import Instant
 
 VERSION = __version__
-"""Of this program."""
 
 TCP_NOTSENT_LOWAT = 25
 """Linux's value. A Python that was built with old kernel headers, such as conda-forge's, lacks the name."""

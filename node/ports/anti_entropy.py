@@ -1,6 +1,6 @@
 """What the journal keeps so that a node compares itself with its peers at a cost that does not grow with idle repositories.
 
-All of it can be made again. It lies in the journal so that it is never newer than the changes that it stands for.
+All of it can be rebuilt. It is stored in the journal so that it is never newer than the changes that it summarizes.
 """
 
 from collections.abc import Mapping, Sequence
@@ -23,15 +23,15 @@ class Followed(Protocol):
     """How far the journal of each peer was read. Every method may raise ``StorageError``."""
 
     async def bookmark(self, peer: NodeId) -> Bookmark:
-        """The last one that was kept; an empty one if there is none, or if it is damaged."""
+        """Returns the last saved bookmark, or an empty one if there is none or it is damaged."""
         ...
 
     async def keep(self, peer: NodeId, bookmark: Bookmark) -> None:
-        """Durable on return, and not before the commits that are queued."""
+        """Saves a bookmark. It is durable on return, and is not written before the queued commits."""
         ...
 
     async def lacking(self, summaries: Sequence[Summary]) -> Sequence[Summary]:
-        """Those whose position this journal has neither reached nor passed. One question for a page."""
+        """Returns the summaries whose position this journal has not reached. One query covers a whole page."""
         ...
 
 
@@ -42,16 +42,16 @@ class Tree(Protocol):
     """Whether there is one tree for each peer instead, over the repositories that both vote on. ``peer`` selects it."""
 
     async def roots(self) -> Mapping[str, str]:
-        """Of the peers' trees."""
+        """Returns the root of each peer's tree."""
         ...
 
     async def grow(self, limit: int) -> str | None:
-        """Add at most ``limit`` repositories that have changed. Returns the root if that were all. After a rejoin, and after
-        damage to the tree, it begins again from nothing."""
+        """Adds at most ``limit`` changed repositories, and returns the root if none remain. After a rejoin, or damage to the
+        tree, it rebuilds from scratch."""
         ...
 
     async def subtrees(self, prefixes: Sequence[str], peer: str = "") -> Sequence[Subtree]:
-        """Answers for a peer. Raises ``StorageError`` if the tree is damaged there."""
+        """Returns the subtrees that a peer requested. Raises ``StorageError`` if the tree is damaged there."""
         ...
 
     async def compare(self, theirs: Sequence[Subtree], peer: str = "") -> Sequence[tuple[list[str], list[Difference]]]:

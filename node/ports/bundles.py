@@ -1,4 +1,4 @@
-"""Bundles of often cloned repositories, for caches. Nothing here checks rights: the caller has."""
+"""Bundles of frequently cloned repositories, for caches. Nothing here checks rights; the caller must do so."""
 
 from collections.abc import AsyncGenerator
 from typing import Protocol
@@ -8,7 +8,7 @@ from node.protocol.ids import NodeId, RepoId
 
 
 class Bundle(Protocol):
-    """Its bytes never change."""
+    """A bundle file, whose bytes never change."""
 
     @property
     def sha256(self) -> str: ...
@@ -17,7 +17,7 @@ class Bundle(Protocol):
     def size_bytes(self) -> int: ...
 
     def read(self, first: int, end: int) -> AsyncGenerator[bytes | Stored, None]:
-        """Raises ``StorageError``, also as soon as the bundle has been dropped."""
+        """Streams a range of bytes. Raises ``StorageError``, including as soon as the bundle has been dropped."""
         ...
 
 
@@ -25,7 +25,7 @@ class Bundles(Protocol):
     """Returns only a bundle whose objects the repository's refs all reach. Checking that may raise ``NodeError``."""
 
     def keeper_tag(self, repository: RepoId) -> str:
-        """Stands for this node in an address. Anonymous clients are not told the names of nodes."""
+        """Returns the tag that identifies this node in a URL. Anonymous clients do not learn the names of nodes."""
         ...
 
     def keeper(self, repository: RepoId, tag: str) -> NodeId | None:

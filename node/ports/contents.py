@@ -1,4 +1,4 @@
-"""What pages need of a node besides its reads. Nothing here checks rights: the caller has."""
+"""What the web UI needs from a node besides its reads. Nothing here checks rights; the caller must do so."""
 
 from collections.abc import AsyncGenerator
 from dataclasses import dataclass
@@ -17,13 +17,13 @@ class Folder:
 
     path: Path
     copy: tuple[int, ...]
-    """Changes when it is deleted, repaired or swept: what was read before may be wrong, or gone."""
+    """Changes when the repository is deleted, repaired or swept, because earlier reads may then be wrong or gone."""
 
 
 class Contents(Protocol):
     @property
     def alone_s(self) -> float:
-        """For how long no majority has answered this node."""
+        """How long this node has gone without an answer from a majority."""
         ...
 
     def latest(self) -> AsyncGenerator[Changed, None]:
@@ -31,19 +31,19 @@ class Contents(Protocol):
         ...
 
     async def folder(self, register: Register) -> Folder:
-        """Returns when git finds this value there, or a later one. Raises ``ReadRefused``."""
+        """Returns the folder once git can read this value, or a later one, in it. Raises ``ReadRefused``."""
         ...
 
     async def check(self, register: Register) -> None:
-        """Raises ``RepositoryAbsent`` if the repository was deleted since: what git has read may be another one's."""
+        """Raises ``RepositoryAbsent`` if the repository has since been deleted: git may have read another one's data."""
         ...
 
     def doubt(self, register: Register, sign: str) -> None:
-        """Git could not read the folder. The node looks for damage."""
+        """Reports that git could not read the folder, so that the node checks for damage."""
         ...
 
     def export(
         self, register: Register, export: Export | RemoteArchive, *, client: str = ""
     ) -> AsyncGenerator[bytes | Stored, None]:
-        """In a fetch's turn, as fast as it is read. Raises, while it is read, what ``Service.upload_pack`` does."""
+        """Streams an export with back-pressure, queued like a fetch. Reading it raises what ``Service.upload_pack`` does."""
         ...

@@ -12,12 +12,12 @@ from node.protocol.quorum import VoterSet
 
 
 class Epochs(Protocol):
-    """R4: the epoch and the member record of a journal, and the epochs of other nodes that it knows. Writes are durable when
-    the call returns; the attributes show durable values only."""
+    """Stores a journal's epoch and member record, and the known epochs of other nodes (R4). Writes are durable when the call
+    returns, and the attributes show only durable values."""
 
     @property
     def epoch(self) -> JournalEpoch:
-        """Where this journal stands now."""
+        """This journal's current epoch."""
         ...
 
     @property
@@ -34,7 +34,7 @@ class Epochs(Protocol):
         ...
 
     async def found(self, founders: Sequence[str], at_ms: int) -> None:
-        """A new journal becomes a member's."""
+        """Turns a new journal into a member's journal."""
         ...
 
     async def add_founders(self, founders: Sequence[str]) -> None:
@@ -47,12 +47,12 @@ class Epochs(Protocol):
         ...
 
     async def keep_attempt(self, incarnation: int) -> None:
-        """Store the incarnation that this attempt will ask for: the next attempt asks for a higher one."""
+        """Stores the incarnation that this attempt will request, so that the next attempt requests a higher one."""
         ...
 
     async def clear_rejoining(self, incarnation: int, incarnations: Incarnations, at_ms: int) -> None:
-        """Everything is learned again: this is a member's journal from now on, in that incarnation. It knows the incarnations
-        of other nodes that its sources know."""
+        """Ends a rejoin: from now on this is a member's journal, in that incarnation. It also stores the incarnations of other
+        nodes that its sources know."""
         ...
 
     async def forget(self, repository: RepoId) -> None:
@@ -60,27 +60,27 @@ class Epochs(Protocol):
         ...
 
     async def enrol(self, node: NodeId, incarnation: int, epoch: str) -> Enrolment:
-        """Store a newer incarnation of ``node``. If the same epoch asks for the same one again, it is granted again."""
+        """Stores a newer incarnation of ``node``. If the same epoch requests the same one again, it is granted again."""
         ...
 
     async def keep_seen(self, seen: Mapping[NodeId, JournalEpoch]) -> None: ...
 
     async def records(self, after: str, limit: int, members: VoterSet) -> tuple[Sequence[HeldRecord], bool]:
-        """(a page of acceptor records, sorted by repository, also those with only a promise; whether there are more).
+        """Returns a page of acceptor records by repository, including those with only a promise, and whether there are more.
         ``members`` are the voters of a register that was never created."""
         ...
 
     async def records_of(self, repositories: Sequence[RepoId], members: VoterSet) -> Mapping[RepoId, HeldRecord | None]:
-        """``None``: there is no row. Records that are damaged, or do not fit into one page, are left out."""
+        """Returns the records, with ``None`` where there is no row. Those that are damaged or exceed one page are left out."""
         ...
 
     @property
     def unrestored(self) -> Collection[RepoId]:
-        """P6: a live view of the repositories whose records may lack what this node had promised."""
+        """A live view of the repositories whose records may lack what this node had promised (P6)."""
         ...
 
     async def set_unrestored(self, repositories: Collection[RepoId]) -> None:
-        """Only at level 2, and while the mark stands."""
+        """Records the repositories to restore. It is allowed only at level 2, while the rejoin mark is set."""
         ...
 
     async def mark_restored(self, repository: RepoId) -> None: ...
@@ -88,16 +88,16 @@ class Epochs(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class Origin:
-    """What an envelope says of its sender. Read when the envelope is sealed, so it covers everything that its messages say."""
+    """The sender's state in an envelope. It is read when the envelope is sealed, so it covers all enclosed messages."""
 
     epoch: JournalEpoch
-    """Where the sender's journal stands."""
+    """The epoch of the sender's journal."""
     incarnations: Incarnations = ()
     """Newer incarnations of other nodes that it has granted."""
 
 
 class Origins(Protocol):
-    """R4 for every envelope: says from which epoch this node speaks, and decides whether a sender's words count."""
+    """Supplies this node's epoch for every envelope, and decides whether a sender's messages count (R4)."""
 
     @property
     def own(self) -> Origin: ...
@@ -107,9 +107,9 @@ class Origins(Protocol):
         ...
 
     def counts(self, node: NodeId, origin: Origin) -> bool:
-        """Remember where ``node`` stands and what it knows. False if a newer epoch of it was seen."""
+        """Records the epoch and granted incarnations of ``node``. Returns false if a newer epoch of it was seen."""
         ...
 
     def next_id(self) -> str:
-        """For a request: no other one of this node has it, not even from before a restart."""
+        """Returns a request id that is unique for this node, even across restarts."""
         ...

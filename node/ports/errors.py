@@ -19,7 +19,7 @@ NodeError
 │       ├── PermissionDenied    a file has the wrong owner or mode
 │       └── WrongKind           the disk works, but a folder is where a file should be, or the other way round
 ├── PackRefused                 the client's objects, in git's own words
-├── FileRefused                 bytes that are not the large file that they are said to be
+├── FileRefused                 bytes that do not match the large file's checksum
 │   └── FileTooLarge            or a limit of large files is reached
 ├── PreReceiveBroke             the operator's program did not validate a push
 ├── FetchBroke                  git could not answer a fetch
@@ -44,7 +44,7 @@ from node.protocol.quorum import VoterSet
 
 
 class NodeError(Exception):
-    """Base of all; messages are short lower-case facts."""
+    """The base class of all node errors. Messages are short lower-case facts."""
 
 
 class TransportError(NodeError):
@@ -60,7 +60,7 @@ class NoAnswer(TransportError):
 
 
 class StorageError(NodeError):
-    """This node's disk or journal."""
+    """This node's disk or journal caused an error."""
 
 
 class DataDirectoryInUse(StorageError):
@@ -89,7 +89,7 @@ class DamagedPart(Enum):
     """The damaged part of a journal; it decides how to repair it."""
 
     RECORD = "record"
-    """An acceptor record: this node no longer knows what it promised or voted for. Amnesia (R4)."""
+    """An acceptor record. This node no longer knows what it promised or voted for, so it must rejoin (R4)."""
     VALUE = "value"
     """A register's name, HEAD, voters, last deletion or marks: rebuilt from history."""
     REFS = "refs"
@@ -97,15 +97,15 @@ class DamagedPart(Enum):
     HISTORY = "history"
     """A committed change: downloaded again from a peer, verified by the digest chain."""
     CERTIFICATE = "certificate"
-    """Downloaded again from a peer, verified by its signatures."""
+    """A certificate: downloaded again from a peer, verified by its signatures."""
     PACK = "pack"
     """A small pack: taken from the repository, or downloaded again, verified by its checksum."""
     INDEX = "index"
     """The index of transactions and needed packs: rebuilt from history and the acceptor record."""
     TRANSACTION = "transaction"
-    """A record for people: dropped; history has its outcome."""
+    """An informational transaction record: dropped, since history has its outcome."""
     DATABASE = "database"
-    """SQLite cannot read its pages: nothing in it can be trusted. Amnesia (R4)."""
+    """SQLite cannot read its pages. Nothing in the journal can be trusted, so the node must rejoin (R4)."""
 
 
 class JournalDamaged(JournalRefused):
@@ -143,8 +143,8 @@ class PermissionDenied(DiskRefused):
 
 
 class WrongKind(DiskRefused):
-    """A folder, file or symbolic link is where something else should be, or it is gone. Another program did that; nothing that
-    was synced is lost by it."""
+    """A folder, file or symbolic link is where something else should be, or it is gone. Another program caused that, and no
+    synced data is lost by it."""
 
 
 class PackRefused(NodeError):
@@ -181,11 +181,11 @@ class FetchBroke(NodeError):
     def __init__(self, said: str, answer: bytes = b"") -> None:
         super().__init__(said)
         self.answer = answer
-        """Git's whole answer, if it tells the client why and no part of it has been passed on."""
+        """Git's whole response, if it explains the failure to the client and no part of it has been sent yet."""
 
 
 class FetchRefused(FetchBroke):
-    """git found the request wrong: an object that is not there, or ``--shallow-since`` a day after the last commit."""
+    """git rejected the request, for a missing object or a ``--shallow-since`` date after the last commit."""
 
 
 class Busy(NodeError):
@@ -200,11 +200,11 @@ class ShortOfMemory(Busy):
 
 
 class TooSlow(Busy):
-    """A client read its answer so slowly that its turn went to another one."""
+    """A client read its response so slowly that its slot went to another client."""
 
 
 class AccessRefused(NodeError):
-    """The caller may not do this, or this node cannot tell. ``decision`` has what the caller may be told."""
+    """The caller may not do this, or this node cannot determine that. ``decision`` holds what the caller may see."""
 
     def __init__(self, decision: Decision) -> None:
         super().__init__(decision.reason)
@@ -212,7 +212,7 @@ class AccessRefused(NodeError):
 
 
 class ReadRefused(NodeError):
-    """One repository cannot be read. ``position``: what this node has applied of it; ``None`` if unknown."""
+    """A repository cannot be read. ``position`` is what this node has applied of it, or ``None`` if unknown."""
 
     def __init__(self, message: str, position: Position | None = None) -> None:
         super().__init__(message)
@@ -229,7 +229,7 @@ class ReadUnavailable(ReadRefused):
 
 
 class HistorySkipped(ReadUnavailable):
-    """K10: this node took a snapshot, and does not have that part of history yet."""
+    """This node took a snapshot, and does not have that part of history yet (K10)."""
 
     def __init__(self, repository: RepoId, version: int) -> None:
         lacks = f"this node lacks version {version} of {repository}, and downloads it if another node has it"
@@ -249,7 +249,7 @@ class NotAVoter(ReadUnavailable):
 
 
 class NotAMember(ReadUnavailable):
-    """R4: this node is new, starting, rejoining or stopped: it answers nothing for any repository, not even old data."""
+    """This node is new, starting, rejoining or stopped, so it serves no repository, not even old data (R4)."""
 
 
 class RejoinRefused(NodeError):

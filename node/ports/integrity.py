@@ -17,12 +17,12 @@ class NamedFiles(NamedTuple):
 
     listed: set[LargeFile]
     accepted: set[LargeFile]
-    """Of changes in doubt."""
+    """The files of changes in doubt."""
 
 
 class JournalIntegrity(Protocol):
-    """How the scrub and repairs access the journal's rows. Reads look at the disk, not at what is in memory. Writes are durable
-    when the call returns, and never touch an acceptor record."""
+    """The scrub's and repairs' access to the journal's rows. Reads go to the disk, not to memory. Writes are durable when the
+    call returns, and never touch an acceptor record."""
 
     @property
     def untouched(self) -> bool:
@@ -34,7 +34,7 @@ class JournalIntegrity(Protocol):
         ...
 
     async def marked(self, limit: int) -> Sequence[RepoId]:
-        """K3: repositories that have a mark, the last changed first."""
+        """Returns the repositories that have a garbage collection mark (K3), most recently changed first."""
         ...
 
     async def file_prefixes(self) -> set[str]:
@@ -42,7 +42,7 @@ class JournalIntegrity(Protocol):
         ...
 
     async def named_files(self, prefix: str) -> NamedFiles:
-        """Those whose names begin so, at one moment."""
+        """Returns the large files whose names have this prefix, read at a single moment."""
         ...
 
     async def aside(self, cause: Cause | None = None) -> Sequence[RepoId]:
@@ -54,23 +54,23 @@ class JournalIntegrity(Protocol):
         ...
 
     async def verify(self, repository: RepoId, since: int) -> tuple[Sequence[JournalDamaged], int | None]:
-        """(its damaged rows, the version to continue after). Begin with ``since`` 0; ``None`` is the end."""
+        """Returns the damaged rows, and the version to continue after. Start with ``since`` 0; ``None`` marks the end."""
         ...
 
     async def verify_database(self, rest_s: float) -> str:
-        """SQLite's check of the whole file, with pauses of ``rest_s``. Returns empty, or the first problem."""
+        """Runs SQLite's check of the whole file, with pauses of ``rest_s``. Returns the first problem, or an empty string."""
         ...
 
     async def compressible(self, after: str, limit: int) -> Sequence[RepoId]:
-        """K7: repositories after ``after`` with enough plain history for ``compress``, whatever its age; sorted."""
+        """Returns the sorted repositories after ``after`` with enough uncompressed history, of any age, for a block (K7)."""
         ...
 
     async def compress(self, repository: RepoId, before_ms: int) -> int | None:
-        """K7: compress one block of changes from before that time. Returns the bytes saved, or ``None`` if it made no block."""
+        """Compresses one block of changes from before that time (K7). Returns the bytes saved, or ``None`` if it made none."""
         ...
 
     async def erase_deleted(self) -> bool:
-        """K3: afterwards no file has the small packs of changes that are marked as synced. False: try again later."""
+        """Erases the small packs of synced changes from all journal files (K3). Returns false if it must be retried later."""
         ...
 
     async def reindex(self) -> None:
@@ -78,9 +78,9 @@ class JournalIntegrity(Protocol):
         ...
 
     async def rebuild(self) -> None:
-        """Rewrite the whole file, with no other access meanwhile. Only while the mark of a rejoining node stands, because rows
-        may be missing afterwards. Raises ``StorageError`` if that fails or leaves damage. The journal has then failed, and the
-        next start puts the file aside."""
+        """Rewrites the whole file, with no other access meanwhile. It is allowed only while the rejoin mark is set, because
+        rows may be missing afterwards. Raises ``StorageError`` if that fails or leaves damage. The journal has then failed, and
+        the next start moves the file aside."""
         ...
 
     async def repair_history(self, entry: HistoryEntry) -> None:

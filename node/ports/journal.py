@@ -22,7 +22,7 @@ from node.protocol.set_aside import SetAside
 
 
 class Changed(NamedTuple):
-    """When a repository last changed. ``sequence`` is its place in this journal."""
+    """When a repository last changed. ``sequence`` is that change's sequence number in this journal."""
 
     sequence: int
     repository: RepoId
@@ -72,7 +72,7 @@ class Loaded:
     synced: int = 0
     """Version up to which the repository is known to be on stable storage."""
     departure: Moved | None = None
-    """P7: where the repository was when this node deleted its copy. The register is then at version 0, with those voters."""
+    """Where the repository went when this node deleted its copy (P7). The register is then at version 0, with those voters."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -88,7 +88,7 @@ class TransactionRecord:
     actor: str
     submitted_at_ms: int
     outcome: OutcomeKind | None = None
-    """``None`` while it runs."""
+    """The outcome, or ``None`` while the transaction runs."""
     reason: str = ""
     position: Position | None = None
     ballot: str = ""
@@ -101,11 +101,11 @@ class TransactionRecord:
     """The aborted transaction that this one retries."""
     settled_at_ms: int | None = None
     settled_by: str = ""
-    """For a transaction that was in doubt: which node found or made the decision, and how."""
+    """Which node found or made the decision, and how, if the transaction was in doubt."""
 
 
 class Journal(Protocol):
-    """The truth. One writer; writes that wait at the same time share one transaction and one fsync (group commit).
+    """The source of truth. It has one writer, and concurrent writes share one transaction and one fsync (group commit).
 
     Every method may raise ``StorageError``; after a failed fsync all later writes are refused.
     """
@@ -135,8 +135,8 @@ class Journal(Protocol):
 
     @property
     def gone(self) -> str:
-        """Why this journal can never be read again (its files were removed, renamed or replaced), or empty. It has also
-        ``failed``, for good: the node continues with another journal."""
+        """Why this journal can never be read again (its files were removed, renamed or replaced), or empty. It has then also
+        ``failed`` permanently, and the node continues with another journal."""
         ...
 
     async def look(self) -> None:
@@ -151,7 +151,7 @@ class Journal(Protocol):
 
     @property
     def files_removed(self) -> Mapping[str, int]:
-        """By the first two digits of their names: how often a repository has ceased to list a large file since the start."""
+        """How often a repository has dropped a large file since startup, by the first two digits of the file's name."""
         ...
 
     @property
@@ -163,11 +163,11 @@ class Journal(Protocol):
         ...
 
     def repaired(self, damage: JournalDamaged) -> None:
-        """It is repaired, or a check did not find it."""
+        """Clears reported damage that was repaired, or that a check did not find."""
         ...
 
     async def load(self, repository: RepoId, members: VoterSet) -> Loaded:
-        """Record and value; ``members`` are the voters of a register that was never created."""
+        """Loads a repository's record and value. ``members`` are the voters of a register that was never created."""
         ...
 
     def write(
@@ -183,12 +183,12 @@ class Journal(Protocol):
         packs of an accepted change; the history row, refs and certificate of a commit. Writes are made, and their futures done,
         in the order of the calls. A write is durable when its future has a result.
 
-        ``later`` is for a commit that counts already. It waits for the next transaction (J1), outlasts a full disk (J2), and
-        is written before history is read (J3)."""
+        ``later`` is for a commit that is already in effect. It waits for the next transaction (J1), survives a full disk (J2),
+        and is written before history is read (J3)."""
         ...
 
     async def depart(self, repository: RepoId, moved: Moved) -> bool:
-        """P7: durably drop everything but ``moved``, whose voters lack this node, and a promise above all earlier sets.
+        """Durably drops everything but ``moved``, whose voters lack this node, and a promise above all earlier sets (P7).
         Returns false, and drops nothing, if the journal knows a later set. No replica may be loaded."""
         ...
 
@@ -210,7 +210,7 @@ class Journal(Protocol):
         ...
 
     async def unsynced(self) -> Sequence[tuple[RepoId, int]]:
-        """(repository, synced) of repositories that may not be durable on disk: replayed at start."""
+        """Returns (repository, synced version) for each repository that may not be durable. These are replayed at startup."""
         ...
 
     async def in_doubt(self) -> Sequence[RepoId]:
@@ -223,15 +223,15 @@ class Journal(Protocol):
         ...
 
     async def skipped(self, repository: RepoId) -> range:
-        """K10: the versions that history may lack after snapshots."""
+        """Returns the versions that history may lack after snapshots (K10)."""
         ...
 
     async def with_skipped(self, after: str, limit: int) -> Sequence[RepoId]:
-        """Repositories after ``after`` that have such versions, sorted."""
+        """Returns the sorted repositories after ``after`` that have skipped versions."""
         ...
 
     async def fill_history(self, repository: RepoId, entries: Sequence[HistoryEntry]) -> None:
-        """Store the last of the skipped changes, which the caller has proved. Nothing happens if they are the last no more."""
+        """Stores the newest skipped changes, which the caller has verified. Does nothing if they are no longer the newest."""
         ...
 
     async def find(self, txn: TxnId) -> tuple[RepoId, HistoryEntry] | None:
@@ -259,7 +259,7 @@ class Journal(Protocol):
         ...
 
     async def summaries(self, since: int, limit: int) -> tuple[int, Sequence[Summary]]:
-        """(sequence, the latest position of each repository that changed after ``since``); a bounded page."""
+        """Returns a bounded page with the position of each repository changed after ``since``, and the sequence reached."""
         ...
 
     async def changed(self, since: int, limit: int) -> tuple[int, Sequence[Held]]:
@@ -285,7 +285,7 @@ class Journal(Protocol):
         ...
 
     def keep_transaction(self, record: TransactionRecord) -> None:
-        """Not urgent: no caller waits for it. Bounded in number; the oldest settled ones are dropped first."""
+        """Stores a record without waiting for the write. Their number is bounded; the oldest settled ones are dropped first."""
         ...
 
     async def close(self) -> None: ...

@@ -8,47 +8,47 @@ from node.ports.errors import NodeError
 from node.protocol.lfs import LargeFile
 
 SYNC_BYTES = 64 * 1024**2
-"""L2: a node syncs a file after so many bytes, and a client is never further ahead of a quorum."""
+"""A node syncs a file after this many bytes, and an upload never runs further ahead of a quorum (L2)."""
 
 
 class IncomingFile(Protocol):
-    """A file that is being written. It gets its name when it is whole, right and durable."""
+    """A file that is being written. It gets its name once it is complete, verified and durable."""
 
     @property
     def size_bytes(self) -> int:
-        """Written so far."""
+        """The number of bytes written so far."""
         ...
 
     async def append(self, piece: bytes) -> None: ...
 
     async def read(self, at: int) -> bytes:
-        """Some of what was written. Also after ``finish``."""
+        """Reads a chunk of what was written. It also works after ``finish``."""
         ...
 
     async def finish(self) -> None:
-        """Raises ``FileRefused`` if the bytes are not that file."""
+        """Completes the file. Raises ``FileRefused`` if the bytes do not match the expected file."""
         ...
 
     def close(self) -> None:
-        """Removes what is not finished."""
+        """Removes the file unless it was finished."""
         ...
 
 
 class FileStore(Protocol):
-    """This node's disk. Methods raise ``StorageError``."""
+    """The large files on this node's disk. Methods raise ``StorageError``."""
 
     async def lacking(self, files: Collection[LargeFile], *, durably: bool = False) -> Sequence[LargeFile]:
-        """Those that are not here in full length. ``durably``: the others survive a power cut."""
+        """Returns the files that are absent or incomplete. With ``durably``, the others will survive a power cut."""
         ...
 
     def kept(self, files: Collection[LargeFile]) -> AbstractContextManager[None]:
-        """Those that ``lacking`` finds within the context stay, until the journal has had the chance to name them."""
+        """Protects the files that ``lacking`` finds present within the context, until the journal has had time to list them."""
         ...
 
     async def begin(self, file: LargeFile) -> IncomingFile: ...
 
     def read(self, file: LargeFile, offset: int) -> AsyncGenerator[bytes, None]:
-        """From offset 0 it raises ``FileRefused`` instead of giving the last piece of a damaged file, which is gone then."""
+        """Streams a file. From offset 0, a damaged file is removed, and ``FileRefused`` is raised before its last chunk."""
         ...
 
     async def prefixes(self) -> set[str]:
@@ -58,8 +58,8 @@ class FileStore(Protocol):
     async def remove_others(
         self, prefix: str, named: Callable[[], Awaitable[Collection[str]]], older_s: float, *, rescue: bool
     ) -> tuple[int, int]:
-        """Removes files that have not been ``named`` for ``older_s``. ``rescue``: it moves them out of service instead. One
-        call at a time. Returns how many went, and how many others wait."""
+        """Removes files that have not been ``named`` for ``older_s``; with ``rescue``, it moves them aside instead. Calls must
+        not overlap. Returns how many were removed, and how many others are waiting."""
         ...
 
     async def owner(self) -> str:
@@ -67,7 +67,7 @@ class FileStore(Protocol):
         ...
 
     async def own(self, journal: str) -> None:
-        """This journal knows all that it needs of the files here."""
+        """Records that this journal owns the folder, and knows which of its files are needed."""
         ...
 
 
@@ -84,7 +84,7 @@ class Bucket(Protocol):
         ...
 
     async def put(self, file: LargeFile, pieces: AsyncIterator[bytes]) -> None:
-        """An exception of ``pieces`` is passed on."""
+        """Uploads a file. An exception from ``pieces`` is passed on."""
         ...
 
     def read(self, file: LargeFile, offset: int) -> AsyncGenerator[bytes, None]: ...
@@ -92,7 +92,7 @@ class Bucket(Protocol):
     async def has(self, file: LargeFile) -> bool: ...
 
     def older(self, prefix: str, before_ms: int) -> AsyncGenerator[LargeFile, None]:
-        """The files whose names begin so, and that were put before that time."""
+        """Yields the files whose names have this prefix, and that were uploaded before that time."""
         ...
 
     async def delete(self, file: LargeFile) -> None: ...
@@ -101,7 +101,7 @@ class Bucket(Protocol):
 
 
 async def as_far_as_it_goes(pieces: AsyncGenerator[bytes, None]) -> AsyncIterator[bytes]:
-    """For a reader that knows the size. Damage is logged where it is found."""
+    """Streams a large file, and ends early on failure, which the reader detects by size. Damage is logged where it is found."""
     with suppress(NodeError):
         async with aclosing(pieces):
             async for piece in pieces:

@@ -36,7 +36,7 @@ class MemberLevels:
 
     node: NodeId
     version: str
-    """Of its program; empty if it did not answer."""
+    """The member's software version, or empty if it did not answer."""
     levels: Levels | None
     obstacle: str = ""
     """Why the level cannot be raised because of this member."""
@@ -44,7 +44,7 @@ class MemberLevels:
 
 @dataclass(frozen=True, slots=True)
 class UpgradeState:
-    """The levels of the node that was asked, and of all members including it."""
+    """The levels of the queried node, and of all members including it."""
 
     own: Levels
     members: tuple[MemberLevels, ...]
@@ -56,10 +56,10 @@ class UpgradeState:
 
 
 class Upgrades(Protocol):
-    """For ``gitquorum upgrade``."""
+    """The operations behind ``gitquorum upgrade``."""
 
     async def survey(self) -> UpgradeState:
-        """Ask every member now."""
+        """Queries every member now."""
         ...
 
     async def finalize(self, level: int) -> UpgradeState:

@@ -1,4 +1,4 @@
-"""What the API asks a node for Git LFS, and for forks. A method that takes ``by`` raises ``AccessRefused`` too."""
+"""The operations that the API needs for Git LFS and forks. A method that takes ``by`` also raises ``AccessRefused``."""
 
 from collections.abc import AsyncGenerator, AsyncIterator, Collection, Mapping, Sequence
 from dataclasses import dataclass
@@ -14,21 +14,21 @@ from node.protocol.register import Register
 
 @dataclass(frozen=True, slots=True)
 class Forked:
-    """What a fork has got. The figures count only if ``outcome``, that of its last change, is committed."""
+    """The result of a fork. The figures are valid only if ``outcome``, that of its last change, is committed."""
 
     outcome: Outcome
     parent: Register
     copied_bytes: int = 0
-    """On all nodes together: packs that could not be linked."""
+    """The size of the packs that could not be linked, summed over all nodes."""
 
 
 class LargeFiles(Protocol):
     async def offer(self, register: Register, files: Collection[LargeFile]) -> Mapping[LargeFile, NodeError | None]:
-        """Those that the repository lacks, each with the reason why an upload would be refused now."""
+        """Returns the files that the repository lacks, each with the reason why an upload would be refused now, if any."""
         ...
 
     async def upload(self, register: Register, file: LargeFile, pieces: AsyncIterator[bytes], *, by: Credential) -> Outcome:
-        """If it is committed, a quorum has the file on disk, or the bucket has it.
+        """Stores a large file. If the outcome is committed, a quorum has the file on disk, or the bucket has it.
 
         Raises, and then the repository does not have it:
             FileRefused, DiskRefused, BucketFailed, Busy, ReadUnavailable. An exception of ``pieces`` is passed on.
@@ -36,11 +36,11 @@ class LargeFiles(Protocol):
         ...
 
     def download(self, file: LargeFile, offset: int) -> AsyncGenerator[bytes, None]:
-        """L3: the caller has found ``file`` in a register that its client may read. Raises ``NodeError`` while it is read."""
+        """Streams a file that the caller found in a register that its client may read (L3). Reading it raises ``NodeError``."""
         ...
 
     async def unneeded(self, prefix: str, *, delete: bool) -> Sequence[LargeFile]:
-        """The files in the bucket that no node names, and whose names begin so. It takes an answer of every node.
+        """Returns the bucket's files with this prefix that no node lists. It needs an answer from every node.
 
         Raises:
             ReadUnavailable, BucketFailed, FileRefused.
@@ -50,9 +50,9 @@ class LargeFiles(Protocol):
 
 class Locks(Protocol):
     async def lock(self, name: RepositoryName, path: str, *, by: Credential) -> tuple[Outcome, Lock | None]:
-        """With the new lock; or REJECTED, with the lock that is in the way."""
+        """Locks a path. Returns the outcome with the new lock, or REJECTED with the conflicting lock."""
         ...
 
     async def unlock(self, name: RepositoryName, lock: Lock, *, by: Credential, force: bool) -> Outcome:
-        """Another's lock takes ``force``, and ``ADMIN``. REJECTED: it is gone."""
+        """Removes a lock. Another user's lock requires ``force`` and ``ADMIN``. The outcome is REJECTED if the lock is gone."""
         ...

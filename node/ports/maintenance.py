@@ -1,4 +1,4 @@
-"""What an operator asks a node: the scrub, repairs, and the decision that ends a rejoin."""
+"""The operations that an operator can request: the scrub, repairs, and the decision that ends a rejoin."""
 
 from dataclasses import dataclass
 from typing import Protocol
@@ -12,7 +12,7 @@ class RepairPlan:
 
     found: tuple[str, ...]
     would: str
-    """In words; empty: nothing would be done."""
+    """A description of the repair, or empty if nothing would be done."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -20,7 +20,7 @@ class RepairReport:
     """Damage found in one repository (or in the journal's file), and the result of the repair. Times in milliseconds."""
 
     repository: str
-    """Empty: the journal's file."""
+    """The repository, or empty for the journal's file."""
     found: tuple[str, ...]
     actions: tuple[str, ...]
     problem: str
@@ -37,35 +37,34 @@ class ScrubState:
     """Number of the pass under way, or of the last one; counted since the node started."""
     running: bool
     repository: str
-    """Being checked now."""
+    """The repository that is being checked now."""
     repositories: int
-    """Checked in this pass."""
+    """The number of repositories checked in this pass."""
     bytes_read: int
-    """In this pass, from packs."""
+    """The bytes read from packs in this pass."""
     skipped: int
-    """Not checked in this pass: changes were being applied the whole time, or git could not check."""
+    """The number of repositories skipped in this pass, because changes were being applied throughout or git could not check."""
     begun_at_ms: int
     ended_at_ms: int
-    """Of the last complete pass over everything; 0: none since the node started."""
+    """The end of the last complete pass over everything, or 0 if there was none since the node started."""
     found: int
     """Repositories found damaged since the node started."""
     repaired: int
     reports: tuple[RepairReport, ...]
-    """The latest ones, newest last."""
+    """The latest reports, newest last."""
 
 
 class IntegrityCheck(Protocol):
-    """What operators ask about the health of a node's data (``node.maintenance.scrub.Scrub``)."""
+    """Lets operators check and repair a node's data (``node.maintenance.scrub.Scrub``)."""
 
     def state(self) -> ScrubState: ...
 
     def begin(self, repository: RepoId | None) -> int:
-        """Check one repository, or everything, now. Returns the number of that pass. Calls are merged a pass that has not
-        begun."""
+        """Checks one repository, or all, now. Returns the pass's number. Calls are merged into a pass that has not begun."""
         ...
 
     async def examine(self, repository: RepoId) -> RepairPlan:
-        """What is damaged in it, and what a repair would do. Nothing is set aside or repaired."""
+        """Returns what is damaged in the repository, and what a repair would do. Nothing is set aside or repaired."""
         ...
 
     async def repair(self, repository: RepoId) -> RepairReport:
@@ -77,7 +76,7 @@ class Rejoins(Protocol):
     """What an operator may decide about a node that cannot rejoin by itself (``node.membership.membership.Membership``)."""
 
     def plan(self, sources: frozenset[NodeId], *, accept_loss: bool) -> str:
-        """What ``take`` would do, in words. Raises ``RejoinRefused``."""
+        """Describes what ``take`` would do. Raises ``RejoinRefused``."""
         ...
 
     async def take(self, sources: frozenset[NodeId]) -> None:

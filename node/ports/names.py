@@ -1,4 +1,4 @@
-"""What the API asks about names and the trash."""
+"""The operations that the API needs for names and the trash."""
 
 from collections.abc import Sequence
 from typing import Protocol
@@ -18,15 +18,15 @@ class Names(Protocol):
     async def rename(
         self, name: RepositoryName, new: RepositoryName, *, by: Credential, keep_access: bool = False
     ) -> Outcome | None:
-        """Takes ``ADMIN`` on both owners. ``None``: it has that name already."""
+        """Renames a repository, which requires ``ADMIN`` on both owners. Returns ``None`` if it already has that name."""
         ...
 
     async def trash(self, by: Credential, after: str, limit: int) -> Sequence[tuple[RepoId, Listing]]:
-        """What the caller may undelete, by id."""
+        """Returns the repositories that the caller may undelete, by id."""
         ...
 
     async def undelete(self, repository: RepoId, new: RepositoryName | None, *, by: Credential) -> Outcome:
-        """Under its last name, unless ``new`` is given."""
+        """Restores a repository from the trash under its last name, unless ``new`` is given."""
         ...
 
     async def purge(self, repository: RepoId, *, by: Credential) -> Outcome:
@@ -34,5 +34,5 @@ class Names(Protocol):
         ...
 
     async def set_trash_days(self, days: int, *, by: Credential) -> None:
-        """For later deletions. Raises ``ReadUnavailable`` if the write fails."""
+        """Sets how long later deletions stay in the trash. Raises ``ReadUnavailable`` if the write fails."""
         ...

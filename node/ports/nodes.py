@@ -31,7 +31,7 @@ class NodeReport:
 
 @dataclass(frozen=True, slots=True)
 class ClusterReport:
-    """All members."""
+    """The state of all members."""
 
     version: int
     replicas: int | None
@@ -46,7 +46,7 @@ class ClusterReport:
 
 @dataclass(frozen=True, slots=True)
 class NodeUpdate:
-    """``None`` keeps a value."""
+    """Changes to one node's record. A field that is ``None`` stays unchanged."""
 
     url: str | None = None
     public_key: str | None = None
@@ -58,7 +58,7 @@ class NodeUpdate:
 
 @dataclass(frozen=True, slots=True)
 class PlacementUpdate:
-    """``None`` keeps a value."""
+    """Changes to the placement settings. A field that is ``None`` stays unchanged."""
 
     replicas: int | Literal["all"] | None = None
     read_replicas: int | None = None
@@ -66,15 +66,15 @@ class PlacementUpdate:
 
 
 class NodeAdministration(Protocol):
-    """For ``gitquorum node``. Changes are safe to repeat. They raise ``NodeChangeRefused`` or ``RecordRefused`` if nothing was
-    changed, and ``NodeError`` if ``gitquorum/access`` cannot be read or written. ``actor`` is recorded in its history."""
+    """Backs ``gitquorum node``. Changes are safe to repeat. They raise ``NodeChangeRefused`` or ``RecordRefused`` if nothing
+    was changed, and ``NodeError`` if ``gitquorum/access`` cannot be read or written. ``actor`` is recorded in its history."""
 
     def report(self) -> ClusterReport:
-        """From the last heartbeats."""
+        """Returns a report based on the last heartbeats."""
         ...
 
     async def survey(self) -> ClusterReport:
-        """Asks every member now."""
+        """Queries every member now."""
         ...
 
     def check_region(self, region: str) -> None:
@@ -86,7 +86,7 @@ class NodeAdministration(Protocol):
         ...
 
     async def invite(self, actor: str, node: NodeId, record: NodeRecord) -> tuple[str, int]:
-        """The invitation, and when it expires in seconds since 1970."""
+        """Returns the invitation, and its expiry time in seconds since 1970."""
         ...
 
     async def join(self, request: JoinRequest) -> bytes:

@@ -33,7 +33,7 @@ class Suspicion:
     first: bool
     """This process sees the repository for the first time: nothing is known of any file."""
     files: Mapping[str, int] = field(default_factory=dict)
-    """By path in the repository: a signature of the file's state."""
+    """A signature of each file's state, by its path in the repository."""
     looked: int = field(default=0, compare=False)
     """Number of files that were compared."""
 
@@ -52,14 +52,14 @@ Spend = Callable[[int], Awaitable[None]]
 
 
 class IntegrityChecker(Protocol):
-    """``ObjectStore.checker``."""
+    """Checks repositories on disk. It is available as ``ObjectStore.checker``."""
 
     async def suspicion(self, name: str) -> Suspicion:
-        """Which files of the repository are not as this program left them. Looks at every file's stat, and at no content."""
+        """Returns the files that are not as this program left them. It compares each file's stat, not its content."""
         ...
 
     async def trust(self, name: str, suspicion: Suspicion) -> None:
-        """The files in ``suspicion`` were checked, and are correct or repaired."""
+        """Records that the files in ``suspicion`` were checked, and are correct or repaired."""
         ...
 
     async def verify_refs(self, register: Register) -> Sequence[Finding]:
@@ -75,15 +75,15 @@ class IntegrityChecker(Protocol):
         ...
 
     async def whole_packs(self, name: str, packs: Sequence[PackRef]) -> frozenset[PackRef]:
-        """Those of these small packs whose files have the right checksums. ``verify_pack`` says more of the others."""
+        """Returns those of these small packs whose checksums are correct. ``verify_pack`` gives details on the others."""
         ...
 
     async def verify_index(self, name: str) -> Finding | None:
-        """Whether the index over all packs, if there is one, is as git wrote it."""
+        """Checks that the multi-pack index, if there is one, is as git wrote it."""
         ...
 
     async def verify_objects(self, name: str) -> Finding | None:
-        """git's own check, at low priority: every ref leads to existing objects, and the index over all packs is intact.
+        """Runs git's own check at low priority: every ref leads to existing objects, and the multi-pack index is intact.
 
         Raises:
             StorageError: git could not check; nothing is known.

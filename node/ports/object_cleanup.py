@@ -8,7 +8,7 @@ from node.protocol.register import Register
 
 
 class Cleanup(Protocol):
-    """``ObjectStore.cleanup``."""
+    """Removes leftovers, and moves folders aside. It is available as ``ObjectStore.cleanup``."""
 
     async def remove_leftovers(self, packs_in_use: set[str] | None) -> Mapping[str, int]:
         """At start, under the data directory's lock: remove orphaned quarantines, staged packs that are not in use (``None``:
@@ -25,22 +25,22 @@ class Cleanup(Protocol):
         ...
 
     async def namesakes(self, key: RepoId) -> Sequence[str]:
-        """The names on disk that are ``key`` with any capitals."""
+        """Returns the names on disk that equal ``key``, ignoring case."""
         ...
 
     async def trash(self, name: str) -> None:
-        """Take a deleted repository away; ``sweep`` removes it."""
+        """Moves a deleted repository to the trash folder; ``sweep`` removes it."""
         ...
 
     async def rescue(self, register: Register, label: str) -> str:
-        """Take a repository out of service, with all its objects, and its refs under ``refs/rescued/{label}/``. Returns its new
-        place, or empty if there is no repository."""
+        """Takes a repository out of service, with all its objects, and its refs under ``refs/rescued/{label}/``. Returns its
+        new path, or an empty string if there is no repository."""
         ...
 
     async def keep_aside(self, name: str) -> str:
-        """Put a folder that the journal does not know out of service. Returns its new place."""
+        """Moves aside a folder that the journal does not know. Returns its new path."""
         ...
 
     async def keep_copy(self, name: str, listed: Collection[str], label: str) -> str:
-        """If the folder has a pack that is not ``listed``: keep a copy out of service, once for a label. Returns its place."""
+        """Saves a copy of the folder, once per label, if it has a pack that is not ``listed``. Returns the copy's path."""
         ...

@@ -10,7 +10,7 @@ from node.protocol.messages import InlinePack
 
 
 class ObjectReader(Protocol):
-    """``ObjectStore.reader``."""
+    """Reads packs, blobs and exports from repositories. It is available as ``ObjectStore.reader``."""
 
     async def read_small(self, name: str, packs: Sequence[PackRef]) -> tuple[InlinePack, ...]:
         """Those of these small packs that are in memory or in repository ``name``, in one read, for a peer that is behind."""
@@ -35,7 +35,7 @@ class ObjectReader(Protocol):
         ...
 
     def export(self, name: str, wanted: "Export | RemoteArchive | Log") -> AsyncGenerator[bytes, None]:
-        """Streamed like ``upload_pack``, and raises the same."""
+        """Streams an export like ``upload_pack``, and raises the same errors."""
         ...
 
     def pack_between(
@@ -68,11 +68,11 @@ class Log:
 
     tip: Oid
     known: Oid
-    """May be ``ZERO_OID``."""
+    """The commit whose history is excluded. It may be ``ZERO_OID``."""
     count: int
     format: str
     paths: bool = False
-    """With ``--name-status``."""
+    """Whether to add ``--name-status``."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -81,4 +81,4 @@ class RemoteArchive:
 
     request: bytes
     version: int
-    """Of the repository: the request names refs."""
+    """The repository's version, which matters because the request names refs."""

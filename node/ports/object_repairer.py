@@ -9,14 +9,14 @@ from node.protocol.register import Register
 
 
 class Repairer(Protocol):
-    """``ObjectStore.repairer``."""
+    """Rewrites refs, indexes and packs. It is available as ``ObjectStore.repairer``."""
 
     async def repair_refs(self, register: Register) -> None:
-        """``materialise``, and restore the configuration."""
+        """Does what ``materialise`` does, and restores the configuration."""
         ...
 
     async def repair_index(self, name: str) -> None:
-        """Rebuild the index over all packs."""
+        """Rebuilds the multi-pack index."""
         ...
 
     async def restore_small(self, name: str, packs: Sequence[tuple[PackRef, InlinePack]]) -> None:
@@ -24,7 +24,7 @@ class Repairer(Protocol):
         ...
 
     async def restage(self, pack: PackRef, read: Callable[[bool, int], AsyncIterator[bytes]]) -> None:
-        """``stage_downloaded`` for a damaged or missing pack, ignoring what is staged of it."""
+        """Like ``stage_downloaded``, for a damaged or missing pack. Anything already staged for it is ignored."""
         ...
 
     async def restore_pack(self, name: str, pack: PackRef) -> None:

@@ -20,11 +20,11 @@ from node.protocol.refs import RefTable
 from node.protocol.register import Register
 
 EMPTY_PACK = bytes.fromhex("5041434b0000000200000000029d08823bd8a8eab510ad6ac75c823cfd3ed31e")
-"""What git sends with a push of objects that are here already; it stands for the pack of a push that only deletes, too."""
+"""The pack that git sends if the server already has all objects. It also stands in for the pack of a push that only deletes."""
 
 
 Place = Callable[[], Awaitable[None]]
-"""F2: awaited before git reads the repository's objects for a push."""
+"""Awaited before git reads the repository's objects for a push, so that they are on disk (F2)."""
 
 
 async def placed() -> None:
@@ -40,11 +40,11 @@ class Quarantine(Protocol):
     """The packs that are small enough for messages and the journal."""
 
     async def examine(self, updates: Sequence[RefUpdate]) -> tuple[tuple[RefUpdate, ...], Mapping[RefName, str]]:
-        """(the updates with ``peeled`` filled in, per ref why git would refuse it: missing object, no commit …)."""
+        """Returns the updates with ``peeled`` filled in, and why git would refuse each ref (missing object, no commit …)."""
         ...
 
     async def descends(self, old: Oid, new: Oid) -> bool | None:
-        """Whether commit ``new`` has ``old`` in its history. ``None``: one of them is not here. Not after ``promote``.
+        """Whether commit ``new`` has ``old`` in its history, or ``None`` if one is missing. Call it only before ``promote``.
 
         Raises:
             Busy: too many pushes are under way.
@@ -54,8 +54,8 @@ class Quarantine(Protocol):
     async def run_pre_receive(
         self, program: Path, updates: Sequence[RefUpdate], environment: Mapping[str, str], say: Callable[[str], None]
     ) -> str:
-        """Have a program of the operator's validate the push, as git's hook ``pre-receive`` does. Returns why it refuses, or an
-        empty string. ``say`` gets what it prints. The repository must be here. Not after ``promote``.
+        """Runs the operator's program like git's ``pre-receive`` hook. Returns why it refuses the push, or an empty string.
+        ``say`` gets its output. The repository must exist on this disk. Call it only before ``promote``.
 
         Raises:
             Busy: too many pushes are under way.
@@ -64,8 +64,8 @@ class Quarantine(Protocol):
         ...
 
     async def complete(self, tips: Collection[Oid], refs: RefTable) -> None:
-        """K3: replaces the packs by one with everything that ``tips`` reach and ``refs`` do not; by none if that is nothing.
-        What the client left out is copied from the repository. Also after ``promote``.
+        """Replaces the packs by one with everything that ``tips`` reach and ``refs`` do not, or by none if that is empty (K3).
+        Objects that the client left out are copied from the repository. It also works after ``promote``.
 
         Raises:
             PackRefused: an object is missing.
@@ -73,7 +73,7 @@ class Quarantine(Protocol):
         ...
 
     async def pointers(self) -> Mapping[Oid, Digest]:
-        """L4: the blobs in its packs that point to large files, with the names of these. Not after ``promote``."""
+        """Returns the large file that each LFS pointer in its packs refers to (L4). Call it only before ``promote``."""
         ...
 
     async def known(self, oids: Collection[Oid], packs: Sequence[PackRef]) -> Collection[Oid]:
@@ -100,12 +100,12 @@ class ObjectStore(Protocol):
 
     @property
     def repacker(self) -> Repacker | None:
-        """``None``: this store has no git."""
+        """The repacker, or ``None`` if this store has no git."""
         ...
 
     @property
     def obsolete_packs(self) -> ObsoletePacks | None:
-        """``None``: this store cannot remove packs, so its node repacks none."""
+        """The remover of obsolete packs, or ``None`` if this store cannot remove packs. Its node then does not repack."""
         ...
 
     @property
@@ -134,9 +134,9 @@ class ObjectStore(Protocol):
         urgent: bool = False,
         place: Place = placed,
     ) -> Quarantine:
-        """Have git index and check the pack of a push. ``head`` is all of a small pack; ``rest`` is what follows it of a large
-        one, and streams in with bounded memory. An exception of ``rest`` is passed on. ``urgent``: what is left of the disk may
-        be used up.
+        """Has git index and check the pack of a push. ``head`` is all of a small pack, or the start of a large one whose
+        ``rest`` streams in with bounded memory. An exception from ``rest`` is passed on. With ``urgent``, the remaining disk
+        space may be used up.
 
         Raises:
             PackRefused: in git's own words; nothing is left behind.
@@ -162,8 +162,8 @@ class ObjectStore(Protocol):
         ...
 
     def at_hand(self, change: Change, along: Sequence[InlinePack] = ()) -> tuple[InlinePack, ...] | None:
-        """``stage_inline`` for ``along``, then ``missing``, in one step that does not wait: all packs of ``change``, if they
-        are in memory now. ``None``: the caller takes the longer way. Raises what ``stage_inline`` raises."""
+        """Does ``stage_inline`` for ``along`` and then ``missing``, without waiting. Returns all packs of ``change`` if they
+        are in memory now, or ``None`` if the caller must take the slow path. Raises what ``stage_inline`` raises."""
         ...
 
     async def stage_downloaded(self, pack: PackRef, read: Callable[[bool, int], AsyncIterator[bytes]]) -> None:
@@ -172,7 +172,7 @@ class ObjectStore(Protocol):
         ...
 
     async def stage_linked(self, name: str, pack: PackRef) -> bool:
-        """For a fork: stage the pack by links to its files in repository ``name``, if they have the right checksums."""
+        """Stages a fork's pack by linking to its files in repository ``name``, if they have the right checksums."""
         ...
 
     async def discard(self, change: Change | Needs) -> None:
@@ -180,8 +180,8 @@ class ObjectStore(Protocol):
         ...
 
     async def apply(self, changes: Sequence[Change], after: Register, packs: Sequence[InlinePack]) -> None:
-        """V6, for consecutive changes together: write the objects of all, then refs and HEAD as they are ``after`` the last
-        one. Idempotent. ``packs`` are the small ones from the journal. A deletion must come alone."""
+        """Writes consecutive changes together (V6): the objects of all, then refs and HEAD as they are ``after`` the last one.
+        It is idempotent. ``packs`` are the small ones from the journal. A deletion must come alone."""
         ...
 
     async def lay(self, register: Register, needs: Needs, packs: Sequence[InlinePack]) -> None:
@@ -189,15 +189,15 @@ class ObjectStore(Protocol):
         ...
 
     async def clear(self, register: Register) -> None:
-        """The folder may be that of a deleted repository of this name, with any capitals: remove all packs but the listed."""
+        """Removes all unlisted packs, since the folder may belong to a deleted repository of this name, ignoring case."""
         ...
 
     async def place_small(self, name: str, packs: Sequence[tuple[PackRef, InlinePack]]) -> None:
-        """F2: write small packs of decided changes into the repository, ahead of ``apply``. Raises ``RepositoryAbsent``."""
+        """Writes small packs of decided changes into the repository, ahead of ``apply`` (F2). Raises ``RepositoryAbsent``."""
         ...
 
     async def rewrite_torn(self, name: str, packs: Sequence[tuple[PackRef, InlinePack]]) -> None:
-        """F4: write again those of ``packs`` that are in the repository, but not whole. Absent ones stay absent (F1)."""
+        """Rewrites those of ``packs`` that are in the repository but torn (F4). Absent ones stay absent (F1)."""
         ...
 
     async def materialise(self, register: Register) -> None:
@@ -215,7 +215,7 @@ class ObjectStore(Protocol):
         ...
 
     def spool(self) -> "Spool":
-        """A place for bytes that several readers need; created with the first byte."""
+        """Returns temporary storage for bytes that several readers need. It is created with the first byte."""
         ...
 
     def used_share(self) -> float:
@@ -232,7 +232,7 @@ class Stored:
     """Bytes of a file that are still in the page cache. They are sent from there without being read."""
 
     file: IO[bytes]
-    """Closed if their reader gave way: then the answer breaks off."""
+    """The file. It is closed if its reader lost its slot, and the response is then truncated."""
     at: int
     size: int
 
@@ -244,11 +244,11 @@ class Spool(Protocol):
     """Bytes on disk that are not needed after this process."""
 
     async def append(self, content: bytes) -> None:
-        """Raises ``DiskRefused``: then nothing more may be appended."""
+        """Appends bytes. After it raises ``DiskRefused``, nothing more may be appended."""
         ...
 
     async def read(self, at: int, size: int) -> bytes | Stored:
-        """So much of what was appended."""
+        """Returns ``size`` bytes from offset ``at``."""
         ...
 
     def close(self) -> None:

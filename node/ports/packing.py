@@ -10,7 +10,7 @@ from node.protocol.ids import Digest, Oid
 from node.protocol.register import Register
 
 GIT_VERSION_MIN = (2, 34)
-"""Older versions cannot write the index over some packs only."""
+"""Older versions cannot write a multi-pack index over only some of the packs."""
 
 
 class Repacker(Protocol):
@@ -21,7 +21,7 @@ class Repacker(Protocol):
         ...
 
     async def check(self, name: str, joined: PackRef, replaced: Sequence[PackRef]) -> None:
-        """K2: git makes the named index of the staged pack, and it lists exactly the objects of the replaced packs."""
+        """Checks that git builds the named index from the staged pack, with exactly the replaced packs' objects (K2)."""
         ...
 
     async def sweep(self, name: str, packs: Sequence[PackRef], roots: Collection[Oid]) -> PackRef:
@@ -29,24 +29,24 @@ class Repacker(Protocol):
         ...
 
     async def check_swept(self, swept: PackRef, roots: Collection[Oid]) -> None:
-        """K3: git makes the named index of the staged pack, and it lists exactly what ``roots`` reach."""
+        """Checks that git builds the named index from the staged pack, with exactly the objects that ``roots`` reach (K3)."""
         ...
 
     async def pointed_to(self, name: str, packs: Sequence[PackRef], staged: Sequence[PackRef]) -> set[Digest]:
-        """L5: the large files that any blob in these packs points to. Their checksums are verified first."""
+        """Returns the large files that any blob in these packs points to (L5). The packs' checksums are verified first."""
         ...
 
     async def reached_bytes(self, name: str, roots: Collection[Oid]) -> int:
-        """How much of the repository's packs is taken by what ``roots`` reach."""
+        """Returns how many bytes of the repository's packs hold objects that ``roots`` reach."""
         ...
 
     async def in_bitmap(self, name: str) -> AbstractSet[str]:
-        """K5: the packs that the repository's bitmap covers. It does not wait for a job."""
+        """Returns the packs that the repository's bitmap covers (K5). It does not wait for a job."""
         ...
 
     async def make_bitmap(self, register: Register) -> None:
-        """For the packs and refs of ``register``. It takes the place of the last one. It may take minutes, so it runs
-        beside other jobs: a peer waits for those."""
+        """Builds a bitmap for the packs and refs of ``register``, replacing the last one. It may take minutes, so it runs
+        concurrently with other jobs, which a peer may be waiting for."""
         ...
 
 
@@ -55,18 +55,18 @@ class PackFiles:
     """The names of the packs in a repository's folder."""
 
     shown: frozenset[str]
-    """Those that git sees."""
+    """The packs that git sees."""
     hidden_s: Mapping[str, float]
-    """The others, and for how long they have been hidden."""
+    """The hidden packs, and how long each has been hidden."""
 
 
 class ObsoletePacks(Protocol):
-    """The steps of K4, in their order. A kill between any two is harmless. Methods raise ``StorageError``."""
+    """The ordered steps that remove obsolete packs (K4). A kill between any two is harmless. They raise ``StorageError``."""
 
     async def survey(self, name: str) -> PackFiles: ...
 
     async def leave_out(self, name: str, obsolete_packs: AbstractSet[str]) -> None:
-        """From now on the index over all packs does not name them, durably."""
+        """Durably drops these packs from the multi-pack index."""
         ...
 
     async def outlast_gits(self, name: str) -> None:
@@ -81,5 +81,5 @@ class ObsoletePacks(Protocol):
         ...
 
     async def drop_torn(self, name: str, listed: Collection[str]) -> None:
-        """At a replay: a pack that was replaced before it was synced may be torn, and nothing writes it again."""
+        """Drops torn packs at a replay: a pack replaced before it was synced may be torn, and is never rewritten."""
         ...

@@ -1,4 +1,4 @@
-"""What the API asks a node about quotas. Nothing here checks rights: the caller has."""
+"""The operations that the API needs for quotas. Nothing here checks rights; the caller must do so."""
 
 from typing import NamedTuple, Protocol
 
@@ -12,5 +12,5 @@ class QuotaUsage(NamedTuple):
 
 class Quotas(Protocol):
     async def usage(self, name: str) -> QuotaUsage:
-        """Of a repository, by its id, or of an owner. Raises ``NodeError``."""
+        """Returns the usage of a repository, given by its id, or of an owner. Raises ``NodeError``."""
         ...

@@ -1,4 +1,4 @@
-"""What the API asks a node: writes, reads, and status."""
+"""The operations that the API needs from a node: writes, reads, and status."""
 
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from dataclasses import dataclass, field
@@ -39,7 +39,7 @@ class Consistency(Enum):
     LINEARIZABLE = "linearizable"
     """Sees every acknowledged change; needs a majority."""
     LOCAL = "local"
-    """What this node has applied. Never waits, may be out of date, and says so."""
+    """Sees what this node has applied. It never waits, may be out of date, and is labeled as such."""
 
 
 @dataclass(slots=True)
@@ -48,7 +48,7 @@ class Bounded:
 
     max_age_s: float
     age_s: float = 0.0
-    """Set by the read: how old its answer is, at most."""
+    """An upper bound on the age of the answer, which the read sets."""
 
     @property
     def value(self) -> str:
@@ -84,7 +84,7 @@ class PeerState:
 
 @dataclass(frozen=True, slots=True)
 class NodeState:
-    """For /health and ``status``."""
+    """The node's state, as /health and ``status`` show it."""
 
     node: NodeId
     cluster: str
@@ -96,18 +96,18 @@ class NodeState:
     transport_up: bool
     transport_detail: str
     ready: bool
-    """Replayed, swept, serving."""
+    """Whether the node has replayed its journal, removed leftovers, and is serving."""
     write_ready: bool
     """A quorum is reachable."""
     problem: str = ""
-    """Why not, in one line."""
+    """Why the node is not ready, in one line."""
     failed: bool = False
     """The disk has failed: this node neither votes nor learns until it is restarted."""
     standing: Literal["member", "new", "starting", "rejoining", "stopped"] = "member"
     """member, new, starting, rejoining or stopped (R4)."""
     standing_reason: str = ""
     standing_since_ms: int = 0
-    """By this node's clock; 0 if unknown."""
+    """When the standing began, by this node's clock, or 0 if unknown."""
     waits_for: str = ""
     """What the node waits for, if it is not a member."""
     last_repair: str = ""
@@ -115,7 +115,7 @@ class NodeState:
     maintenance: str = ""
     """What repacking has done and saved since the start, in one line."""
     hook_key: str = ""
-    """Its fingerprint; empty without ``hook_targets``."""
+    """The fingerprint of the webhook key, or empty without ``hook_targets``."""
     hook_targets: tuple[str, ...] = ()
     open_to_network: bool = False
     ssh: Literal["off", "open", "closed"] = "off"
@@ -123,14 +123,14 @@ class NodeState:
     """SSH's public keys, as ``known_hosts`` has them."""
     clock_skew_s: float = 0.0
     history_whole: bool = True
-    """K10: ``False`` until the history that snapshots have skipped is on this node's disk."""
+    """``False`` until the history that snapshots have skipped is on this node's disk (K10)."""
     repositories: int | None = None
-    """Those that this node votes on. ``None``: not counted."""
+    """The number of repositories that this node votes on, or ``None`` if they are not counted."""
     without_quorum: int = 0
     unrestored: int = 0
     """Repositories that it has yet to restore after rejoining."""
     lfs_missing: int | None = 0
-    """L6: large files that are not on this node's disk yet. ``None``: it has not counted them."""
+    """The number of large files that are not on this node's disk yet, or ``None`` until it has counted them (L6)."""
     lfs_store: str = ""
     """The bucket; empty without one."""
     lfs_store_problem: str = ""
@@ -139,20 +139,20 @@ class NodeState:
     """Peers that get messages over HTTP, because they or this node have lost the broker."""
     levels: Levels = FINAL
     region: str = ""
-    """Empty if the cluster has only one."""
+    """The node's region, or empty if the cluster has only one."""
     read_replicas: int = 0
     behind_s: float = 0.0
     cluster_id: str = ""
-    """Empty until the node belongs to a cluster."""
+    """The cluster ID, which is empty until the node belongs to a cluster."""
     other_clusters: tuple[tuple[NodeId, str], ...] = ()
     """The peers that belong to another cluster, with that cluster's ID."""
     stopping: bool = False
-    """The node was told to stop. It still votes and answers, but load balancers should leave it."""
+    """Whether the node is shutting down. It still votes and answers, but load balancers should stop using it."""
 
 
 @dataclass(frozen=True, slots=True)
 class SshState:
-    """Of the port."""
+    """The state of the SSH port."""
 
     word: Literal["off", "open", "closed"] = "off"
     problem: str = ""
@@ -167,12 +167,12 @@ class Wanted:
     protocol: str
     """The client's ``Git-Protocol`` header, or empty."""
     same: bytes
-    """Equal for two requests that get the same answer from the same version."""
+    """A key that is equal for two requests that get the same answer from the same version."""
 
 
 @dataclass(frozen=True, slots=True)
 class Waiting:
-    """Sent now and then while a fetch waits for its turn."""
+    """A progress notice, sent periodically while a fetch is queued."""
 
     before: int
     """Number of fetches ahead of it."""
@@ -183,7 +183,7 @@ class Command:
     """One ref of a push, from ``old`` to ``new``."""
 
     ref: str
-    """As the client sent it, not checked yet; bytes that are not UTF-8 are surrogates."""
+    """The ref name as the client sent it, not checked yet. Bytes that are not UTF-8 are surrogates."""
     old: Oid
     new: Oid
 
@@ -200,13 +200,13 @@ class TokenRequest:
     """An account, or a repository."""
     name: str
     may: Literal["read", "write", "all"] | None
-    """``None``: what the token allows that ``rotate`` replaces, else write."""
+    """The scope. ``None`` means that of the token that ``rotate`` replaces, or else write."""
     days: int | None
-    """How long it works; ``None``: it does not end."""
+    """The lifetime in days, or ``None`` if the token does not expire."""
     rotate: bool
-    """Replace the one of that name, which works for another day."""
+    """Whether to replace the token of that name, which then works for another day."""
     minutes: int | None = None
-    """Takes the place of ``days``."""
+    """The lifetime in minutes, which overrides ``days``."""
     refs: tuple[str, ...] | None = None
     """The only refs that it may write. ``None``: those of the token that ``rotate`` replaces, else any."""
     default_lifetime: bool = False
@@ -219,7 +219,7 @@ class NewToken:
 
     secret: str = field(repr=False)
     name: str
-    """For people: ``ada/laptop``."""
+    """The display name, such as ``ada/laptop``."""
     token: Token
     outcome: Outcome
 
@@ -234,7 +234,7 @@ class AccessLogPage:
 
 
 class AccessControl(Protocol):
-    """Who may do what. Every way in asks this before it reads or looks up anything."""
+    """Decides who may do what. Every entry point checks this before it reads or looks up anything."""
 
     @property
     def snapshot(self) -> Snapshot:
@@ -248,40 +248,40 @@ class AccessControl(Protocol):
 
     @property
     def known(self) -> bool:
-        """Whether this node can decide without asking others."""
+        """Whether this node can decide without querying other nodes."""
         ...
 
     @property
     def now(self) -> datetime: ...
 
     async def ask(self) -> bool:
-        """Have the records of now, or of later. False if that fails."""
+        """Brings the records up to date as of this call or later. Returns false if that fails."""
         ...
 
     async def credential(self, secret: str, *, tickets: bool = False) -> Credential:
-        """What a client has shown: a token, an operator's secret, a company login, or nothing. Only Git LFS takes
-        ``tickets``."""
+        """Returns the credential for a client's secret: a token, an operator's secret, a company login, or nothing. Only Git
+        LFS accepts ``tickets``."""
         ...
 
     def ticket(self, credential: Credential, repository: RepoId, right: Right) -> str:
-        """See ``access/tickets.py``. It may be empty."""
+        """Issues a Git LFS ticket, which may be empty. See ``access/tickets.py``."""
         ...
 
     def signing_in(self, secret: str) -> Credential:
-        """What the page's form was given: a token, or the word of ``gitquorum open``."""
+        """Returns the credential for the sign-in form's input: a token, or the secret from ``gitquorum open``."""
         ...
 
     def begin_session(self, credential: Credential) -> str:
-        """The cookie that names it."""
+        """Returns a session cookie for the credential."""
         ...
 
     def session(self, cookie: str) -> Credential:
-        """What a cookie names; nothing, if it is forged or has ended. Only pages take one."""
+        """Returns a cookie's credential, which is anonymous if it is forged or expired. Only the web UI accepts cookies."""
         ...
 
     async def resolve(self, name: RepositoryName, by: Credential) -> RepositoryName:
-        """Turns a client's name into the repository's present name, with its id as ``key``. Every way in calls this first:
-        the service takes any other name for an id. It refuses nothing; pass the result to ``require``."""
+        """Resolves a client's name to the repository's current name, with its id as ``key``. Every entry point calls this
+        first, because the service treats any other name as an id. It refuses nothing; pass the result to ``require``."""
         ...
 
     def nearest(self, name: RepositoryName) -> RepositoryName:
@@ -343,7 +343,7 @@ class Service(Protocol):
     def quotas(self) -> Quotas: ...
 
     async def edit_access(self, by: Credential, patch: Mapping[str, object]) -> Outcome | None:
-        """Change accounts, groups and rights (``access/edit.py``). ``None``: everything is so already.
+        """Changes accounts, groups and rights (``access/edit.py``). Returns ``None`` if the patch changes nothing.
 
         Raises:
             AccessRefused, RecordRefused, NameRefused, RepositoryAbsent, ReadUnavailable, Busy: nothing was changed.
@@ -355,8 +355,8 @@ class Service(Protocol):
         ...
 
     async def access_log(self, since: int, limit: int, consistency: ReadConsistency, at_least: int = 0) -> AccessLogPage:
-        """What was changed by ``edit_access`` and ``create_token`` after version ``since`` of their register, in ``limit``
-        versions at most. It has everything: the caller knows who may see what.
+        """Returns the changes by ``edit_access`` and ``create_token`` after version ``since`` of their register, from at most
+        ``limit`` versions. Nothing is filtered: the caller decides who may see what.
 
         Raises:
             ReadUnavailable, VersionNotReached, Busy.
@@ -366,8 +366,8 @@ class Service(Protocol):
     async def create(
         self, name: RepositoryName, *, by: Credential, head: RefName | None, key: str | None, home: str = ""
     ) -> Outcome:
-        """REJECTED if it exists. If it was created with the same ``key``, returns the original outcome again. Raises
-        ``RecordRefused`` if ``home`` names no region."""
+        """Creates a repository, or returns REJECTED if it exists. If it was created with the same ``key``, returns the original
+        outcome again. Raises ``RecordRefused`` if ``home`` names no region."""
         ...
 
     async def fork(self, source: RepositoryName, name: RepositoryName, *, by: Credential, key: str | None) -> Forked:
@@ -375,7 +375,7 @@ class Service(Protocol):
         ...
 
     async def delete(self, name: RepositoryName, *, by: Credential, key: str | None, permanent: bool = False) -> Outcome:
-        """Into the trash, if the cluster has one and the deletion is not ``permanent``."""
+        """Deletes a repository. It goes to the trash, if the cluster has one and the deletion is not ``permanent``."""
         ...
 
     async def set_head(self, name: RepositoryName, head: RefName, *, by: Credential) -> Outcome:
@@ -383,11 +383,11 @@ class Service(Protocol):
         ...
 
     async def mark(self, name: RepositoryName, *, by: Credential, now: bool) -> Outcome:
-        """K3: begin a sweep; the nodes finish it. ``now``: it keeps only what refs reach now. Raises ``ReadRefused`` too."""
+        """Starts a sweep (K3), which the nodes finish. ``now`` keeps only what refs reach now. Also raises ``ReadRefused``."""
         ...
 
     def check_push(self, name: RepositoryName) -> None:
-        """For the refs that a client asks for before it pushes: raises ``Busy`` if the push itself would find no room now."""
+        """Raises ``Busy`` if a push would be refused for load now. It is called when a client lists refs before a push."""
         ...
 
     async def push(
@@ -405,11 +405,11 @@ class Service(Protocol):
         key: str | None = None,
         stores: Oid | None = None,
     ) -> Outcome:
-        """A push, from the first byte of its pack to its outcome. ``pack`` may not be read to its end; a client that sends none
-        has an ``EMPTY_PACK``. ``shallow`` are the commits at which its history is cut. ``options`` are those of
-        ``git push -o``. ``progress`` gets a line for it now and then, and ``say`` what ``Config.pre_receive`` prints.
-        ``key`` is recorded for ``pushed_with``. A push without commands ``stores`` an object of its pack, which then lasts
-        as if a ref to it had just been deleted (K3).
+        """Handles a push, from the first byte of its pack to its outcome. ``pack`` might not be read to its end; a client that
+        sends none has an ``EMPTY_PACK``. ``shallow`` are the commits at which its history is cut. ``options`` are those of
+        ``git push -o``. ``progress`` gets periodic status lines, and ``say`` the output of ``Config.pre_receive``. ``key`` is
+        recorded for ``pushed_with``. A push without commands ``stores`` an object of its pack, which then lasts as if a ref to
+        it had just been deleted (K3).
 
         Raises, and then nothing was written:
             PackRefused: in git's own words.
@@ -439,8 +439,8 @@ class Service(Protocol):
         ...
 
     async def look(self, name: RepositoryName, consistency: ReadConsistency, *, client: str = "") -> Register:
-        """What this node has applied, for an answer that shows only that the repository exists. Peers are asked only if it does
-        not exist on this node and ``consistency`` needs certainty.
+        """Returns what this node has applied, for an answer that shows only that the repository exists. Peers are queried only
+        if it does not exist on this node and ``consistency`` needs certainty.
 
         Raises:
             RepositoryAbsent, Busy.
@@ -449,7 +449,7 @@ class Service(Protocol):
         ...
 
     def expect_fetch(self, register: Register) -> None:
-        """A client has been shown these refs. Their files are written while it works out what to ask for."""
+        """Starts writing the files for refs that a client has been shown, while the client works out what to fetch."""
         ...
 
     def upload_pack(self, register: Register, wanted: Wanted, *, client: str = "") -> AsyncIterator[bytes | Stored | Waiting]:
@@ -465,12 +465,12 @@ class Service(Protocol):
     async def replicas(self, name: RepositoryName) -> Sequence[ReplicaView]: ...
 
     async def history(self, name: RepositoryName, since: int, limit: int, *, earlier: bool = False) -> Sequence[HistoryEntry]:
-        """``earlier``: also of deleted repositories that had this name. Only admins of the cluster may see that."""
+        """Returns committed changes. ``earlier`` adds deleted repositories of this name, which only cluster admins may see."""
         ...
 
     async def repositories(self, after: str, limit: int, wanted: Callable[[RepoId], bool] = bool) -> Sequence[Register]:
-        """In the order of their present names, without refs. Version 0: none of its voters answers. Repositories that are not
-        ``wanted`` may be skipped."""
+        """Returns repositories sorted by current name, without refs. Version 0 means that none of its voters answers.
+        Repositories that are not ``wanted`` may be skipped."""
         ...
 
     async def where(self, name: RepositoryName) -> tuple[Location, Sequence[NodeId], Sequence[NodeId]]:
@@ -478,15 +478,15 @@ class Service(Protocol):
         ...
 
     async def transaction(self, txn: TxnId, *, by: Credential, earlier: bool = False) -> TransactionRecord | None:
-        """From this node, or from any peer that knows it; a settled record wins over an unknown one. ``earlier`` as in
-        ``history``. Not hidden: the deletion itself, and what was never written. Only for its sender and for
-        readers of its repository, by the rights that this node has now. A hidden record takes the steps of none."""
+        """Returns a record from this node or any peer; a settled one wins over an unknown one. Only its sender and the
+        repository's readers see it, by this node's current rights. ``earlier`` is as in ``history``, but a deletion itself and
+        what was never written are not hidden. Looking up a hidden record takes the same steps as a missing one."""
         ...
 
     async def outcome_at(self, txn: TxnId, base: Base, *, by: Credential) -> TransactionRecord | None:
-        """For a client that got ``unknown`` with this base: the outcome and the position, also if no node has a record.
-        Without a majority it may stay unknown. ``None``: ``by`` may not read that repository, or the id is another one's.
-        An id of another repository that is hidden from ``by`` counts as one that nobody has used.
+        """Returns the outcome and position for a client that got ``unknown`` with this base, even if no node has a record.
+        Without a majority it may stay unknown. Returns ``None`` if ``by`` may not read that repository, or the id belongs to
+        another one. An id of another repository that is hidden from ``by`` counts as unused.
 
         Raises:
             AccessRefused: this node does not know the rights.

@@ -7,18 +7,18 @@ from node.protocol.staleness import Instant
 
 
 class Clock(Protocol):
-    """Time for deadlines (monotonic) and for people (wall)."""
+    """Monotonic time for deadlines, and wall time for display."""
 
     def now(self) -> float:
         """Monotonic seconds."""
         ...
 
     def wall_ms(self) -> int:
-        """Milliseconds since 1970. For people; no safety rule uses it."""
+        """Milliseconds since 1970, for display. No safety rule uses it."""
         ...
 
     def instant(self) -> Instant:
-        """For ages that must stay right while the machine is suspended (B2)."""
+        """Returns a time for ages that must stay correct while the machine is suspended (B2)."""
         ...
 
 
@@ -61,5 +61,5 @@ class Signer(Protocol):
         ...
 
     def verify_history(self, node: NodeId, message: bytes, signature: bytes) -> bool:
-        """The same for certificates: retired keys have signed them too."""
+        """Like ``verify``, for certificates, which retired keys may also have signed."""
         ...

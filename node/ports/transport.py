@@ -1,4 +1,4 @@
-"""Messages between nodes: those of the protocol over a transport, and questions over direct HTTP."""
+"""Messages between nodes: protocol messages over a transport, and queries over direct HTTP."""
 
 from collections.abc import AsyncIterator, Collection, Mapping, Sequence
 from dataclasses import dataclass
@@ -13,7 +13,7 @@ class TaggedMessage:
     """One message. An envelope holds one or several."""
 
     id: str
-    """Of a request: no other message of its sender has it. A reply has the id of the request that it answers."""
+    """A request's id is unique for its sender. A reply has the id of the request that it answers."""
     message: Message
 
 
@@ -21,11 +21,11 @@ class Mailbox(Protocol):
     """Where a transport delivers messages. Both methods return at once and do not raise."""
 
     def deliver(self, sender: NodeId, messages: Sequence[TaggedMessage]) -> None:
-        """Verified messages. They may arrive late, more than once, and out of order."""
+        """Delivers verified messages. They may arrive late, more than once, and out of order."""
         ...
 
     def undeliverable(self, to: NodeId, reason: str, after_s: float = 0.0) -> None:
-        """Messages to this peer did not arrive. They were sent ``after_s`` ago."""
+        """Reports that messages to this peer, sent ``after_s`` ago, did not arrive."""
         ...
 
 
@@ -33,7 +33,7 @@ class Transport(Protocol):
     """Claim, prepare, abort, commit and their replies: through RabbitMQ or direct HTTP. Any envelope may be lost."""
 
     name: str
-    """``rabbitmq`` or ``direct``, for people."""
+    """The display name: ``rabbitmq`` or ``direct``."""
 
     @property
     def up(self) -> bool:
@@ -46,7 +46,7 @@ class Transport(Protocol):
 
     @property
     def detail(self) -> str:
-        """One line for people: where the broker is, why it is not up."""
+        """A one-line status: where the broker is, and why it is not up."""
         ...
 
     async def start(self, mailbox: Mailbox) -> None:
@@ -58,8 +58,8 @@ class Transport(Protocol):
         ...
 
     async def renew_copies(self, *, empty: bool) -> None:
-        """K3: the broker keeps copies of messages for people. ``empty`` removes them all. It then copies no more for a node
-        until that node calls this.
+        """Renews the message copies that the broker keeps for inspection (K3). ``empty`` removes them all. The broker then
+        copies no more for a node until that node calls this.
 
         Raises:
             PeerUnreachable: it was not done.
@@ -77,10 +77,10 @@ class Transport(Protocol):
 
 
 class Respondent(Protocol):
-    """Answers what peers ask by direct HTTP."""
+    """Answers peers' requests over direct HTTP."""
 
     async def on_question(self, sender: NodeId, message: DirectRequest, /) -> DirectReply:
-        """All but downloads. What it promises is durable when it returns."""
+        """Answers any request except a download. What the reply promises is durable when it returns."""
         ...
 
     async def on_download(self, sender: NodeId, message: AnyDownload, /) -> AsyncIterator[bytes] | None:
@@ -88,12 +88,12 @@ class Respondent(Protocol):
         ...
 
     async def on_voucher(self, voucher: bytes, /) -> bytes | None:
-        """Any client can send one. The answer is ``None`` unless this node has signed it (I6)."""
+        """Handles a voucher, which any client can send. Returns ``None`` unless this node has signed it (I6)."""
         ...
 
 
 VOUCHER = "voucher"
-"""The last part of the path at which a node takes vouchers."""
+"""The last part of the path at which a node accepts vouchers."""
 VOUCHER_BYTES_MAX = 32 * 1024
 
 TOGETHER_MAX = 64
@@ -102,7 +102,7 @@ Answers = Mapping[Query, DirectReply]
 
 
 class Direct(Protocol):
-    """Questions, staging and packs: over direct HTTP, whatever the transport is."""
+    """Sends queries, staging requests and downloads over direct HTTP, whatever the transport is."""
 
     async def ask(self, to: NodeId, message: DirectRequest, *, timeout_s: float) -> DirectReply:
         """Raises ``PeerUnreachable`` or ``NoAnswer``."""
@@ -127,7 +127,7 @@ class DirectAnswer:
     body: bytes | AsyncIterator[bytes]
     content_type: str = "application/json"
     retry_after_s: int | None = None
-    """With a 503: when to ask again."""
+    """For a 503, the seconds after which to retry."""
 
 
 class DirectEndpoint(Protocol):

@@ -59,7 +59,7 @@ class AcceptorRecord:
         return self.accepted.change
 
     def at(self, committed: Position) -> "AcceptorRecord":
-        """J1: this record after a commit, which may not be in the journal yet."""
+        """Returns this record after a commit, which may not be in the journal yet (J1)."""
         return AcceptorRecord(self.promised, self.accepted, committed)
 
     def updated(self, written: "AcceptorRecord") -> "AcceptorRecord":
@@ -88,7 +88,7 @@ class WriteVerdict(Enum):
 
 @dataclass(frozen=True, slots=True)
 class PromiseOp:
-    """V1: raise ``promised`` to ``ballot``."""
+    """Raises ``promised`` to ``ballot`` (V1)."""
 
     repository: RepoId
     ballot: Ballot
@@ -103,7 +103,7 @@ class PromiseOp:
 
 @dataclass(frozen=True, slots=True)
 class AcceptOp:
-    """V2 and V4: accept ``change`` (or none) at ``ballot``."""
+    """Accepts ``change``, or "no change", at ``ballot`` (V2, V4)."""
 
     repository: RepoId
     ballot: Ballot
@@ -126,7 +126,7 @@ class AcceptOp:
 
 @dataclass(frozen=True, slots=True)
 class CommitOp:
-    """C4, V3, R2: ``change`` is decided; raise ``committed`` by one. Promised and accepted are never touched."""
+    """Raises ``committed`` by one for the decided ``change`` (C4, V3, R2). Promised and accepted are never touched."""
 
     repository: RepoId
     change: Change
@@ -144,7 +144,7 @@ class CommitOp:
 
 @dataclass(frozen=True, slots=True)
 class SnapshotOp:
-    """K9: ``change`` is decided and leads to ``register``; raise ``committed`` to it. Promised and accepted stay."""
+    """Raises ``committed`` to the decided ``change``, which leads to ``register`` (K9). Promised and accepted stay."""
 
     repository: RepoId
     change: Change
@@ -158,7 +158,7 @@ class SnapshotOp:
 
 @dataclass(frozen=True, slots=True)
 class RejoinOp:
-    """R4: take over a repository's record from a majority, after its history. This lowers nothing and causes no vote."""
+    """Adopts a majority's record of a repository, after its history (R4). This lowers nothing and causes no vote."""
 
     repository: RepoId
     promised: Ballot

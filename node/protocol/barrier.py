@@ -22,19 +22,19 @@ class Barrier:
     doubtful: bool
 
     def holds(self, asked: VoterSet, applied: VoterSet) -> bool:
-        """P4: whether the read may be served from a value with the voters ``applied``. If the change in doubt was a handover,
-        the new voters may have acknowledged more, and the read asks them."""
+        """Whether the read may be served from a value with the voters ``applied``. If the change in doubt was a handover, the
+        new voters may have acknowledged more, so the read must query them (P4)."""
         return not self.doubtful or applied.number == asked.number
 
 
 def moved(asked: VoterSet, answer: Status) -> Moved | None:
-    """P1: the later set that an answer names. The asking node catches up, and asks that set."""
+    """Returns the later voter set that an answer names, if any. The querying node catches up and queries that set (P1)."""
     return Moved(answer.committed, answer.in_force) if answer.in_force and answer.in_force.number > asked.number else None
 
 
 def fresh(answers: Mapping[NodeId, Status], known: Incarnations) -> dict[NodeId, Status]:
-    """R4: the answers that count. ``known`` are the newest incarnations that this node has granted or was told of, by the
-    envelopes of these answers too."""
+    """Returns the answers that are not from an outdated incarnation (R4). ``known`` are the newest incarnations that this node
+    has granted or learned of, including from the envelopes of these answers."""
     if not known:
         return dict(answers)
     dropped = older(((node, answer.incarnation) for node, answer in answers.items()), known)
@@ -44,7 +44,7 @@ def fresh(answers: Mapping[NodeId, Status], known: Incarnations) -> dict[NodeId,
 def barrier(answers: Collection[Status]) -> Barrier:
     """``answers`` come from a majority of the voters, including this node unless it is rejoining or set aside."""
     committed = max(answer.committed.version for answer in answers)
-    on_it = (answer for answer in answers if answer.accepted_base.version == committed)  # P5
+    on_it = (answer for answer in answers if answer.accepted_base.version == committed)  # older ones are settled (P5)
     top = max(on_it, key=lambda answer: answer.accepted_ballot, default=None)
     if top is not None and top.accepted_change:
         return Barrier(committed + 1, doubtful=True)

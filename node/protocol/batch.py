@@ -16,7 +16,7 @@ from node.protocol.refs import Draft
 from node.protocol.register import LABELED_MEANWHILE, MARKED_MEANWHILE, Register
 
 CHANGE_BYTES_MAX = 6 * 1024 * 1024
-"""Ref updates of one batch, roughly, as JSON: a prepare, or a promise with the change, must fit in one envelope."""
+"""The approximate limit on a batch's ref updates as JSON. A prepare, or a promise with the change, must fit in one envelope."""
 
 HEAD = RefName("HEAD")
 
@@ -35,7 +35,7 @@ class Pending:
     """Id of the current try; the first try has ``submitted.request.txn``."""
     tries: int = 1
     alone: bool = False
-    """It gets a change of its own: it is large, or its batch met a no vote."""
+    """Whether the request gets a change of its own, because it is large or its batch got a no vote."""
     answered: bool = False
     """The client has an answer already (``unknown``); the settled outcome is only recorded."""
     rejections: tuple[tuple[RefName, str], ...] = ()
@@ -46,7 +46,7 @@ class Pending:
         return cls(submitted, TxnId(f"{txn}.{tries}") if tries > 1 else txn, tries)
 
     def again(self, *, alone: bool = False) -> "Pending":
-        """The same request with a new id, for a new change. Only after the old change is certainly aborted (C6)."""
+        """Returns the same request with a new id, for a new change. The old change must be certainly aborted (C6)."""
         tries = self.tries + 1
         return replace(self, txn=TxnId(f"{self.submitted.request.txn}.{tries}"), tries=tries, alone=alone, rejections=())
 
@@ -100,7 +100,7 @@ def form(register: Register, queue: Sequence[Pending]) -> Batch:
 
 
 def _change(register: Register, kind: ChangeKind, requests: tuple[Request, ...], name: str = "") -> Change:
-    """K6: it says to which value it leads."""
+    """Builds a change that carries the digest of the value that it leads to (K6)."""
     parts = register.repository, register.position, kind, requests, name, register.voters if name else None
     return Change(*parts, register.value_after(Change(*parts)))
 

@@ -70,7 +70,7 @@ def steps(
 
 
 def deciders(here: Register, entries: Sequence[HistoryEntry]) -> dict[Position, VoterSet]:
-    """P12: the voters in force at the base of each change after ``here``. Version 1 names the first voters itself."""
+    """Returns the voters in force at the base of each change after ``here`` (P12). Version 1 names the first voters itself."""
     found: dict[Position, VoterSet] = {}
     voters = here.voters
     for change in (entry.change for entry in entries if entry.change.base.version >= here.position.version):
@@ -82,7 +82,7 @@ def deciders(here: Register, entries: Sequence[HistoryEntry]) -> dict[Position, 
 
 
 def leading_to(repository: RepoId, last: Position, entries: Sequence[HistoryEntry]) -> list[HistoryEntry]:
-    """K10: ``entries``, if they are a chain that ends at ``last``, which is committed. Raises ``HistoryRefused``."""
+    """Returns ``entries`` if they are a chain that ends at the committed ``last`` (K10). Raises ``HistoryRefused``."""
     if not entries:
         raise HistoryRefused(f"it does not have version {last.version}")
     for entry in reversed(entries):

@@ -17,11 +17,11 @@ class StatementKind(Enum):
     """What a node vouches for."""
 
     YES_CHANGE = "yes-change"
-    """Accepted, durably, the change that leads to this position."""
+    """The node has durably accepted the change that leads to this position."""
     YES_NONE = "yes-none"
-    """Accepted, durably, "no change" on this base."""
+    """The node has durably accepted "no change" on this base."""
     DECISION = "decision"
-    """Owns the ballot, and has counted a quorum of yes-change votes for it."""
+    """The node owns the ballot, and has counted a quorum of yes-change votes for it."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,13 +1,13 @@
-"""The clients that wait for changes of one repository, and what each of them is told.
+"""The clients that wait for changes of one repository, and the answer that each of them gets.
 
 A request waits in one of three places:
 
 - In the queue, until it is part of a change. Nothing was sent yet, so it can be refused at any time.
 - In a ``Doubt``. Its change was proposed, and the outcome is uncertain. A client that has waited long enough gets ``unknown``.
-  The doubt stays until history or a blocking set tells the outcome (C5, C6).
+  The doubt stays until history or a blocking set determines the outcome (C5, C6).
 - In a ``PendingAnswer``. Its change is decided. The answer waits a moment so that it can name all voters.
 
-The coordinator says what happens to a change. The only effects are answers.
+The coordinator reports what happens to a change. The only effects are answers.
 """
 
 from collections.abc import Callable
@@ -40,7 +40,7 @@ class Doubt:
     change: Change
     pendings: list[Pending]
     proposal: Proposal
-    """The one in which it was first proposed: clients see its votes."""
+    """The proposal in which the change was first proposed. Clients see its votes."""
     reason: str = ""
     fruitless: bool = False
     """It was given up because the quorum did not answer: trying again at once would not help."""
@@ -95,7 +95,7 @@ class Clients:
         return []
 
     def refuse(self, pending: Pending, reason: str, kind: OutcomeKind = OutcomeKind.ABORTED) -> Answer:
-        """Nothing was sent for it."""
+        """Refuses a request for which nothing was sent."""
         told = refusal(kind, pending, reason, self._reach.voters, self._reach.quorum)
         return Answer(pending.submitted.request.txn, told)
 
@@ -104,7 +104,7 @@ class Clients:
         return [self.refuse(pending, reason) for pending in queue]
 
     def fail_fast(self) -> list[Answer]:
-        """C8: refuse requests that cannot reach their quorum, before anything is sent. The quorum is never reduced, but a
+        """Refuses requests that cannot reach their quorum, before anything is sent (C8). The quorum is never reduced, but a
         handover needs only a majority (P10)."""
         reach = self._reach
         if reach.alive >= reach.quorum:
@@ -116,11 +116,11 @@ class Clients:
         return [self.refuse(pending, reason) for pending in hopeless]
 
     def put_back(self, pending: Pending) -> None:
-        """It was taken for a change that cannot be proposed yet, and keeps its turn."""
+        """Returns a request to the front of the queue, because its change cannot be proposed yet."""
         self._queue.insert(0, pending)
 
     def next_batch(self, register: Register, now: float) -> tuple[Batch, list[Answer]]:
-        """C1: form the next change from the queue, and refuse requests that cannot be part of it."""
+        """Forms the next change from the queue, and refuses requests that cannot be part of it (C1)."""
         least_s = self._timing.prepare_s * 0.2
         fresh, late = _split(self._queue, lambda pending: pending.submitted.deadline_at - now >= least_s)
         answers = [self.refuse(each, "waited too long for other changes of this repository; nothing was sent") for each in late]
@@ -143,14 +143,14 @@ class Clients:
             self.doubt = None
 
     def on_given_up(self, proposal: Proposal) -> None:
-        """C5: ``proposal`` missed its quorum. The outcome is uncertain until "no change" is accepted in its place."""
+        """Records that ``proposal`` missed its quorum. The outcome is uncertain until "no change" is accepted instead (C5)."""
         if self.doubt is not None:
             self.doubt.reason = shortfall(proposal, self._reach)
             self.doubt.fruitless = True
 
     def on_committed(self, event: Committed, counted: Proposal | None, now: float) -> list[Answer]:
-        """C6: ``history[base.version + 1]`` has the outcome. ``counted`` is the proposal if this node has just decided it: then
-        the answer waits for more votes."""
+        """Settles the doubt by the change at ``history[base.version + 1]`` (C6). ``counted`` is the proposal if this node has
+        just decided it; the answer then waits for more votes."""
         doubt = self.doubt
         self._grant_time(self._queue, now)
         if doubt is None or event.change.base.version < doubt.change.base.version:
@@ -167,14 +167,14 @@ class Clients:
         return []
 
     def _skipped(self, doubt: Doubt) -> list[Answer]:
-        """K9: a snapshot has skipped the version that tells the outcome. No later "no change" says anything about it."""
+        """Answers ``unknown``: a snapshot skipped the deciding version (K9), and no later "no change" reveals the outcome."""
         self.doubt = None
         reason = f"this node has skipped version {doubt.change.position.version}, which tells the outcome"
         return [self._tell(OutcomeKind.UNKNOWN, each, doubt.proposal, reason) for each in doubt.pendings if not each.answered]
 
     def _grant_time(self, pendings: list[Pending], now: float) -> None:
-        """C1: a change was decided, so the quorum works, and these requests only wait for their turn: each has its whole time
-        again, as long as its client is patient."""
+        """Restarts the deadlines, up to each client's limit: a change was decided, so the quorum works and these requests are
+        only waiting for their turn (C1)."""
         for pending in pendings:
             submitted = pending.submitted
             deadline_at = min(now + self._timing.of(submitted.request).prepare_s, submitted.patient_until)
@@ -182,7 +182,7 @@ class Clients:
                 pending.submitted = replace(submitted, deadline_at=deadline_at)
 
     def on_yes(self, sender: NodeId, vote: Vote) -> None:
-        """A voter has the change, too. If it is decided already, its answer can name that voter."""
+        """Records a further yes vote, so that the answer for an already decided change can name that voter."""
         for answer in self._pending_answers:
             if vote.ballot == answer.proposal.ballot:
                 answer.proposal.yes[sender] = vote
@@ -202,7 +202,7 @@ class Clients:
     # ------------------------------------------------------------ time
 
     def on_time(self, now: float, why_queued: Callable[[], str]) -> list[Answer]:
-        """``why_queued``: what the requests in the queue wait for."""
+        """Returns the answers that are due. ``why_queued`` describes what the queued requests are waiting for."""
         answers = self._answer_decided(now) if self._pending_answers else []
         if self._queue:
             answers += self._refuse_late(now, why_queued)
@@ -252,7 +252,7 @@ class Clients:
 
 
 def _split(things: list[T], holds: Callable[[T], bool]) -> tuple[list[T], list[T]]:
-    """Those for which it holds, and the others."""
+    """Splits the items into those that satisfy the predicate, and the rest."""
     parts: tuple[list[T], list[T]] = ([], [])
     for thing in things:
         parts[not holds(thing)].append(thing)

@@ -21,7 +21,7 @@ Leaf = tuple[int, str]
 
 
 class Builder:
-    """``login`` is the default author."""
+    """Collects new objects, and packs them. ``login`` is the default author."""
 
     def __init__(self, login: str) -> None:
         self._default = Person(login, f"{login}@gitquorum.invalid")
@@ -48,7 +48,7 @@ class Builder:
         return Parsed.of(self.add(made), made.as_raw_string())
 
     def identity(self, person: Person | None) -> tuple[bytes, int, int]:
-        """Name and address, seconds since 1970, and seconds east of UTC."""
+        """Returns the name and address, the seconds since 1970, and the seconds east of UTC."""
         person = person or self._default
         date = person.date or self._now
         seconds = int(date.replace(tzinfo=date.tzinfo or UTC).timestamp())
@@ -90,7 +90,7 @@ class TreeEditor:
         folder.tree[name] = mode, object_id(oid)
 
     def delete(self, path: str) -> None:
-        """Folders that become empty go too."""
+        """Deletes an entry, and the folders that become empty."""
         folder, name = self._parent(path)
         if name not in folder.tree:
             raise Refused(f"{path} cannot be deleted: it does not exist.")
@@ -132,7 +132,7 @@ def object_id(oid: str) -> ObjectID:
 
 
 def _names(path: str) -> list[bytes]:
-    """Git itself refuses the spellings of ``.git`` that only Windows or macOS would confuse."""
+    """Validates and splits a path. Git itself refuses the spellings that only Windows or macOS would confuse with ``.git``."""
     names = path.encode().split(b"/")
     if len(path.encode()) > PATH_BYTES_MAX or len(names) > DEPTH_MAX or max(map(len, names)) > NAME_BYTES_MAX:
         raise Refused(f"A path has at most {PATH_BYTES_MAX} bytes, and {DEPTH_MAX} names of at most {NAME_BYTES_MAX} bytes.")

@@ -1,4 +1,4 @@
-"""What a node asks of a worker for one REST request, and the request bodies that the worker decodes."""
+"""The call that a node sends to a worker for one REST request, and the request bodies that the worker decodes."""
 
 import json
 from datetime import datetime
@@ -8,7 +8,7 @@ import msgspec
 from msgspec import UNSET, Meta, Struct, UnsetType
 
 FILES_MAX = 10_000
-"""In one commit or tree request."""
+"""The most files in one commit or tree request."""
 
 Sha = Annotated[str, Meta(pattern=r"^[0-9a-f]{40}\Z")]
 Message = Annotated[str, Meta(max_length=256 * 1024, pattern=r"^[^\x00]*\Z")]
@@ -25,12 +25,12 @@ class Refused(Exception):
 
 
 class Call(Struct):
-    """``Job.request``."""
+    """One REST operation and its parameters, encoded in ``Job.request``."""
 
     operation: str
     api_url: str
     web_url: str
-    """Both are of the repository."""
+    """The repository's URL in the web UI. ``api_url`` is its URL in the API."""
     media: str = ""
     per_page: int = 30
     filters: tuple[str, ...] = ()
@@ -95,7 +95,7 @@ class TreeEntry(Struct):
     path: str
     mode: Literal["100644", "100755", "120000", "160000", "040000", "40000"] = "100644"
     sha: Sha | UnsetType | None = UNSET
-    """``None`` deletes."""
+    """The object id. ``None`` deletes the entry."""
     content: str | None = None
 
 

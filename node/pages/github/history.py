@@ -12,7 +12,7 @@ from node.pages.jobs import Job, Made
 FILES_MAX = 300
 PATCHES_BYTES_MAX = 2 * 1024**2
 COUNT_S, ONLY_COUNT_S = 0.05, 3.0
-"""How long git counts commits for the link to the last page. Clients that want only the count ask for pages of one."""
+"""How long git counts commits for the link to the last page. Clients that want only the count request one item per page."""
 
 _DIFF = ("diff-tree", "-r", "-M", "--no-ext-diff", "--no-textconv")
 

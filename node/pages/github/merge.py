@@ -49,8 +49,8 @@ def _merged(git: Git, job: Job, builder: Builder, base: str, head: str) -> str:
 
 
 def _link_packs(source: Path, target: Path) -> None:
-    """Git touches a pack instead of writing an object that it has, and the node would suspect damage. A ``.mtimes`` file marks
-    a cruft pack, which git never touches."""
+    """Links the packs as cruft packs, marked by a ``.mtimes`` file. Otherwise git would update a pack's mtime instead of
+    writing an object that it already has, and the node would suspect damage."""
     target.mkdir()
     for index in source.glob("*.idx"):
         for file in (index, index.with_suffix(".pack")):

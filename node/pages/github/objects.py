@@ -32,12 +32,12 @@ class Parsed:
 
 
 def valid(text: str) -> str:
-    """JSON cannot carry bytes that are not UTF-8."""
+    """Replaces bytes that are not UTF-8, because JSON cannot carry them."""
     return text if text.isascii() else text.encode(errors="surrogateescape").decode(errors="replace")
 
 
 def content_of(reader: ObjectReader, oid: str) -> bytes:
-    """For an object that must exist."""
+    """Reads an object that must exist."""
     (content,) = reader.contents(oid)
     if content is None:
         raise Unreadable(f"missing object {oid}")
@@ -50,7 +50,7 @@ def parse(git: Git, oids: Sequence[str]) -> list[Parsed]:
 
 
 def types_of(git: Git, oids: Iterable[str]) -> dict[str, str]:
-    """By full id. Absent objects are left out."""
+    """Returns the type of each object by its full id. Absent objects are left out."""
     lines, found = [f"{oid}\n" for oid in set(oids) if oid], {}
     for at in range(0, len(lines), BATCH):
         output = git.whole("cat-file", "--batch-check", stdin="".join(lines[at : at + BATCH]).encode())
@@ -59,5 +59,5 @@ def types_of(git: Git, oids: Iterable[str]) -> dict[str, str]:
 
 
 def merge_base(git: Git, one: str, other: str) -> str:
-    """Empty if the commits are unrelated."""
+    """Returns the merge base, or an empty string if the commits are unrelated."""
     return git.whole("merge-base", one, other, may_find_nothing=True).decode().strip()

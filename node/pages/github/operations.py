@@ -24,7 +24,7 @@ OPERATIONS: Mapping[str, Callable[[Git, Job, Call], Made]] = {
 
 
 def make(git: Git, job: Job) -> Made:
-    """Only successful reads may be cached."""
+    """Runs the job's call. Only successful reads may be cached."""
     call = msgspec.msgpack.decode(job.request, type=Call)
     try:
         made = OPERATIONS[call.operation](git, job, call)

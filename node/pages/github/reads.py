@@ -16,7 +16,7 @@ CONTENT_BYTES_MAX = 1024**2
 BLOB_BYTES_MAX = 6 * 1024**2
 FOLDER_ENTRIES_MAX = 1000
 LISTING_BYTES_MAX = 12 * 1024**2
-"""Of ``git ls-tree``, which prints 62 bytes and the path for each entry."""
+"""The most output read from ``git ls-tree``, which prints 62 bytes and the path for each entry."""
 
 
 def contents(git: Git, job: Job, call: Call) -> Made:
@@ -102,7 +102,7 @@ def _file(git: Git, job: Job, call: Call, entry: Entry) -> Made:
 
 
 def _raw(git: Git, entry: Entry) -> Made:
-    """The node streams it. Clients decode what is declared as UTF-8, which would corrupt any other content."""
+    """Describes a raw file for the node to stream. Only text is declared as UTF-8: clients would corrupt other content."""
     content, charset = git.blob(entry.oid, CONTENT_BYTES_MAX), ""
     with suppress(UnicodeDecodeError):
         if "\0" not in getincrementaldecoder("utf-8")().decode(content, final=len(content) == entry.size):

@@ -1,4 +1,4 @@
-"""Prepares writes: each returns a pack, the id of its main object, and the answer for the case that the push commits.
+"""Prepares writes. Each returns a pack, the id of its main object, and the response to send if the push commits.
 
 ``job.oid`` is the commit or tree to build on; it is empty in a repository without branches.
 """
@@ -51,7 +51,7 @@ def commit_files(git: Git, job: Job, call: Call) -> Made:
 
 
 def repeat_commit(git: Git, job: Job, call: Call) -> Made:
-    """``job.oid`` was committed with the same idempotency key. The request must lead to the same tree and message."""
+    """Answers a repeat of the request whose idempotency key committed ``job.oid``. Tree and message must be the same."""
     (first,) = parse(git, [git.commit_id(job.oid, job.rev)])
     again = _commit_files(git, call, Builder(call.login), first.one("parent"))
     if (again.one("tree"), again.message) != (first.one("tree"), first.message):
@@ -152,7 +152,7 @@ def _file_commit(
 
 
 def _check_file(path: str, old: Leaf | None, sha: str | None) -> None:
-    """Clients match on GitHub's wording."""
+    """Checks the ``sha`` precondition. The errors use GitHub's wording, because clients match on it."""
     if old and S_ISDIR(old[0]):
         raise Refused(f"{path} is a folder, not a file.")
     if old and not sha:

@@ -25,7 +25,7 @@ def is_rendered(path: str) -> bool:
 
 
 def rendered(git: Git, job: Job, path: str, text: str) -> Markup | None:
-    """``None`` if the converter fails or takes too long. Converters are imported on first use."""
+    """Returns the HTML, or ``None`` if the converter fails or takes too long. Converters are imported on first use."""
     if command := external.command_for(path):
         to_html = partial(external.to_html, command, timeout_s=git.left_s)
     else:

@@ -19,7 +19,7 @@ _TAGS = """a abbr b blockquote br caption cite code dd del details div dl dt em 
 kbd li mark ol p pre q rp rt ruby s samp small span strong sub summary sup table tbody td tfoot th thead tr ul var"""
 TAGS = frozenset(_TAGS.split())
 HEADINGS = {f"h{level}": f"h{min(level + 1, 6)}" for level in range(1, 7)}
-"""The page has its own ``h1``."""
+"""Headings move down one level, because the page has its own ``h1``."""
 
 _RENAMED = HEADINGS | {"tt": "code", "strike": "s"} | dict.fromkeys(("section", "aside", "nav", "center"), "div")
 _CLEANER = nh3.Cleaner(
@@ -67,11 +67,11 @@ class _Rewriter(HTMLParser):
         self._heading: tuple[int, dict[str, str], list[str]] | None = None
         """The position, attributes and text of the open heading."""
         self._links: list[tuple[int, dict[str, str]]] = []
-        """Written last, when all anchors are known."""
+        """The links, which are written last, when all anchors are known."""
         self._ids: set[str] = set()
         self._slugs: dict[str, int] = {}
         self._level = 1
-        """Of the last heading, for screen readers: no level is skipped, whatever size the author chose."""
+        """The level of the last heading, for screen readers. No level is skipped, whatever size the author chose."""
 
     def finish(self) -> str:
         self.close()
@@ -137,7 +137,7 @@ class _Rewriter(HTMLParser):
 
     def _image(self, given: dict[str, str]) -> str:
         source, alt = self._targets.address(given.get("src", ""), "raw"), given.get("alt", "")
-        if given.get("src", "").endswith("#gh-dark-mode-only"):  # the twin of an image that is shown
+        if given.get("src", "").endswith("#gh-dark-mode-only"):  # the dark variant of an image that is already shown
             return ""
         if source.startswith("/"):
             return _tag("img", given | {"src": source, "alt": alt})

@@ -24,7 +24,7 @@ def anchor(name: str) -> str:
 
 
 class Targets:
-    """For a document in ``folder`` of the commit or tree ``top``."""
+    """Resolves the links of a document in ``folder`` of the commit or tree ``top``."""
 
     def __init__(self, git: Git, top: str, links: Links, folder: str) -> None:
         self._git = git
@@ -34,7 +34,7 @@ class Targets:
         self._listings: dict[str, dict[str, Entry]] = {}
 
     def address(self, given: str, page: str = "files", ids: Container[str] = ()) -> str:
-        """Empty if the target does not exist. ``ids`` are the anchors of the document."""
+        """Returns a link's URL, or an empty string if the target does not exist. ``ids`` are the document's anchors."""
         try:
             parts = urlsplit(given.strip())
         except ValueError:
