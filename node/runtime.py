@@ -1,4 +1,4 @@
-"""A running node: builds its parts, starts them in order, ends every task (``start``, ``stop``).
+"""A running node: builds its components, starts them in order (``start``), and ends every task (``stop``).
 
 ``replica/host.py`` performs one repository's effects, ``service/peers.py`` answers other nodes, ``service/clients.py`` the API.
 """
@@ -78,7 +78,7 @@ from node.telemetry.traces import Traces
 log = structlog.get_logger()
 
 DISK_WATCH_S, SHORT_WATCH_S = 5.0, 1.0
-"""Intervals between checks at the free space: as a rule, and while it is short. Writes cause looks too."""
+"""How often free space is checked: normally, and when it is low. Each write also triggers a check."""
 PLACE_WATCH_S = 2.0
 """Interval between checks that the journal's files are still there; each transaction checks too."""
 
@@ -111,14 +111,14 @@ class Runtime:
         show_voucher: ShowVoucher | None = None,
         grace_s: float = 0.0,
     ) -> None:
-        """``epochs`` says who speaks, and adapters read it for every envelope. ``budget`` is given if an adapter retries
-        requests by itself, and must share it. ``certificate`` is only watched here, and ``host_keys`` compared."""
+        """``epochs`` identifies the sender of every envelope, and adapters read it. Pass ``budget`` if an adapter retries
+        requests itself and must share it. The runtime only monitors ``certificate``, and compares ``host_keys`` with peers'."""
         self._host_keys = host_keys
         self._bucket = bucket
         self._tasks = Tasks()
         self._supervisor = supervisor = Supervisor(clock)
         self.parted = asyncio.Event()
-        """The journal is gone, and nothing serves it any more: ``serve.py`` starts over with another one."""
+        """Set when the journal is gone and no longer in use. ``serve.py`` then starts over with a new one."""
         self._disk = disk = Disk(config, journal, store)
         self.nodes = nodes = nodes or Nodes(config)
         peers = Peers(
@@ -256,8 +256,8 @@ class Runtime:
         peers.on_change = lambda: registry.suspect(peers.suspected)
 
     async def start(self) -> None:
-        """Replay, sweep, connect, ask the others. Old doubts are settled from then on. A rejoining node replays its journal
-        only once it has learned it again. Raises ``StorageError``."""
+        """Replay the journal, remove leftovers, connect, and contact the peers. Earlier doubts are then settled. A rejoining
+        node replays its journal only after restoring it. Raises ``StorageError``."""
         if self._context.journal.epochs.member_record.state is not MemberState.REJOINING:
             await self._registry.place_all()
         peers, spawn, supervisor = self._context.peers, self._tasks.spawn, self._supervisor.run
@@ -314,17 +314,17 @@ class Runtime:
             await context.peers.outbox.stop()
 
     def rejoin(self, reason: str) -> None:
-        """The journal no longer has all that was written: the node marks itself, and learns everything again (R4)."""
+        """Start rejoining, because the journal has lost writes. The node fences itself and restores its state (R4)."""
         self.membership.lose(reason)
 
     async def leave(self, reason: str) -> None:
-        """R4: every replica is learned again, also those with an alarm. What is still wrong then raises a new one."""
+        """Clear all alarms, since rejoining restores every replica (R4). A problem that persists raises a new alarm."""
         self._context.alarms.clear()
 
     def enter(self) -> None:
-        """Nothing begins here."""
+        """Do nothing: the runtime has no work to resume when the fence is lifted."""
 
-    # ------------------------------------------------------------ what is watched
+    # ------------------------------------------------------------ monitoring
 
     async def _watch_disk(self) -> None:
         """Log when the disk fails, runs short of space, and has space again."""

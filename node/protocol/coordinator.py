@@ -3,11 +3,11 @@
 One change is in flight at a time. While the machine owns a round (C2), it proposes a new change, a change that a claim found,
 or "no change" to abort or settle. ``coordinator_states.py`` has the transition table; only ``_move`` writes ``state``.
 
-The requests of clients wait in ``clients.py``. It has the change that is in doubt, and decides what each client is told.
+Client requests wait in ``clients.py``, which tracks the change in doubt and decides the outcome reported to each client.
 Ownership is kept in memory only: after a restart a node owns nothing and claims a higher round.
 
-R4: the machine keeps the newest incarnations that this node knows. Votes and promises of older ones do not count. Those already
-counted are dropped while the count is still open.
+The machine tracks the newest known incarnation of each node, and ignores votes and promises from older ones. Any that it has
+already counted are dropped if the count is still open (R4).
 """
 
 import math
@@ -49,7 +49,7 @@ _BETWEEN_CLAIMS = (State.IDLE, State.WAITING)
 
 
 class Coordinator:
-    """One repository's coordinator on this node. ``spread`` in [0, 1) makes its pauses differ from other nodes'."""
+    """Coordinates one repository's changes on this node. ``spread``, in [0, 1), makes its pauses differ from other nodes'."""
 
     def __init__(
         self,
@@ -65,7 +65,7 @@ class Coordinator:
         incarnations: Incarnations = (),
         departed: int = 0,
     ) -> None:
-        """``incarnations`` are those of other nodes, as stored on this node."""
+        """``incarnations`` holds the other nodes' incarnations, as stored on this node."""
         self.me = me
         self.state = State.SET_ASIDE if aside else State.IDLE
         self.record = record
@@ -131,7 +131,7 @@ class Coordinator:
 
     @property
     def busy(self) -> bool:
-        """Whether anything is queued, in doubt or under way: this object must then stay in memory."""
+        """Whether any work is queued, in doubt or in progress. If so, this object must stay in memory."""
         resting = self.state in (State.IDLE, State.OWNING, State.SET_ASIDE)
         return self._clients.waiting or self._settling or not resting
 
@@ -172,11 +172,11 @@ class Coordinator:
             self._resume_at = now + self._timing.resend_s
 
     def _claim(self, now: float) -> None:
-        """C2: before the claim is sent, this node promises it to itself (V1), in a higher round than any it has promised.
-        C7: of two nodes that claim at once, the one wins that has lost more often."""
+        """Start a claim. Before sending it, this node promises itself a round above any that it has promised (C2, V1).
+        It skips one round per loss, so of two nodes that claim at once, the one that has lost more often wins (C7)."""
         if self.state is State.IDLE or self.state is State.WAITING:
             self._move(Trigger.WORK)
-        self._seen_round = max(self._seen_round, self.register.voters.first_round)  # P11
+        self._seen_round = max(self._seen_round, self.register.voters.first_round)  # each voter set has its own rounds (P11)
         self._seen_round = max(self._seen_round, self.record.promised.round) + 1 + self._pauses
         self._ballot = Ballot(self._seen_round, self.me, 0)
         self._promises = Promises()
@@ -185,7 +185,7 @@ class Coordinator:
         self._out.append(Write(PromiseOp(self.register.repository, self._ballot)))
 
     def _issue_next(self, now: float) -> None:
-        """C1: one change has all requests that wait and fit."""
+        """Propose one change with all waiting requests that fit into it (C1)."""
         batch, refusals = self._clients.next_batch(self.register, now)
         self._out += refusals
         if batch.change is not None:
@@ -196,7 +196,7 @@ class Coordinator:
             self._clients.on_proposed(batch.change, batch.taken, proposal)
 
     def _ready(self, pending: Pending, new: VoterSet, now: float) -> bool:
-        """P3: whether a majority of the new voters stands at the base. Until then the handover keeps its turn, for a moment."""
+        """Whether a majority of the new voters has the base (P3). If not, the handover briefly stays first in the queue."""
         readiness, base = self._readiness, self.register.position
         if readiness is None or (readiness.txn, readiness.base) != (pending.txn, base):
             readiness = self._readiness = Readiness(pending.txn, base, new, now + self._timing.ready_s)
@@ -213,13 +213,14 @@ class Coordinator:
         return False
 
     def _issue(self, kind: ProposalKind, base: Position, change: Change | None, deadline_at: float, now: float) -> Proposal:
-        """C4: this ends the counting for the previous attempt; late votes for it are dropped."""
+        """Start the next attempt. This ends the count for the previous one, whose late votes are dropped (C4)."""
         self._ballot = self._ballot.next_attempt()
         self._move(Trigger.ISSUE)
         position = change.position if change else base
         resend_at = now + self._timing.resend_s
         voters = self.register.voters
-        quorum = voters.majority if change and change.kind is ChangeKind.HANDOVER else self._reach.quorum  # P10
+        # A majority decides a handover, whatever the quorum (P10).
+        quorum = voters.majority if change and change.kind is ChangeKind.HANDOVER else self._reach.quorum
         self._readiness = None
         self._proposal = Proposal(kind, self._ballot, base, change, quorum, deadline_at, resend_at, position, voters=voters)
         self._out.append(Write(AcceptOp(self.register.repository, self._ballot, base, change)))
@@ -238,7 +239,7 @@ class Coordinator:
                 self._learn(now)
 
     def _learn(self, now: float) -> None:
-        """C3: first catch up to the highest committed version in the promises."""
+        """Catch up to the highest committed version in the promises, then examine their accepted records (C3)."""
         highest, here = self._promises.highest(), self.register.position
         if clash := self._promises.clash(here):
             self._alarm(f"a voter stands at {clash}, this node at {here}")
@@ -250,7 +251,7 @@ class Coordinator:
             self._examine(now)
 
     def _examine(self, now: float) -> None:
-        """C3: finish the change in the highest accepted record. Without one, end any doubt by "no change", or own the round."""
+        """Finish the highest accepted change, if any. Otherwise settle any doubt with "no change", or own the round (C3)."""
         here = self.register.position
         top = self._promises.top(here)
         if top is not None and top.change is not None:
@@ -272,7 +273,7 @@ class Coordinator:
         if self.state is not State.STAGING or found is None or found.position.digest != event.digest:
             return
         if event.problem:
-            # No reachable node has the objects any more: propose nothing, claim again (C3).
+            # No reachable node still has the objects, so propose nothing and claim again (C3).
             self._note(f"objects of the found change: {event.problem}")
             self._pause(now)
         else:
@@ -294,7 +295,7 @@ class Coordinator:
                 self._on_refused(sender, refused, now)
 
     def _fresh(self, sender: NodeId, incarnation: int, known: Incarnations) -> bool:
-        """R4: whether an answer of ``sender`` counts. What this node knows by now is learned first."""
+        """Merge ``known`` into the known incarnations, then return whether the answer comes from the sender's newest (R4)."""
         if not known and not self._incarnations and incarnation == FIRST:
             return True
         self._hear_of(merged(known, ((sender, incarnation),)))
@@ -304,7 +305,7 @@ class Coordinator:
         return incarnation >= latest
 
     def _hear_of(self, table: Incarnations) -> None:
-        """R4: learn newer incarnations. Answers from older ones no longer count."""
+        """Record newer incarnations, and drop the promises and votes of older ones (R4)."""
         known = merged(self._incarnations, table)
         if known == self._incarnations:
             return
@@ -339,7 +340,7 @@ class Coordinator:
                 self._out.append(CatchUp(vote.committed.version, (sender,), known_committed=vote.committed))
 
     def _count(self, now: float) -> None:
-        """C4, C5: is it decided, aborted, or hopeless?"""
+        """Count the votes. Decide or complete an abort if there are enough; give up a new change that cannot win (C4, C5)."""
         proposal = self._proposal
         if proposal is None or self.state not in (State.PREPARING, State.ABORTING):
             return
@@ -354,12 +355,12 @@ class Coordinator:
             self._give_up(proposal, now)
 
     def _give_up(self, proposal: Proposal, now: float) -> None:
-        """C5: propose "no change" at the next attempt. Only for a change that this process first proposed in this round."""
+        """Abort by proposing "no change". This is allowed only if this process first proposed the change in this round (C5)."""
         self._clients.on_given_up(proposal)
         self._issue(ProposalKind.NONE, proposal.base, None, now + self._timing.prepare_s, now)
 
     def _blocked(self, now: float) -> None:
-        """A blocking set accepted "no change": every change on this base at a lower ballot is certainly aborted."""
+        """Handle a blocking set for "no change": every change on this base at a lower ballot is now certainly aborted."""
         self._move(Trigger.BLOCKED)
         self._proposal = None
         self._settling = False
@@ -377,7 +378,7 @@ class Coordinator:
             holders = tuple(dict.fromkeys((*moved.voters.others(self.me), sender)))
             self._out.append(CatchUp(moved.committed.version, holders, known_committed=moved.committed))
         elif refused.promised.set_number > self.register.voters.number:
-            self._note(f"{sender} has promised for a later set")  # P11: not a round to outbid; a resend gets ``moved``
+            self._note(f"{sender} has promised for a later set")  # do not outbid another set; a resend gets ``moved`` (P11)
         elif refused.promised > self._ballot and not refused.promised.owned_by_same(self._ballot):
             self._seen_round = max(self._seen_round, refused.promised.round)
             self._pause(now)
@@ -389,7 +390,7 @@ class Coordinator:
         else:
             self._note(f"{sender} promises nothing: {refused.reason}")
 
-    # ------------------------------------------------------------ what became durable
+    # ------------------------------------------------------------ completed writes
 
     def _on_written(self, event: Written, now: float) -> None:
         self.record = self.record.updated(event.record)
@@ -403,7 +404,7 @@ class Coordinator:
             self._on_foreign(event.op.ballot, now)
 
     def _on_foreign(self, ballot: Ballot, now: float) -> None:
-        """This node's voter promised a higher round to another node. Continuing would only collect refusals (C6)."""
+        """Pause if this node's voter has promised another node a higher round: continuing would only collect refusals (C6)."""
         owning = self.state in (State.OWNING, State.PREPARING, State.ABORTING, State.CLAIMING, State.LEARNING, State.STAGING)
         if ballot > self._ballot and not ballot.owned_by_same(self._ballot):
             self._seen_round = max(self._seen_round, ballot.round)
@@ -446,8 +447,8 @@ class Coordinator:
         if event.verdict is WriteVerdict.MOVED:
             return  # the commit that moved the base is about to reach ``_on_committed``
         if event.verdict is WriteVerdict.REFUSED:
-            # Refused because of a higher promise: the change was never sent and never accepted, not even here, so its requests
-            # can wait for the next change. Refused by a failing disk: the disk may still hold the change, so the doubt stays.
+            # If a higher promise caused the refusal, the change was never sent or accepted, even locally, so its requests can
+            # wait for the next change. If a disk error caused it, the disk may still hold the change, so the doubt remains.
             if event.record.promised > proposal.ballot and proposal.kind is ProposalKind.NEW:
                 self._clients.on_not_accepted()
             self._pause(now)
@@ -495,7 +496,7 @@ class Coordinator:
             self._pause(now)
 
     def _on_other_voters(self, now: float) -> None:
-        """P1, P2: promises of the old voters are void, and so is the round that they gave."""
+        """Handle a new voter set. The old voters' promises are void, so this node no longer owns its round (P1, P2)."""
         if self.state not in _BETWEEN_CLAIMS:
             self._pause(now)
             self._resume_at = now
@@ -505,7 +506,7 @@ class Coordinator:
             self._out += self._clients.refuse_queue(self._abstains.value)
 
     def _decided(self, proposal: Proposal, certificate: Certificate | None, voters: VoterSet) -> None:
-        """C4: send the commit to the peers. The clients wait neither for them nor for this node's journal (J1)."""
+        """Send the commit to the peers (C4). Clients wait neither for the peers nor for this node's journal (J1)."""
         self._move(Trigger.DECIDED)
         self._pauses = 0
         if certificate is not None:
@@ -569,7 +570,7 @@ class Coordinator:
             self._out.append(Wake(max(now, min(wishes))))
 
     def _pause(self, now: float) -> None:
-        """C6, C7: ownership was lost, or not won. Pause, longer each time; the preferred voter pauses less."""
+        """Back off after losing a round or a claim. Each pause is longer; the preferred voter's is shorter (C6, C7)."""
         self._move(Trigger.LOST)
         self._proposal = None
         self._readiness = None
@@ -583,8 +584,8 @@ class Coordinator:
         self._resume_at = now + longest_s * (0.25 + 0.5 * draw if first else 0.5 + draw)
 
     def _pause_end(self) -> float:
-        """C7: a live rival gets its turn, and the extra time of a large change in doubt. Else two nodes overtake each other
-        for ever."""
+        """Return when the pause ends. A live rival is given time for its turn, and more if a large change is in doubt.
+        Otherwise two nodes could preempt each other forever (C7)."""
         timing, reach, rival = self._timing, self._reach, self.record.promised.node
         if rival == self.me or rival in reach.suspected or reach.alive < self.register.voters.majority:
             return self._resume_at
@@ -594,8 +595,8 @@ class Coordinator:
         return self._resume_at + timing.turn_s + extra_s
 
     def _turn_is_over(self) -> bool:
-        """C7: the owner of the highest round has proposed a change of its own, and this node has accepted it. A claim can no
-        longer undo that change: it would find it. A quorum above the majority may be slower than a claim, so it is awaited."""
+        """Whether this node has accepted a change that the owner of the highest round proposed for itself (C7). A new claim
+        would then find that change, not undo it. A quorum above the majority may be slower than a claim, so wait for it."""
         accepted, promised = self.record.accepted, self.record.promised
         if self._reach.quorum > self.register.voters.majority and self.record.in_doubt is not None:
             return False

@@ -1,6 +1,6 @@
 """The states of a coordinator, and the table of its transitions (C1–C8).
 
-``docs/protocol.md`` shows this table as a diagram; ``coordinator.py`` pulls the triggers.
+``docs/protocol.md`` shows this table as a diagram; ``coordinator.py`` fires the triggers.
 """
 
 from collections.abc import Mapping
@@ -11,13 +11,13 @@ class State(Enum):
     """What the coordinator is doing."""
 
     IDLE = "idle"
-    """Owns nothing, and has nothing to do."""
+    """Owns no round, and has no work."""
     CLAIMING = "claiming"
     """Writing its own promise, or gathering promises."""
     LEARNING = "learning"
-    """A promise named a higher committed version: catching up to it (C3)."""
+    """Catching up to a higher committed version that a promise reported (C3)."""
     STAGING = "staging"
-    """A claim found a change: staging its objects (C3)."""
+    """Staging the objects of a change that the claim found (C3)."""
     OWNING = "owning"
     """Owns the round; nothing is in flight."""
     ISSUING = "issuing"
@@ -29,7 +29,7 @@ class State(Enum):
     DECIDING = "deciding"
     """A quorum voted yes; the commit is being signed."""
     WAITING = "waiting"
-    """Ownership lost, or a claim failed: pausing before the next claim."""
+    """Pausing before the next claim, after ownership was lost or a claim failed."""
     SET_ASIDE = "set aside"
     """An alarm was raised; the coordinator proposes nothing any more."""
 

@@ -1,7 +1,7 @@
-"""What the machines ask the runtime to do, in order: the list shows that content is persisted before it is sent.
+"""Actions that the state machines return to the runtime. They are ordered, so that data is persisted before it is sent.
 
 The runtime performs effects one after another and feeds their results back as events (``events.py``). A crash may happen
-between any two; the simulator makes sure that it does.
+between any two effects, and the simulator injects such crashes.
 """
 
 from dataclasses import dataclass
@@ -24,12 +24,12 @@ class Write:
 
     op: Op
     certificate: Certificate | None = None
-    """Stored with a commit."""
+    """The certificate to store, if the write is a commit."""
 
 
 @dataclass(frozen=True, slots=True)
 class WriteLater:
-    """J1: queue a commit that counts already. No later write of the repository overtakes it, and no event reports it."""
+    """Queue a commit that is already in effect (J1). No later write of the repository overtakes it, and no event reports it."""
 
     op: CommitOp
     certificate: Certificate | None
@@ -37,7 +37,7 @@ class WriteLater:
 
 @dataclass(frozen=True, slots=True)
 class Decide:
-    """C4: a quorum voted yes. Sign the decision and this node's vote. After the other effects, feed ``events.Decided``."""
+    """Sign the decision and this node's vote, once a quorum voted yes (C4). Feed ``events.Decided`` after the other effects."""
 
     change: Change
     ballot: Ballot
@@ -48,8 +48,8 @@ class Decide:
 
 @dataclass(frozen=True, slots=True)
 class Send:
-    """One request to one peer. The reply comes back as ``events.Received``, or never. The runtime adds to a prepare the
-    change's small packs and the nodes that hold the others."""
+    """Send one request to one peer. The reply, if any, arrives as ``events.Received``. To a prepare, the runtime adds the
+    change's small packs and the nodes that hold its other packs."""
 
     to: NodeId
     message: TransportRequest
@@ -57,8 +57,8 @@ class Send:
 
 @dataclass(frozen=True, slots=True)
 class Reply:
-    """The answer to a peer's request. The runtime signs a yes vote. It adds to a promise whether this node has the accepted
-    change's objects (``staged``), and its small packs."""
+    """Reply to a peer's request. The runtime signs a yes vote. To a promise, it adds whether this node has the accepted
+    change's objects (``staged``), and that change's small packs."""
 
     request: int
     message: TransportReply
@@ -76,7 +76,7 @@ class StageObjects:
 
 @dataclass(frozen=True, slots=True)
 class CheckHistory:
-    """V3: a commit at or below this node's version. Compare it with history (different: alarm), and keep its certificate."""
+    """Compare a commit at or below this node's version with history. Store its certificate, or alarm on a mismatch (V3)."""
 
     certificate: Certificate
 
@@ -88,13 +88,13 @@ class CatchUp:
     version: int
     holders: tuple[NodeId, ...]
     known_committed: Position | None = None
-    """A position that a verified message named as committed. Like the base in V2, it proves the chain up to it, even if the
+    """A position that a verified message reported as committed. Like a base (V2), it proves the chain up to it, even if the
     certificate of the last change was lost with its coordinator (``catch_up.steps``)."""
 
 
 @dataclass(frozen=True, slots=True)
 class AskReady:
-    """P3: ask each of ``voters``, this node too, to catch up to ``base``. Feed ``events.Ready`` for each that has it all.
+    """Ask all ``voters``, including this node, to catch up to ``base``. Feed ``events.Ready`` for each one that has (P3).
     The repository's other requests wait meanwhile, for at most ``within_s``."""
 
     voters: VoterSet
@@ -111,7 +111,7 @@ class Discard:
 
 @dataclass(frozen=True, slots=True)
 class Aborted:
-    """This change was once accepted by some voter and is now certainly aborted. Record that for its transactions."""
+    """Record for a change's transactions that it is certainly aborted, although some voter had accepted it."""
 
     change: Change
     reason: str
@@ -127,7 +127,7 @@ class Answer:
 
 @dataclass(frozen=True, slots=True)
 class Settle:
-    """R1: in doubt for too long. Ask a majority and catch up; if no node knows more, let the coordinator settle it."""
+    """Resolve an overdue doubt: query a majority and catch up. If no node knows more, the coordinator settles it (R1)."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -139,8 +139,8 @@ class Wake:
 
 @dataclass(frozen=True, slots=True)
 class Alarm:
-    """Something an operator must know. With ``set_aside``, something that must never happen: this replica is set aside, and the
-    runtime gets ``KeepAside`` instead."""
+    """Report a problem to the operator. ``set_aside`` marks something that must never happen: this replica is set aside, and
+    the runtime receives ``KeepAside`` instead."""
 
     reason: str
     set_aside: bool = False
@@ -148,32 +148,32 @@ class Alarm:
 
 @dataclass(frozen=True, slots=True)
 class KeepAside:
-    """The replica is set aside. Raise an alarm, and write the reason to the journal: it must survive a restart."""
+    """Raise an alarm for a replica that was set aside, and write the reason to the journal so that it survives a restart."""
 
     aside: SetAside
 
 
 @dataclass(frozen=True, slots=True)
 class Broke:
-    """A voter or coordinator raised this exception, which is a bug. The runtime must answer the requests that wait for it."""
+    """A voter or coordinator raised this exception, which is a bug. The runtime must answer the requests that are waiting."""
 
     error: Exception
 
 
 @dataclass(frozen=True, slots=True)
 class Apply:
-    """V6: ``change`` was committed and leads to ``register``. Make it visible on disk."""
+    """Make the committed ``change``, which leads to ``register``, visible on disk (V6)."""
 
     change: Change
     register: Register
     certificate: Certificate | None
     snapshot: bool = False
-    """K9: the changes before it may have been skipped."""
+    """Whether it came in a snapshot, so that earlier changes may have been skipped (K9)."""
 
 
 @dataclass(frozen=True, slots=True)
 class Note:
-    """Why nothing was done, for transcripts, traces and counters."""
+    """Record why an event was ignored, for transcripts, traces and counters."""
 
     reason: str
 

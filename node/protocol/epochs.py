@@ -1,13 +1,13 @@
-"""Whether a node's journal counts in its cluster: it is new, a member's, or rejoining (R4).
+"""Journal epochs, which detect lost writes, and a journal's membership state: new, member or rejoining (R4).
 
-A ``JournalEpoch`` says where a journal stands, so that a peer can compare it with what it has seen before. Disks are lost,
-restored from old copies and cloned, and the journal itself cannot notice that. With every ping, nodes exchange their own epochs
-and what they have seen of each other. ``behind`` compares them.
+A ``JournalEpoch`` describes a journal's progress, so that a peer can compare it with what it has seen before. A journal cannot
+detect by itself that its disk was lost, restored from an old copy or cloned. With every ping, nodes therefore exchange their
+own epochs and those that they have seen of each other. ``behind`` compares them.
 
 A new journal does not count until its cluster is founded (``founding.py``). If the cluster was founded without this journal,
 the node has lost an earlier one, and rejoins (``rejoin.py``).
 
-Not guaranteed: a rolled-back disk is noticed only if a reachable node remembers something newer from it.
+A rolled-back disk is detected only if a reachable node remembers a newer epoch of it.
 """
 
 from collections.abc import Iterable, Mapping
@@ -20,25 +20,25 @@ from node.protocol.ids import NodeId
 
 @dataclass(frozen=True, slots=True)
 class JournalEpoch:
-    """Where a journal stands. Within one incarnation ``boot``, ``writes`` and ``writes_at_boot`` only grow."""
+    """A journal's identity and progress. Within one incarnation, ``boot``, ``writes`` and ``writes_at_boot`` only grow."""
 
     incarnation: int
     journal: str
-    """uuid, created with the journal."""
+    """The journal's UUID, generated when it is created."""
     boot: int
-    """How often a process has opened it; counted durably before the node says anything."""
+    """How many times a process has opened the journal. It is persisted before the node sends anything."""
     boot_id: str
-    """Random, chosen by the process that counted ``boot``: two processes on copies of one disk have the same count."""
+    """A random ID for this start. It distinguishes two processes on copies of one disk, which have the same ``boot``."""
     writes: int
-    """Acceptor records written so far (promises, acceptances, commits), durable ones only."""
+    """The number of durable writes to acceptor records (promises, acceptances and commits)."""
     writes_at_boot: int = 0
-    """How many of them it held when ``boot`` was counted. If an earlier start had reported more, the disk was rolled back."""
+    """The value of ``writes`` at this start. If an earlier start reported more, the disk was rolled back."""
     lost: bool = False
-    """Set by peers, never by the node itself: two of its starts contradict each other (``merge_epochs``), so nothing from this
-    incarnation counts any more."""
+    """Whether two of the node's starts contradict each other (``merge_epochs``). If so, nothing from this incarnation counts
+    any more. Only peers set this, never the node itself."""
 
     def behind(self, seen: "JournalEpoch") -> str:
-        """Why this epoch is older than ``seen``, an epoch of the same node that was seen before; empty if it is not."""
+        """Return why this epoch is older than ``seen``, a previously seen epoch of the same node, or "" if it is not."""
         if seen.incarnation != self.incarnation:
             newer = seen.incarnation > self.incarnation
             return f"incarnation {seen.incarnation} of it is known, this one is {self.incarnation}" if newer else ""
@@ -62,7 +62,7 @@ class JournalEpoch:
         return same and earlier.boot < self.boot and earlier.writes > self.writes_at_boot
 
     def answers_behind(self, seen: "JournalEpoch") -> str:
-        """``behind`` for an answer: within one start, a delayed answer shows fewer writes and is still valid."""
+        """Like ``behind``, but for a reply. A delayed reply from the same start shows fewer writes, and is still valid."""
         same = (seen.incarnation, seen.journal, seen.boot, seen.boot_id) == (
             self.incarnation,
             self.journal,
@@ -79,10 +79,10 @@ class JournalEpoch:
 
 
 def merge_epochs(known: JournalEpoch | None, heard: JournalEpoch) -> tuple[bool, JournalEpoch]:
-    """Whether answers from the epoch ``heard`` count, and what to remember of that node from now on.
+    """Return whether replies from the epoch ``heard`` count, and the epoch to remember for that node.
 
-    A late message of an earlier start does not count, but may prove that the disk was rolled back before the later start. That
-    stays proven, whatever the node writes, until it has a newer incarnation.
+    A late message from an earlier start does not count, but may prove that the disk was rolled back before the later start.
+    The node then remains ``lost``, whatever it writes, until it has a newer incarnation.
     """
     if known is None:
         return True, heard
@@ -95,10 +95,9 @@ def merge_epochs(known: JournalEpoch | None, heard: JournalEpoch) -> tuple[bool,
 
 
 def together(*epochs: JournalEpoch) -> JournalEpoch:
-    """Combine what several nodes have seen of one node: the newest epoch. Oldest first, so that no contradiction goes
-    unnoticed.
+    """Merge the epochs that several nodes have seen of one node. Merging goes oldest first, so no contradiction is missed.
 
-    Two processes that counted the same start are a contradiction too: both were seen, and no node can tell which one is later.
+    Two processes with the same start count are also a contradiction, because no node can tell which one is later.
     """
     return reduce(_both, sorted(epochs, key=lambda epoch: (epoch.incarnation, epoch.boot, epoch.writes)))
 
@@ -112,7 +111,7 @@ def _both(known: JournalEpoch, heard: JournalEpoch) -> JournalEpoch:
 
 
 def outdated(answered: Mapping[NodeId, JournalEpoch], seen: Iterable[tuple[NodeId, JournalEpoch]]) -> frozenset[NodeId]:
-    """The nodes that answered from an older epoch than others have ``seen`` of them."""
+    """Return the nodes whose answers came from an older epoch than other nodes have ``seen`` of them."""
     known = {node: [epoch] for node, epoch in answered.items()}
     for node, epoch in seen:
         if node in known:
@@ -121,26 +120,26 @@ def outdated(answered: Mapping[NodeId, JournalEpoch], seen: Iterable[tuple[NodeI
 
 
 class MemberState(Enum):
-    """Whether a journal counts."""
+    """A journal's membership state, which determines whether it may take part in the protocol."""
 
     NEW = "new"
-    """Just created, and empty. It does not belong to a member before the cluster is founded."""
+    """The journal is newly created and empty. It becomes a member's journal only when the cluster is founded."""
     MEMBER = "member"
-    """Promises, votes and answers."""
+    """The node promises, votes and answers queries."""
     REJOINING = "rejoining"
-    """It lost what the node had said, or may have. Until that is learned again, the node answers nothing for any repository."""
+    """The journal may have lost promises and votes. Until they are restored, the node answers nothing for any repository."""
 
 
 @dataclass(frozen=True, slots=True)
 class MemberRecord:
-    """What a journal is in its cluster. Durable, one per journal."""
+    """The durable record of a journal's cluster membership. Each journal has one."""
 
     state: MemberState
     founders: tuple[str, ...] = ()
     """The journals that identify its cluster (``founding.py``). The list only grows."""
     reason: str = ""
-    """Why it rejoins."""
+    """Why the node is rejoining."""
     since_ms: int = 0
-    """Since when, by this node's clock."""
+    """When the node entered this state, by its own clock."""
     tried: int = 0
-    """The highest incarnation it ever tried to take."""
+    """The highest incarnation that the node has ever requested."""

@@ -1,4 +1,4 @@
-"""What the runtime tells the machines: messages, finished writes, staged objects, new history, and time."""
+"""Events that the runtime feeds to the state machines: messages, finished writes, staged objects, new history, and time."""
 
 from dataclasses import dataclass
 
@@ -14,7 +14,7 @@ from node.protocol.set_aside import SetAside
 
 @dataclass(frozen=True, slots=True)
 class Requested:
-    """A verified request of a peer. ``request`` is its number; the reply repeats it."""
+    """A verified request from a peer. ``request`` is its number, which the reply repeats."""
 
     request: int
     sender: NodeId
@@ -25,12 +25,12 @@ class Requested:
 
 @dataclass(frozen=True, slots=True)
 class Received:
-    """A verified reply of a peer."""
+    """A verified reply from a peer."""
 
     sender: NodeId
     message: TransportReply
     known: Incarnations = ()
-    """R4: the newest incarnations that this node has granted or was told of, by this reply's envelope too."""
+    """The newest incarnations that this node has granted or learned, including those in this reply's envelope (R4)."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -41,12 +41,12 @@ class Written:
     verdict: WriteVerdict
     record: AcceptorRecord
     certificate: Certificate | None = None
-    """Stored with a commit."""
+    """The stored certificate, if the write is a commit."""
 
 
 @dataclass(frozen=True, slots=True)
 class Decided:
-    """J1: a change that this node has accepted is decided. It counts from now on, and its commit is written later."""
+    """A change that this node has accepted is decided. It takes effect now, and its commit is written later (J1)."""
 
     change: Change
     certificate: Certificate | None
@@ -55,7 +55,7 @@ class Decided:
 @dataclass(frozen=True, slots=True)
 class Committed:
     """``change`` was committed, by whatever path. Sent once per version, in order; a snapshot skips versions (K9).
-    ``replica.py`` derives it from ``Decided``, and from ``Written`` for what was learned."""
+    ``replica.py`` derives it from ``Decided``, and from ``Written`` for changes fetched from peers."""
 
     change: Change
     register: Register
@@ -80,25 +80,25 @@ class Submitted:
     deadline_at: float
     atomic: bool = False
     name: str = ""
-    """``owner/name``, for a creation."""
+    """The repository's ``owner/name``, if this is a creation."""
     inline_bytes: int = 0
-    """What its small packs add to a prepare message."""
+    """The number of bytes that its small packs add to a prepare message."""
     patient_until: float = 0.0
-    """While other changes of the repository are decided, the deadline moves on, up to this time."""
+    """The latest time to which the deadline is extended while other changes of the repository are being decided."""
     after: int | None = None
-    """The request is rejected if the last deletion is of another version. A creation would inherit what was set for the deleted
-    repository; a push would link to its objects."""
+    """The expected version of the last deletion; the request is rejected if it differs. Otherwise a creation would inherit the
+    deleted repository's settings, and a push would link to its objects."""
     judged_head: RefName | None = None
-    """The default branch when the push was checked against its protection. If it is another by now, that one is refused."""
+    """The default branch when branch protection was checked. If the default has changed, updates of the new one are refused."""
     listed: int | None = None
-    """N5: the version of the list of repositories by which it was judged. It is rejected if the label is newer."""
+    """The version of the repository list that the request was checked against. It is rejected if the label is newer (N5)."""
     tries: int = 1
-    """C6: the number of its next try, if another node has proposed it before."""
+    """The number of the request's next try, which is above 1 if another node has already proposed it (C6)."""
 
 
 @dataclass(frozen=True, slots=True)
 class Ready:
-    """P3: ``node`` has everything up to ``base`` on its disk: history, objects and large files."""
+    """``node`` has everything up to ``base`` on its disk: history, objects and large files (P3)."""
 
     node: NodeId
     base: Position
@@ -106,15 +106,15 @@ class Ready:
 
 @dataclass(frozen=True, slots=True)
 class SettleNow:
-    """R1: a majority was asked, and no node knows more."""
+    """A majority was queried and no node knows the outcome, so the coordinator must settle the doubt (R1)."""
 
     version: int | None = None
-    """R5: a reader learned that a change was accepted on this committed version. ``None``: this node's own doubt."""
+    """The committed version on which a read found an accepted change (R5), or ``None`` for this node's own doubt."""
 
 
 @dataclass(frozen=True, slots=True)
 class Enrolled:
-    """R4: a newer incarnation of ``node`` is durable on this node. Every machine gets this before that node is answered."""
+    """This node has persisted a newer incarnation of ``node``. Every machine gets this before ``node`` is answered (R4)."""
 
     node: NodeId
     incarnation: int
@@ -122,7 +122,7 @@ class Enrolled:
 
 @dataclass(frozen=True, slots=True)
 class Suspected:
-    """The nodes that the failure detector suspects now: their votes are not waited for (C8)."""
+    """The nodes that the failure detector currently suspects. The coordinator does not wait for their votes (C8)."""
 
     nodes: frozenset[NodeId]
 

@@ -48,14 +48,14 @@ def has_been_member(epoch: JournalEpoch, record: MemberRecord) -> bool:
 
 @dataclass(frozen=True, slots=True)
 class Found:
-    """The cluster is founded, and this journal is a member's from now on."""
+    """The cluster is founded, and this journal now belongs to a member."""
 
     founders: Founders
 
 
 @dataclass(frozen=True, slots=True)
 class Lost:
-    """The cluster was founded without this journal: what its node had said before is lost."""
+    """The cluster was founded without this journal, so the node has lost its earlier promises and votes."""
 
     reason: str
 
@@ -72,8 +72,8 @@ def founding(
 ) -> Found | Lost | Undecided:
     """Decides whether a new ``journal`` founds a cluster (I2).
 
-    ``own`` names the cluster that it has heard of, if any. ``heard`` has the journals and records of the members that have
-    answered. While ``own`` is empty, the caller must ask them all again, and get the same verdict.
+    ``own`` identifies the cluster that the journal knows of, if any. ``heard`` has the journals and records of the members that
+    have answered. While ``own`` is empty, the caller must query them all again, and get the same verdict.
     """
     members = {
         node: record

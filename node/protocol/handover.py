@@ -19,7 +19,7 @@ class Handover:
     new: VoterSet
 
     def objection(self, in_force: VoterSet) -> str | None:
-        """Why these voters cannot decide it, or ``None``."""
+        """Return why the voters ``in_force`` cannot decide this handover, or ``None`` if they can."""
         if self.old != in_force or self.new.number != in_force.number + 1:
             return "the voters have changed meanwhile"
         if self.new.listed < in_force.listed:
@@ -33,7 +33,7 @@ class Handover:
 
 @dataclass(slots=True)
 class Readiness:
-    """P3: the new voters that have confirmed the base of a handover whose turn it is."""
+    """Tracks which new voters have confirmed the base of the handover that is next in the queue (P3)."""
 
     txn: TxnId
     base: Position
@@ -58,8 +58,8 @@ class Abstention(Enum):
 
 
 def abstention(me: NodeId, voters: VoterSet, departed: int) -> Abstention | None:
-    """P7: a node that has dropped or lost its acceptor record keeps ``departed``, the number of a set that was in force without
-    it. If it copies the repository again, its history passes through earlier sets, whose promises it has forgotten."""
+    """Return why this node must abstain, or ``None``. After dropping or losing its record, a node keeps ``departed``, the
+    number of a set in force without it. A new copy passes through earlier sets, whose promises it has forgotten (P7)."""
     if me not in voters.nodes:
         return Abstention.NO_VOTER
     return Abstention.SUPERSEDED if voters.number < departed else None

@@ -1,11 +1,11 @@
-"""Anti-entropy (R3): a hash tree over (repository, version, digest). Nodes that agree find that out in one comparison.
+"""A hash tree over (repository, version, digest), for anti-entropy (R3). Nodes that agree need only one comparison.
 
-    root ── 16 subtrees ── … ── 16⁴ buckets, each with the positions of the repositories whose SHA-256 begins so
+    root ── 16 subtrees ── … ── 16⁴ buckets, each with the positions of the repositories whose SHA-256 has that prefix
 
-A subtree's hash is the XOR of the hashes of all leaves below it, with their number. An update takes one step per level, and the
-order of updates does not matter. Two trees are compared from the root down, only where they differ. Equal trees compare nothing
-but their roots. One difference takes at most five questions, and so do many, since all differing subtrees of a level are
-requested together.
+A subtree's hash is the XOR of the hashes of all leaves below it, plus their count. An update takes one step per level, and the
+order of updates does not matter. Two trees are compared from the root down, only where they differ, so equal trees compare only
+their roots. Finding one difference takes at most five requests, and so does finding many, since all differing subtrees of a
+level are requested together.
 
 The tree finds where nodes *differ*, never which one is right: only a higher committed version is newer. XOR detects accidents
 only: like the whole protocol, it does not protect from a voter that lies.
@@ -25,10 +25,10 @@ from node.protocol.ids import Position, RepoId
 DEPTH = 4
 DIGITS = "0123456789abcdef"
 LEAVES_MAX = 16
-"""A subtree with at most this many leaves is answered with the leaves: this saves the last levels of a small tree."""
+"""For a subtree with at most this many leaves, the reply lists the leaves. This skips the last levels of a small tree."""
 
 PREFIXES_MAX = 256
-"""Subtrees per question."""
+"""The maximum number of subtrees in one request."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -41,7 +41,7 @@ class Leaf:
 
 @dataclass(frozen=True, slots=True)
 class Subtree:
-    """What is below ``prefix``: its leaves if they are few or it is a bucket, else the hashes of its 16 subtrees in order."""
+    """The content below ``prefix``: the leaves of a small subtree or a bucket, or else its 16 children's hashes in order."""
 
     prefix: str
     leaves: tuple[Leaf, ...] = ()
@@ -58,7 +58,7 @@ class Difference:
 
 
 class Sum(NamedTuple):
-    """Of a subtree: the number of its leaves, and the XOR of their hashes."""
+    """The number of leaves in a subtree, and the XOR of their hashes."""
 
     leaves: int = 0
     total: int = 0
@@ -68,7 +68,7 @@ class Sum(NamedTuple):
 
 
 class Cells(Protocol):
-    """Where a tree keeps its sums and leaves."""
+    """Storage for a tree's sums and leaves."""
 
     def sum(self, prefix: str) -> Sum: ...
 
@@ -80,7 +80,7 @@ class Cells(Protocol):
 
 
 class MemoryCells:
-    """``Cells`` in dictionaries."""
+    """Implements ``Cells`` with dictionaries."""
 
     def __init__(self) -> None:
         self._sums: dict[str, Sum] = {}
@@ -116,7 +116,7 @@ class HashTree:
         return self._cells.sum("").leaves
 
     def put(self, repository: RepoId, position: Position | None) -> None:
-        """``repository`` is now at ``position``. ``None`` removes it."""
+        """Set the position of ``repository``. ``None`` removes it."""
         path, before = _path(repository), self.get(repository)
         if before == position:
             return
@@ -130,11 +130,11 @@ class HashTree:
         return self._cells.below(_path(repository)).get(repository)
 
     def hash(self, prefix: str = "") -> str:
-        """Hash of a subtree, by default of the root; empty if it has no leaves."""
+        """Return the hash of a subtree (by default the root), or "" if it has no leaves."""
         return str(self._cells.sum(prefix))
 
     def subtree(self, prefix: str) -> Subtree:
-        """The answer to a question about ``prefix``. Raises ``ValueError`` if damage keeps its parts from adding up."""
+        """Return the subtree at ``prefix``. Raises ``ValueError`` if the tree is damaged and the parts do not add up."""
         whole = self._cells.sum(prefix)
         if len(prefix) >= DEPTH or whole.leaves <= LEAVES_MAX:
             leaves = sorted(self._cells.below(prefix).items())
@@ -145,7 +145,7 @@ class HashTree:
         return Subtree(prefix, hashes=tuple(map(str, parts)))
 
     def compare(self, theirs: Subtree) -> tuple[list[str], list[Difference]]:
-        """Compare an answer with this tree: (prefixes to ask for next, differences found)."""
+        """Compare a peer's subtree with this tree. Return the prefixes to request next, and the differences found."""
         if theirs.hashes:
             pairs = zip(DIGITS, theirs.hashes, strict=True)
             return [theirs.prefix + digit for digit, hash_ in pairs if hash_ != self.hash(theirs.prefix + digit)], []
@@ -159,7 +159,7 @@ class HashTree:
 
 
 def check_prefix(prefix: str) -> str:
-    """Raises ``ValueError``."""
+    """Return ``prefix``. Raises ``ValueError`` unless it names a subtree."""
     if len(prefix) > DEPTH or set(prefix) - set(DIGITS):
         raise ValueError(f"{prefix!r} is no subtree of the tree")
     return prefix

@@ -1,4 +1,4 @@
-"""Identifiers of the protocol: nodes, registers, changes, ballots, places in history.
+"""Identifiers of the protocol: nodes, registers, changes, ballots, and positions in history.
 
 All are distinct types, never a bare ``str``: ``NewType`` costs nothing at run time and lets mypy refuse an oid where a
 digest is meant. ``names.py`` validates what people type and what arrives from the network.
@@ -30,10 +30,10 @@ Digest = NewType("Digest", str)
 """SHA-256, 64 hexadecimal digits."""
 
 ZERO_OID = Oid("0" * 40)
-"""Git's word for "no object": the old value of a ref that is created, the new value of one that is deleted."""
+"""Git's value for "no object": the old value of a ref that is created, and the new value of one that is deleted."""
 
 ROUNDS_PER_SET = 10**12
-"""P11: the rounds of voter set n begin at n times this, so a ballot tells its set and a later set has higher ballots."""
+"""The rounds of voter set n begin at n times this, so a ballot identifies its set and later sets have higher ballots (P11)."""
 
 
 @dataclass(frozen=True, slots=True, order=True)
@@ -67,14 +67,14 @@ class Ballot:
 
 
 NO_BALLOT = Ballot(0, NodeId(""), 0)
-"""Below every ballot that a node can own."""
+"""Sorts below every ballot that a node can own."""
 
 
 @dataclass(frozen=True, slots=True)
 class Position:
-    """A place in a repository's history: the number of committed changes, and the hash chained over them.
+    """A point in a repository's history: the number of committed changes, and the hash chained over them.
 
-    A base is always this pair. Two positions of one version and different digests are an alarm, never "newer".
+    A base is always such a pair. Two positions with the same version and different digests raise an alarm; neither is newer.
     """
 
     version: int
@@ -93,5 +93,5 @@ ORIGIN = Position(0, Digest("0" * 64))
 
 
 def digest_of(*lines: str) -> Digest:
-    """SHA-256 over lines joined by newlines; callers keep newlines out of every line (``json.dumps`` where in doubt)."""
+    """Return the SHA-256 of the lines, joined by newlines. No line may contain a newline; use ``json.dumps`` if in doubt."""
     return Digest(sha256("\n".join(lines).encode("utf-8", "surrogatepass")).hexdigest())

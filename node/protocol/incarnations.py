@@ -16,14 +16,14 @@ from collections.abc import Iterable
 from node.protocol.ids import NodeId
 
 Incarnations = tuple[tuple[NodeId, int], ...]
-"""(node, newest known incarnation), sorted by node. A node that is not listed is in its first."""
+"""Pairs of (node, newest known incarnation), sorted by node. A node that is not listed is in its first incarnation."""
 
 FIRST = 1
 """The incarnation of a node that never lost its journal."""
 
 
 def merged(*tables: Incarnations) -> Incarnations:
-    """The newest incarnation of each node that any of ``tables`` names."""
+    """Return the newest incarnation of each node that appears in any of ``tables``."""
     found: dict[NodeId, int] = {}
     for table in tables:
         for node, incarnation in table:
@@ -33,7 +33,7 @@ def merged(*tables: Incarnations) -> Incarnations:
 
 
 def newest(table: Incarnations, node: NodeId) -> int:
-    """The newest incarnation of ``node`` that ``table`` knows."""
+    """Return the newest incarnation of ``node`` according to ``table``."""
     return dict(table).get(node, FIRST)
 
 

@@ -37,15 +37,15 @@ class Levels:
             raise ValueError("no stage can be at a higher level than the stage before it")
 
     def accepts(self, level: int) -> bool:
-        """Whether this node takes messages from an envelope of that level. Heartbeats are exempt: they spread the level."""
+        """Whether this node accepts messages in an envelope of that level. Heartbeats are exempt: they spread the level."""
         return self.active <= level <= self.prepared
 
     def received(self, level: int) -> "Levels":
-        """After accepting such an envelope: whatever the node sends may now repeat its content."""
+        """Return the levels after accepting an envelope of ``level``, whose content the node's own messages may now repeat."""
         return replace(self, sending=level) if level > self.sending else self
 
     def restarted(self) -> "Levels":
-        """``sending`` is not stored, and an earlier process may have received anything that it was prepared for."""
+        """Return the levels after a restart. ``sending`` is not stored, so assume that the prepared level was received."""
         return replace(self, sending=self.prepared)
 
     def merged(self, other: "Levels") -> "Levels":
@@ -55,7 +55,7 @@ class Levels:
 
 
 UNAWARE = Levels()
-"""Assumed of a member that has not reported its levels."""
+"""The levels assumed for a member that has not reported its own."""
 INITIAL = Levels(HIGHEST)
 """A new journal starts here, because it may belong to a cluster of older programs."""
 FINAL = Levels(HIGHEST, HIGHEST, HIGHEST, HIGHEST)
@@ -75,5 +75,5 @@ def common(members: Collection[Levels]) -> int:
 
 
 def too_low(what: str, needed: int, active: int) -> str:
-    """The refusal of a feature that the cluster's level does not have."""
+    """Return the error message for a feature that needs a higher cluster level."""
     return f"{what} needs cluster level {needed}, and this cluster is at level {active}: run 'gitquorum upgrade finalize'"

@@ -20,12 +20,12 @@ PATH_BYTES_MAX = 1024
 
 @dataclass(frozen=True, slots=True)
 class LargeFile:
-    """The claim check for one file."""
+    """A reference to one large file, whose content travels separately (a claim check)."""
 
     sha256: Digest
     size_bytes: int
     upload: str = ""
-    """If it is in the bucket: the id of the upload that put it there. Then no voter needs a copy."""
+    """The ID of the upload that put the file in the bucket, if it is there. No voter then needs a copy."""
 
     def __post_init__(self) -> None:
         check_digest(self.sha256)
@@ -40,7 +40,7 @@ class LargeFile:
 
 @dataclass(frozen=True, slots=True)
 class ListedFile:
-    """L3: a file of the repository, and the version of the last change that brought it."""
+    """A file of the repository, and the version of the last change that added it (L3)."""
 
     file: LargeFile
     version: int
@@ -50,7 +50,7 @@ class ListedFile:
 
 
 class FileTable(Table[Digest, ListedFile]):
-    """``size_bytes`` is that of all files together."""
+    """A repository's large files. ``size_bytes`` is their total size."""
 
     __slots__ = ("size_bytes",)
 
@@ -71,7 +71,7 @@ def _size(listed: ListedFile | None) -> int:
 
 @dataclass(frozen=True, slots=True)
 class Lock:
-    """Somebody's word that they are editing a path. git-lfs respects it; no node does."""
+    """An advisory lock on a path that a user is editing. git-lfs respects it; nodes do not enforce it."""
 
     id: str
     path: str
@@ -94,12 +94,12 @@ NO_LOCKS = Table[str, Lock]()
 
 @dataclass(frozen=True, slots=True)
 class LfsUpdate:
-    """What one request does to files or locks. It does one of the four."""
+    """One request's update of files or locks. It either adds files, drops files, locks a path or unlocks one."""
 
     adds: tuple[LargeFile, ...] = ()
     drops: tuple[Digest, ...] = ()
     searched: int = 0
-    """L5: the version at which no pointer to ``drops`` was found."""
+    """The version at which the search found no pointer to any file in ``drops`` (L5)."""
     locks: Lock | None = None
     unlocks: Lock | None = None
 
@@ -110,7 +110,7 @@ class LfsUpdate:
             raise ValueError("too many files in one request")
 
     def files_after(self, version: int) -> dict[Digest, ListedFile | None]:
-        """The entries that change at ``version``. ``None`` deletes."""
+        """Return the entries that change at ``version``. ``None`` marks a deletion."""
         return {**{file.sha256: ListedFile(file, version) for file in self.adds}, **dict.fromkeys(self.drops)}
 
     def locks_after(self) -> dict[str, Lock | None]:
@@ -118,6 +118,6 @@ class LfsUpdate:
         return {lock.path: self.locks} if lock else {}
 
     def lines(self) -> Iterator[str]:
-        """For the digest of its change."""
+        """Yield the lines that this update contributes to the digest of its change."""
         yield from (f"file {file}" for file in self.adds)
         yield f"lfs {json.dumps(self.drops)} {self.searched} {self.locks} {self.unlocks}"

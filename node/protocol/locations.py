@@ -1,4 +1,4 @@
-"""Questions about repositories that the asking node may not store (N3). They need level 2."""
+"""Queries about repositories that the sender may not store itself (N3). They need level 2."""
 
 from dataclasses import dataclass
 
@@ -27,7 +27,7 @@ class Locate:
 
 @dataclass(frozen=True, slots=True)
 class Location:
-    """The newest voters that the answering node knows. The other fields count only if it is one of them."""
+    """The newest voter set known to the answering node. The other fields are valid only if that node is in the set."""
 
     repository: RepoId
     voters: VoterSet
@@ -37,19 +37,19 @@ class Location:
     head: RefName
     deleted_at_version: int
     size_bytes: int = 0
-    """What counts for quotas. Only if the question asks for sizes."""
+    """The size that counts toward quotas. It is set only if the query asks for sizes."""
 
 
 @dataclass(frozen=True, slots=True)
 class Locations:
-    """The answer. It omits repositories that the answering node cannot read."""
+    """The reply to ``Locate``. It omits repositories that the answering node cannot read."""
 
     found: tuple[Location, ...]
 
 
 @dataclass(frozen=True, slots=True)
 class Latest:
-    """Asks for the receiver's most recently changed repositories, below this sequence of its journal."""
+    """Asks for the receiver's most recently changed repositories whose journal sequence number is below ``before``."""
 
     before: int | None
     limit: int
@@ -61,7 +61,7 @@ class Latest:
 
 @dataclass(frozen=True, slots=True)
 class LatestPage:
-    """The answer, newest first."""
+    """The reply to ``Latest``, newest first."""
 
     rows: tuple[tuple[int, RepoId, str, int], ...]
     """Sequence, ID, name at creation, and time of the last change in milliseconds."""

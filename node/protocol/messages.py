@@ -1,11 +1,11 @@
 """The messages between nodes. The codec verifies them before a machine sees them; each one is safe to repeat.
 
-The envelope says who speaks, from which epoch, and which incarnations it knows (R4).
+The envelope identifies the sender, its journal epoch, and the incarnations that it knows (R4).
 
-Over the transport (AMQP, or direct HTTP): claim, prepare, abort, commit and their replies promise, refused, vote,
-acknowledged. Always by direct HTTP: stage and the questions ping, query, history, snapshot, summaries, transaction,
-download, with their replies; so reads and catch-up work while the broker is down. So do enrol,
-acceptor-records, hook-marks, stage-file, download-file and uploads.
+Claim, prepare, abort and commit travel over the transport (AMQP or direct HTTP), as do their replies: promise, refused, vote
+and acknowledged. Stage, ping, query, history, snapshot, summaries, transaction and download always use direct HTTP, as do their
+replies, so reads and catch-up work while the broker is down. Enrol, acceptor-records, hook-marks, stage-file, download-file and
+uploads also use direct HTTP.
 """
 
 from dataclasses import dataclass
@@ -52,27 +52,27 @@ class VoteKind(Enum):
     """A voter's answer to a prepare or abort."""
 
     YES = "yes"
-    """Accepted and fsynced before this vote was sent."""
+    """The voter accepted and synced the proposal before it sent this vote."""
     NO = "no"
     """Refused for the reason given; counts against the quorum."""
     LAGGING = "lagging"
-    """Still catching up at the deadline; not a no."""
+    """The voter was still catching up at the deadline. This does not count as a no."""
     BEHIND_COORDINATOR = "behind-coordinator"
-    """The coordinator's base is old, and it must catch up; not a no."""
+    """The coordinator's base is out of date, and it must catch up. This does not count as a no."""
     ALREADY_COMMITTED = "already-committed"
-    """This change is already in the voter's history; not a no."""
+    """The change is already in the voter's history. This does not count as a no."""
 
 
 @dataclass(frozen=True, slots=True)
 class Claim:
-    """V1, Paxos phase 1: "promise me this round"."""
+    """Asks a voter to promise a round to the sender. This is Paxos phase 1 (V1)."""
 
     repository: RepoId
     voters: Digest
     ballot: Ballot
     deadline_s: float
     committed: Position | Unset = UNSET
-    """P1: after a handover, the sender's position. A voter that has missed the handover catches up to it."""
+    """The sender's position, sent only after a handover. A voter that missed the handover catches up to it (P1)."""
 
     def __post_init__(self) -> None:
         check_repo_id(self.repository)
@@ -80,7 +80,7 @@ class Claim:
 
 @dataclass(frozen=True, slots=True)
 class Promise:
-    """The claim is promised. Says what this voter had accepted and committed at that moment."""
+    """Grants a claim, and reports what this voter had accepted and committed at that moment."""
 
     repository: RepoId
     voters: Digest
@@ -91,14 +91,14 @@ class Promise:
     staged: bool
     """Whether this voter has the objects of the accepted change."""
     packs: tuple[InlinePack, ...] = ()
-    """Its small packs."""
+    """The accepted change's small packs."""
     seen: Seen | Unset = UNSET
-    """R4: of the voters, the sender included. It exposes a voter whose disk was rolled back."""
+    """The newest epochs seen of all voters, including the sender. They expose a voter whose disk was rolled back (R4)."""
 
 
 @dataclass(frozen=True, slots=True)
 class Moved:
-    """P1: the request was for an earlier set. These voters are in force at ``committed``."""
+    """Reports that the request named an earlier voter set, and that ``voters`` is in force at ``committed`` (P1)."""
 
     committed: Position
     voters: VoterSet
@@ -106,7 +106,7 @@ class Moved:
 
 @dataclass(frozen=True, slots=True)
 class Refused:
-    """A higher ballot is promised, or nothing can be promised at all (``reason``)."""
+    """Refuses a request, because a higher ballot is promised or because the voter can promise nothing (``reason``)."""
 
     repository: RepoId
     ballot: Ballot
@@ -117,7 +117,7 @@ class Refused:
 
 @dataclass(frozen=True, slots=True)
 class Prepare:
-    """V2, Paxos phase 2: "accept this change"."""
+    """Asks a voter to accept a change. This is Paxos phase 2 (V2)."""
 
     repository: RepoId
     voters: Digest
@@ -138,7 +138,7 @@ class Prepare:
 
 @dataclass(frozen=True, slots=True)
 class Abort:
-    """V4: "accept no change on this base"; a prepare of nothing."""
+    """Asks a voter to accept "no change" on this base. It works like a prepare without a change (V4)."""
 
     repository: RepoId
     voters: Digest
@@ -161,7 +161,7 @@ class Vote:
     quorum: int
     kind: VoteKind
     position: Position
-    """Where the accepted change leads; for an abort, the base."""
+    """The position after the accepted change, or the base for an abort."""
     committed: Position
     incarnation: int
     none: bool = False
@@ -169,7 +169,7 @@ class Vote:
     reason: str = ""
     signature: bytes = b""
     held_ms: float | None = None
-    """How long the voter had the request. For people only, as is ``disk_ms``; nodes of an older version leave both out."""
+    """How long the voter held the request. This and ``disk_ms`` are only for display; older releases omit both."""
     disk_ms: float | None = None
     """How much of that time it waited for its journal."""
 
@@ -182,7 +182,7 @@ class Vote:
 
 @dataclass(frozen=True, slots=True)
 class Commit:
-    """V3, learn: the change that leads to ``position`` is decided, and ``certificate`` proves it."""
+    """Announces that the change leading to ``position`` is decided, as ``certificate`` proves (V3)."""
 
     repository: RepoId
     voters: Digest
@@ -195,19 +195,19 @@ class Commit:
 
 @dataclass(frozen=True, slots=True)
 class Stage:
-    """O3: "download these objects before I prepare"; sent before the change exists, answered when they are durable."""
+    """Asks a voter to download objects before the change exists. It replies when they are durable (O3)."""
 
     repository: RepoId
     packs: tuple[PackRef, ...]
     holders: tuple[NodeId, ...]
     replaces: tuple[str, ...] = ()
-    """K2: the one pack is repacked from these, and the receiver checks that too."""
+    """For a repack, the packs that the single new pack replaces. The receiver also verifies the repack (K2)."""
     version: int = 0
-    """A version that lists them."""
+    """A version that lists the replaced packs."""
     marked: int = 0
-    """K3: the pack is not repacked from them, but has what stays after this mark."""
+    """For a sweep, the version of the mark. The new pack holds the objects that the mark retains, not all of them (K3)."""
     parent: str = ""
-    """For a fork: the register whose packs these are. The receiver links those that it has there."""
+    """For a fork, the repository that the packs come from. The receiver links those that its copy of the parent has."""
 
     def __post_init__(self) -> None:
         check_repo_id(self.repository)
@@ -217,7 +217,7 @@ class Stage:
 
 @dataclass(frozen=True, slots=True)
 class StageFile:
-    """L2: "read along while this upload arrives here"; answered when the file is durable."""
+    """Asks a voter to copy a large file while it is being uploaded to the sender. It replies when the file is durable (L2)."""
 
     repository: RepoId
     file: LargeFile
@@ -230,7 +230,7 @@ class StageFile:
 
 @dataclass(frozen=True, slots=True)
 class Lost:
-    """What the sender lacks itself, and has failed to get from any node. Another copy is complete without it."""
+    """Data that the sender lacks and could not fetch from any node. Another copy counts as complete without it."""
 
     versions: tuple[int, int] = (0, 0)
     """A range of skipped history."""
@@ -255,12 +255,12 @@ class MakeCopy:
 
 @dataclass(frozen=True, slots=True)
 class CheckCopy:
-    """P3: asks whether the receiver has history, objects and large files up to ``committed``."""
+    """Asks whether the receiver has history, objects and large files up to ``committed`` (P3)."""
 
     repository: RepoId
     committed: Position
     thorough: bool = False
-    """P13: the sender wants to delete its own copy, so the receiver also looks for its pack files."""
+    """Whether the receiver must also check that its pack files exist, because the sender wants to delete its copy (P13)."""
     lost: Lost = Lost()
 
     def __post_init__(self) -> None:
@@ -269,7 +269,7 @@ class CheckCopy:
 
 @dataclass(frozen=True, slots=True)
 class CopyState:
-    """The answer. ``missing`` is empty if the copy is complete."""
+    """The reply to ``MakeCopy`` or ``CheckCopy``. ``missing`` is empty if the copy is complete."""
 
     voters: VoterSet
     committed: Position
@@ -279,7 +279,7 @@ class CopyState:
 
 @dataclass(frozen=True, slots=True)
 class Delegate:
-    """P15: asks a voter to coordinate a request that the sender has validated at ``committed``."""
+    """Asks a voter to coordinate a request that the sender has validated at ``committed`` (P15)."""
 
     repository: RepoId
     committed: Position
@@ -299,7 +299,7 @@ class Delegate:
 
 @dataclass(frozen=True, slots=True)
 class Delegated:
-    """The answer. Without an outcome nothing was submitted, and another voter may be asked."""
+    """The reply to ``Delegate``. If there is no outcome, nothing was submitted, and the sender may try another voter."""
 
     outcome: Outcome | None
     refusal: str = ""
@@ -307,13 +307,13 @@ class Delegated:
 
 @dataclass(frozen=True, slots=True)
 class Staged:
-    """The answer to a stage: ``ok``, or why not."""
+    """The reply to a staging request: ``ok``, or the reason for the failure."""
 
     repository: RepoId
     ok: bool
     reason: str = ""
     copied_bytes: int = 0
-    """For a fork: of the packs that could not be linked."""
+    """For a fork, the size of the packs that had to be copied because they could not be linked."""
 
 
 SUMMARY_PAGE = 256
@@ -328,7 +328,7 @@ class Summaries:
 
 @dataclass(frozen=True, slots=True)
 class Summary:
-    """One repository's place in the answering node's history."""
+    """One repository's committed position on the answering node."""
 
     repository: RepoId
     position: Position
@@ -336,7 +336,7 @@ class Summary:
 
 @dataclass(frozen=True, slots=True)
 class SummaryPage:
-    """The answer, oldest first; ask again from ``sequence`` until it stops growing."""
+    """The reply to ``Summaries``, oldest first. Repeat the request from ``sequence`` until that stops growing."""
 
     journal: str
     sequence: int
@@ -345,8 +345,8 @@ class SummaryPage:
 
 @dataclass(frozen=True, slots=True)
 class Ping:
-    """Heartbeat: asks whether the receiver is alive and whether its history has grown. For R4 it also says where the sender's
-    journal stands, and what the sender has seen of the receiver's."""
+    """A heartbeat, which asks whether the receiver is alive and whether its history has grown. To detect a rollback, it also
+    carries the sender's journal epoch and the newest epoch that the sender has seen of the receiver (R4)."""
 
     life: JournalEpoch | None = None
     seen: JournalEpoch | None = None
@@ -357,20 +357,20 @@ class Ping:
     members: tuple[NodeId, ...] = ()
     """The sender's ``members`` setting. Earlier releases do not send it."""
     nodes_version: int = 0
-    """Of the sender's list of nodes."""
+    """The version of the sender's node list."""
     nodes: bytes = b""
-    """That list, unless the receiver is known to have it."""
+    """The node list itself, unless the receiver is known to have it."""
     unreached: tuple[NodeId, ...] | Unset = UNSET
-    """R4: peers that did not answer the starting sender. The receiver asks what they have seen of it, and then answers."""
+    """Peers that a starting sender cannot reach. Before it replies, the receiver asks them for the sender's epoch (R4)."""
     about: NodeId | Unset = UNSET
-    """The node for which the sender asks that."""
+    """The starting node on whose behalf the sender is asking."""
     since: int | Unset = UNSET
-    """As in ``Summaries``: the answer may bring the first page."""
+    """Same as ``Summaries.since``. The reply may include the first page of summaries."""
 
 
 @dataclass(frozen=True, slots=True)
 class Pong:
-    """``sequence`` grows by one with every change this journal committed; ``journal`` is its uuid."""
+    """The reply to ``Ping``. ``journal`` is the journal's UUID, and ``sequence`` grows by one with each change it commits."""
 
     journal: str
     incarnation: int
@@ -378,11 +378,11 @@ class Pong:
     transport_up: bool
     """Whether the answering node is connected to its broker, or needs none."""
     life: JournalEpoch | None = None
-    """Where the answering node's journal stands."""
+    """The answering node's journal epoch."""
     seen: JournalEpoch | None = None
     """The newest epoch of the asking node that the answering one has seen."""
     member_record: MemberRecord | None = None
-    """Whether the answering node's journal counts (``epochs.py``)."""
+    """The membership state of the answering node's journal (``epochs.py``)."""
     root: str = ""
     """Root of the hash tree over all committed positions (R3); empty if not given."""
     granted: int = 1
@@ -390,11 +390,11 @@ class Pong:
     at_ms: int = 0
     """Time by the answering node's clock, in milliseconds since 1970."""
     version: str = ""
-    """Of the answering node's program. Empty: it is older than webhooks."""
+    """The answering node's release. It is empty for releases that predate webhooks."""
     free_bytes: int | None = None
-    """On the answering node's disk, at its last check. For people."""
+    """Free space on the answering node's disk at its last check, for display only."""
     behind_s: float | Unset = UNSET
-    """How old the answering node's copies may be. Only in a cluster with several regions; for people."""
+    """Upper bound on the age of the answering node's copies, for display only. Set only in a cluster with several regions."""
     host_keys: tuple[str, ...] = ()
     """The fingerprints of its SSH host keys (S8)."""
     http_fallback: bool = False
@@ -408,23 +408,23 @@ class Pong:
     unheard: tuple[NodeId, ...] = ()
     """The peers that do not answer the sender's heartbeats."""
     progress: Progress | None = None
-    """Of its moves, once there is a list of nodes."""
+    """The progress of the sender's repository moves, once the cluster has a node list."""
     others: Seen | Unset = UNSET
-    """R4: of those peers, and of ``Ping.about``. The sender cannot tell them itself if their disks were rolled back."""
+    """The newest epochs seen of ``unheard`` and ``Ping.about``, which the sender cannot warn of a rollback directly (R4)."""
     outposts: tuple[OutpostReport, ...] | Unset = UNSET
     changes: SummaryPage | Unset = UNSET
-    """After ``Ping.since``, if there are any and they could be read at once."""
+    """The summaries after ``Ping.since``, if there are any and they could be read immediately."""
     voucher: bytes | Unset = UNSET
-    """The asking node keeps this, and shows it if the answering one forgets that it is a member (I6)."""
+    """Proof of membership. The asking node stores it, and shows it if the answering node forgets that it is a member (I6)."""
 
 
 @dataclass(frozen=True, slots=True)
 class Enrol:
-    """R4, step 1: "from now on I am in this incarnation". With incarnation 0 it only asks which one the receiver knows."""
+    """Asks the receiver to store the sender's new incarnation (R4, step 1). Incarnation 0 only asks for the one it knows."""
 
     incarnation: int
     life: str
-    """Random, new for each attempt, so that two processes with one node's identity cannot take the same number."""
+    """A random ID for this attempt, so that two processes with one node's identity cannot obtain the same incarnation."""
 
     def __post_init__(self) -> None:
         if self.incarnation < 0 or len(self.life) > 64:
@@ -433,23 +433,23 @@ class Enrol:
 
 @dataclass(frozen=True, slots=True)
 class Enrolment:
-    """The answer; durable before it is sent. ``newest`` is the highest incarnation of the asking node that is now known."""
+    """The reply to ``Enrol``, persisted before it is sent. ``newest`` is the asking node's highest known incarnation."""
 
     granted: bool
     newest: int
     life: JournalEpoch | None = None
-    """Where the answering node's journal stood."""
+    """The answering node's journal epoch."""
 
 
 @dataclass(frozen=True, slots=True)
 class AcceptorRecords:
-    """R4, step 2: asks what the receiver holds of repositories after ``after``. Answered only to an enrolled incarnation."""
+    """Asks for the acceptor records of the repositories after ``after`` (R4, step 2). The incarnation must be enrolled."""
 
     incarnation: int
     life: str
     after: str = ""
     repositories: tuple[RepoId, ...] | Unset = UNSET
-    """P14: only these."""
+    """If set, limits the request to these repositories (P14)."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -462,12 +462,12 @@ class HeldRecord:
     accepted: Accepted | None
     committed: Position
     set_aside: bool = False
-    """This replica provides no history, because its history may be what is wrong. What it has promised and accepted counts."""
+    """If set, the replica serves no history, since that may be what is damaged. Its promise and acceptance still count."""
 
 
 @dataclass(frozen=True, slots=True)
 class AcceptorPage:
-    """The answer, sorted by repository key. ``granted`` is false if the asking incarnation is not enrolled."""
+    """The reply to ``AcceptorRecords``, sorted by repository. ``granted`` is false if the incarnation is not enrolled."""
 
     granted: bool
     records: tuple[HeldRecord, ...]
@@ -475,21 +475,21 @@ class AcceptorPage:
     """Whether there are repositories after the last one of this page."""
     incarnation: int
     incarnations: Incarnations = ()
-    """Of other nodes, as stored by the answering one."""
+    """The other nodes' incarnations, as stored by the answering node."""
     life: JournalEpoch | None = None
-    """Where its journal stood."""
+    """The answering node's journal epoch."""
     seen: Seen = ()
-    """The newest epoch that it has seen of each other node. A node that answers from an older epoch is no source, and the
-    asking node must know that from now on."""
+    """The newest epoch that the answering node has seen of each other node. A node that answers from an older epoch cannot be
+    a source, and the asking node must remember that."""
     unrestored: tuple[RepoId, ...] | Unset = UNSET
-    """P6: the answering node has not restored these yet, and is no source for them."""
+    """Repositories that the answering node has not restored yet, and for which it cannot be a source (P6)."""
     by_repository: bool | Unset = UNSET
     """The cluster lists its repositories, so they are restored one by one."""
 
 
 @dataclass(frozen=True, slots=True)
 class Query:
-    """R5: asks what the receiver has committed and accepted. Sent after the read's request arrived."""
+    """Asks what the receiver has committed and accepted. It is sent only after the client's read has arrived (R5)."""
 
     repository: RepoId
     committed: Position | Unset = UNSET
@@ -513,21 +513,21 @@ class Status:
     """False for "no change", and if nothing was accepted."""
     applied: int
     set_aside: str = ""
-    """Why this replica neither votes nor serves reads. Its answer is then for people only, and does not count (R3)."""
+    """Why this replica neither votes nor serves reads. If set, the reply is for display only, and does not count (R3)."""
     in_force: VoterSet | Unset = UNSET
-    """P1: after a handover, the set whose digest is ``voters``. It tells a node that is behind whom to ask."""
+    """After a handover, the set whose digest is ``voters``. A node that is behind learns from it which nodes to query (P1)."""
 
 
 @dataclass(frozen=True, slots=True)
 class History:
-    """R2: asks for the committed changes after version ``since``."""
+    """Asks for the committed changes after version ``since`` (R2)."""
 
     repository: RepoId
     since: int
     limit: int = 64
     with_packs: bool = True
     to_catch_up: bool = False
-    """The asking node would take a snapshot instead."""
+    """Whether the sender is catching up, and would accept a snapshot instead."""
 
     def __post_init__(self) -> None:
         check_repo_id(self.repository)
@@ -547,7 +547,7 @@ class HistoryEntry:
 
 @dataclass(frozen=True, slots=True)
 class HistoryPage:
-    """The answer to a history question, oldest first."""
+    """The reply to ``History``, oldest first."""
 
     repository: RepoId
     entries: tuple[HistoryEntry, ...]
@@ -557,12 +557,12 @@ class HistoryPage:
     packs: tuple[InlinePack, ...] = ()
     """Small packs of these changes, up to ``INLINE_TOTAL_BYTES_MAX``; the others are downloaded one by one."""
     snapshot_is_shorter: bool = False
-    """Then the page has only the first change, which shows that both nodes have the same history."""
+    """If set, the page has only the first change, which is enough to show that both nodes have the same history."""
 
 
 @dataclass(frozen=True, slots=True)
 class SnapshotWanted:
-    """K9: asks for the receiver's present value, if it is beyond version ``since``. Later pages name its ``version``."""
+    """Asks for the receiver's current value, if it is past version ``since`` (K9). Later page requests give ``version``."""
 
     repository: RepoId
     since: int
@@ -592,23 +592,23 @@ class Outline:
 
 @dataclass(frozen=True, slots=True)
 class SnapshotPage:
-    """The answer. Version 0: there is none, or not this one any more. Only the first page has the outline."""
+    """The reply to ``SnapshotWanted``. Version 0 means the snapshot is unavailable. Only the first page has the outline."""
 
     version: int
     outline: Outline | None = None
     refs: tuple[tuple[RefName, Oid, Oid | None], ...] = ()
-    """Name, object, and what that peels to."""
+    """Each ref's name, object ID and peeled object ID."""
     listed: tuple[Listed, ...] = ()
     more: bool = False
     packs: tuple[InlinePack, ...] = ()
-    """Small ones of ``listed`` that came after ``since``."""
+    """The small packs in ``listed`` that were added after ``since``."""
     files: tuple[ListedFile, ...] = ()
     locks: tuple[Lock, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
 class TreeHashes:
-    """R3: asks what is below these subtrees of the receiver's hash tree."""
+    """Asks for the content of these subtrees of the receiver's hash tree (R3)."""
 
     prefixes: tuple[str, ...]
 
@@ -621,7 +621,7 @@ class TreeHashes:
 
 @dataclass(frozen=True, slots=True)
 class TreePage:
-    """The answer: one item for each branch."""
+    """The reply to ``TreeHashes``, with one subtree for each prefix."""
 
     subtrees: tuple[Subtree, ...]
 
@@ -646,7 +646,7 @@ class TransactionReport:
 
 @dataclass(frozen=True, slots=True)
 class Download:
-    """O1: asks for this pack, or its index, from ``offset`` on. The answer is a stream of bytes, not a message."""
+    """Asks for this pack, or its index, starting at ``offset`` (O1). The reply is a byte stream, not a message."""
 
     repository: RepoId
     pack: PackRef
@@ -669,7 +669,7 @@ class Download:
 
 @dataclass(frozen=True, slots=True)
 class DownloadFile:
-    """The same for a large file. With ``upload``, the bytes come as that upload brings them."""
+    """Like ``Download``, for a large file. If ``upload`` is set, the bytes are streamed as that upload arrives."""
 
     file: LargeFile
     offset: int = 0
@@ -690,24 +690,24 @@ class DownloadFile:
 
 @dataclass(frozen=True, slots=True)
 class Uploads:
-    """Asks which files in the bucket the receiver's journal names, of those whose names begin with these two digits."""
+    """Asks which files in the bucket the receiver's journal lists, among those whose names begin with these two digits."""
 
     prefix: str
 
 
 @dataclass(frozen=True, slots=True)
 class UploadPage:
-    """The answer: ``LargeFile.upload`` of each."""
+    """The reply to ``Uploads``, with each file's ``LargeFile.upload``."""
 
     named: tuple[str, ...]
     nodes_version: int | Unset = UNSET
     generation: str | Unset = UNSET
-    """Changes when the node restarts, or ceases to name a file with this prefix."""
+    """Changes when the node restarts, or stops listing a file with this prefix."""
 
 
 @dataclass(frozen=True, slots=True)
 class HookMarks:
-    """Asks how far webhooks have got: for the marks that have risen since the last page, which named ``run`` and ``since``."""
+    """Asks for the webhook delivery marks that have advanced since the last page, which supplied ``run`` and ``since``."""
 
     run: str = ""
     since: int = 0
@@ -716,14 +716,14 @@ class HookMarks:
 
 @dataclass(frozen=True, slots=True)
 class HookMark:
-    """How far one webhook has got with one repository. Both versions only rise."""
+    """One webhook's delivery progress for one repository. Neither version ever decreases."""
 
     hook: str
     repository: RepoId
     taken: int
-    """Where the last event ended that the receiver took; 0 before the first."""
+    """The version at the end of the last event that the receiver accepted, or 0 before the first."""
     seen: int
-    """Up to this version nothing is left to tell."""
+    """The version up to which nothing is left to deliver."""
 
     def __post_init__(self) -> None:
         check_repo_id(self.repository)
@@ -731,18 +731,18 @@ class HookMark:
 
 @dataclass(frozen=True, slots=True)
 class HookPause:
-    """A receiver has asked for no events, by ``Retry-After`` or 410. Of two for one hook, the later one counts."""
+    """A pause that a webhook's receiver requested with ``Retry-After`` or 410. The later of two pauses for one hook applies."""
 
     hook: str
     at_ms: int = 0
     until_ms: int | None = 0
-    """``None``: until a test of the hook succeeds."""
+    """When the pause ends. ``None`` means when a test of the hook succeeds."""
     reason: str = ""
 
 
 @dataclass(frozen=True, slots=True)
 class HookMarkPage:
-    """The answer. ``run`` names the answering process, and ``reached`` is ``since`` of the next question."""
+    """The reply to ``HookMarks``. ``run`` identifies the answering process, and ``reached`` is the next request's ``since``."""
 
     run: str
     reached: int
@@ -751,10 +751,10 @@ class HookMarkPage:
     hooks: str
     """A digest of the hooks whose marks the answering node has loaded."""
     troubles: tuple[tuple[str, str], ...] = ()
-    """For people: (hook, why its events fail on the answering node)."""
+    """Pairs of (hook, why its deliveries fail on the answering node), for display only."""
     pauses: tuple[HookPause, ...] = ()
     waiting: tuple[tuple[str, RepoId, float], ...] | Unset = UNSET
-    """For people: (hook, repository, seconds) of the oldest events that wait on the answering node."""
+    """The (hook, repository, seconds) of the oldest events queued on the answering node, for display only."""
 
 
 AnyDownload = Download | DownloadFile
@@ -804,5 +804,5 @@ Message = TransportRequest | TransportReply | DirectRequest | DirectReply
 
 
 def refused(request: Claim | Prepare | Abort, reason: str, promised: Ballot | None = None) -> Refused:
-    """The refusal of a request, for a reason that is no higher promise unless ``promised`` says so."""
+    """Return a refusal of ``request`` with ``reason``. It reports a higher promise only if ``promised`` is given."""
     return Refused(request.repository, request.ballot, promised or request.ballot, reason)

@@ -1,4 +1,4 @@
-"""Which names are valid: repositories, refs, object names, node ids. All input (HTTP, AMQP, command line) is checked here.
+"""Validation of repository names, refs, object names and node IDs. All input (HTTP, AMQP, command line) is checked here.
 
 References: git-check-ref-format(1); a repository's name becomes a path, so it is much stricter than a ref.
 
@@ -25,7 +25,7 @@ REFUSED_NAMESPACES = {
     **dict.fromkeys(("pull", "merge-requests", "changes", "for"), "it belongs to another server's code review"),
     **dict.fromkeys(("home", "conflicts"), "it is reserved for gitquorum"),
 }
-"""``refs/NAME/``, in any case, with the reason. Stored changes are checked against this list, so it must never grow (U1)."""
+"""Maps each refused ``refs/NAME/`` (ignoring case) to the reason. Stored changes are checked too, so it must not grow (U1)."""
 
 HIDDEN_PREFIX, CONFLICTS_PREFIX = NODE_PREFIXES = "refs/home/", "refs/conflicts/"
 """From level 2, nodes write these for outposts (``outpost_refs.py``)."""
@@ -34,7 +34,7 @@ REF_NAME_LENGTH_MAX = 1024
 _HIDDEN_LENGTH_MAX = REF_NAME_LENGTH_MAX + 16
 
 RESTORE_KEY_PREFIX = "restore-"
-"""Begins the idempotency key of a creation by ``gitquorum restore``, which may use any name that a release has allowed."""
+"""The idempotency key prefix of creations by ``gitquorum restore``, which may use any name that a release has ever allowed."""
 
 _SEGMENT = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,63}")
 _REPOSITORY = re.compile(r"[A-Za-z0-9._][A-Za-z0-9._-]{0,63}")
@@ -54,15 +54,15 @@ class NameRefused(ValueError):
 
 
 class BadRepositoryName(NameRefused):
-    """Not ``owner/name`` with valid characters."""
+    """The name is not of the form ``owner/name``, or has invalid characters."""
 
 
 class BadRefName(NameRefused):
-    """Not a ref name that git accepts, or in a refused namespace."""
+    """git would not accept the ref name, or it is in a refused namespace."""
 
 
 class BadIdentifier(NameRefused):
-    """A node id, transaction id, oid, digest or token's name of the wrong shape."""
+    """A node ID, transaction ID, oid, digest or token name is malformed."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -79,7 +79,7 @@ class RepositoryName:
     @classmethod
     @lru_cache(maxsize=1024)
     def parse(cls, text: str) -> "RepositoryName":
-        """Read ``owner/name``.
+        """Parse ``owner/name``.
 
         Raises:
             BadRepositoryName: the message says which rule was broken.
@@ -93,7 +93,7 @@ class RepositoryName:
 
     @classmethod
     def new(cls, text: str) -> "RepositoryName":
-        """Read the name of a repository that is to be created. Names of existing ones may end in a dot, as once allowed."""
+        """Parse the name of a new repository. Unlike existing names, it may not end in a dot, which was once allowed."""
         found = cls.parse(text)
         for what, part in (("owner", found.owner), ("repository", found.name)):
             _check_last(what, part)
@@ -108,7 +108,7 @@ class RepositoryName:
 
 
 def check_owner(text: str) -> OwnerId:
-    """The name of an account or a group.
+    """Validate the name of an account or a group.
 
     Raises:
         BadRepositoryName: it cannot be the first half of a register's key.
@@ -142,14 +142,14 @@ def _check_dots(what: str, text: str) -> None:
 
 
 def _check_last(what: str, text: str) -> None:
-    """A record of rights is a ref with this name, and no ref ends in a dot."""
+    """Reject a trailing dot. Access rights are stored in a ref with this name, and a ref cannot end in a dot."""
     if text.endswith("."):
         raise BadRepositoryName(f"{what} must not end in a dot")
 
 
 @lru_cache(maxsize=1024)
 def check_repo_id(text: str) -> RepoId:
-    """A register's key as it travels between nodes.
+    """Validate a register's key, in the form that nodes exchange.
 
     Raises:
         BadRepositoryName: if it is not a valid name in lower case.
@@ -161,7 +161,7 @@ def check_repo_id(text: str) -> RepoId:
 
 
 def check_ref_format(text: str, length_max: int = REF_NAME_LENGTH_MAX) -> RefName:
-    """git-check-ref-format(1) for a full ref name.
+    """Validate a full ref name according to git-check-ref-format(1).
 
     Raises:
         BadRefName: if git would refuse it.
@@ -180,7 +180,7 @@ def check_ref_format(text: str, length_max: int = REF_NAME_LENGTH_MAX) -> RefNam
 
 
 def check_writable_ref(text: str) -> RefName:
-    """A ref that a client may write at the highest cluster level.
+    """Validate a ref that a client wants to write, assuming the highest cluster level.
 
     Raises:
         BadRefName: if it is malformed or in one of the ``REFUSED_NAMESPACES``.
@@ -198,12 +198,12 @@ def check_writable_ref(text: str) -> RefName:
 
 
 def check_stored_ref(text: str) -> RefName:
-    """A ref that a client or a node may write. Raises ``BadRefName``."""
+    """Return the ref if a client or a node may write it. Raises ``BadRefName`` otherwise."""
     return check_ref_format(text, _HIDDEN_LENGTH_MAX) if text.startswith(NODE_PREFIXES) else check_writable_ref(text)
 
 
 def check_deletable_ref(text: str) -> RefName:
-    """A ref that a client may delete. Raises ``BadRefName``."""
+    """Return the ref if a client may delete it. Raises ``BadRefName`` otherwise."""
     return check_ref_format(text) if text.startswith(CONFLICTS_PREFIX) else check_writable_ref(text)
 
 
@@ -236,7 +236,7 @@ def check_node_id(text: str) -> NodeId:
 
 
 def check_token_name(text: str) -> str:
-    """What follows the account in ``ada/laptop``. ``laptop~`` is the token that ``laptop`` has replaced."""
+    """Validate a token name, such as ``laptop`` in ``ada/laptop``. ``laptop~`` is the token that ``laptop`` has replaced."""
     if not _TOKEN_NAME.fullmatch(text):
         raise BadIdentifier("a token's name is 1 to 64 letters, digits, '.', '_' or '-'")
     return text
@@ -249,7 +249,7 @@ def check_txn_id(text: str) -> TxnId:
 
 
 def looks_like_txn(text: str) -> bool:
-    """Whether it has the shape of the ids that nodes make: a date, 80 bits, perhaps a try."""
+    """Whether ``text`` looks like a transaction ID generated by a node: a date, 80 bits, and an optional try number."""
     return bool(re.fullmatch(r"[0-9]{8}-[0-9a-f]{20}(\.[0-9]{1,3})?", text))
 
 

@@ -13,30 +13,30 @@ class OutcomeKind(Enum):
     """The three outcomes, and the refusal that comes before any vote."""
 
     COMMITTED = "committed"
-    """On a quorum of disks; never lost."""
+    """The change is on a quorum of disks, and will not be lost."""
     ABORTED = "aborted"
-    """Certain: it will never appear. A retry is safe."""
+    """The change will certainly never appear, so a retry is safe."""
     UNKNOWN = "unknown"
-    """It may or may not appear; it is being settled. Ask for the transaction."""
+    """The change may or may not appear, and is being settled. Look up the transaction to learn the result."""
     REJECTED = "rejected"
     """Refused before any vote, because of the request itself: stale old values, names, conflicts."""
 
 
 @dataclass(frozen=True, slots=True)
 class VoterReport:
-    """One voter's part in a transaction, for people: ``yes``, ``no``, ``no answer``, ``lagging`` …, and the reason."""
+    """One voter's response to a transaction, for display: ``yes``, ``no``, ``no answer``, ``lagging`` …, and the reason."""
 
     node: NodeId
     vote: str
     reason: str = ""
     after_ms: float | None = None
-    """From when it was first asked until its answer came. The runtime adds the times (``replica/times.py``)."""
+    """The time from the first request to the voter's reply. The runtime adds the times (``replica/times.py``)."""
     held_ms: float | None = None
-    """How much of that the voter had the request. The rest was the way there and back."""
+    """How much of ``after_ms`` the voter held the request. The rest was spent in transit."""
     disk_ms: float | None = None
     """How much of ``held_ms`` it waited for its journal."""
     after_decision: bool = False
-    """Its answer came when the change was decided or given up already."""
+    """Whether the reply arrived after the change was decided or abandoned."""
 
     def __str__(self) -> str:
         return f"{self.node} {self.vote}" + (f": {self.reason}" if self.reason else "")
@@ -44,7 +44,7 @@ class VoterReport:
 
 @dataclass(frozen=True, slots=True)
 class Base:
-    """The version of a repository on which a transaction was proposed. The change after it tells the outcome (C6)."""
+    """The version of a repository on which a transaction was proposed. The next change determines the outcome (C6)."""
 
     repository: RepoId
     version: int
@@ -56,7 +56,7 @@ class Outcome:
 
     kind: OutcomeKind
     txn: TxnId
-    """The transaction that has this outcome. Not the submitted one if the request was tried again (C6)."""
+    """The transaction that has this outcome. It differs from the submitted one if the request was retried (C6)."""
     quorum: int = 0
     voters: int = 0
     votes: tuple[VoterReport, ...] = ()
@@ -71,16 +71,16 @@ class Outcome:
     sent: bool = True
     """Whether anything was sent to a voter. An aborted request with False was refused at once (C8)."""
     base: Base | None = None
-    """Of ``txn``, if the outcome is unknown. The runtime adds it (``replica/waiting_clients.py``)."""
+    """The base of ``txn``, if the outcome is unknown. The runtime adds it (``replica/waiting_clients.py``)."""
 
     @property
     def confirmed(self) -> int:
-        """Voters known to hold the change durably."""
+        """The number of voters known to hold the change durably."""
         return sum(vote.vote == "yes" for vote in self.votes)
 
     @property
     def moved(self) -> bool:
-        """It is certainly aborted because this node does not vote on the repository, so a voter may take the request."""
+        """Whether the request was aborted because this node does not vote on the repository. A voter may then take it."""
         return not self.sent and self.reason in (Abstention.NO_VOTER.value, Abstention.SUPERSEDED.value)
 
     @property

@@ -1,4 +1,4 @@
-"""How an outpost and its home become equal (H1 to H5, H7, H8, H10). Each function of ``Ends`` returns one atomic push.
+"""Reconciliation of an outpost with its home (H1 to H5, H7, H8, H10). Each step in ``Ends`` returns one atomic push.
 
 A ref has three values: at home, at the outpost, and the *common* one, which home last knew of the outpost. An end has moved if
 its value differs from the common one.
@@ -10,7 +10,7 @@ its value differs from the common one.
 Every push names the receipt that its job has read, and no receipt is written twice. So a job that has written a receipt at both
 ends has fenced all earlier jobs. It does that first (``claim``), and again after each unknown outcome.
 
-``service/outposts/reconciler.py`` reads both ends, asks git about ancestry, and makes the pushes.
+``service/outposts/reconciler.py`` reads both ends, checks ancestry with git, and makes the pushes.
 """
 
 from collections.abc import Callable, Collection, Iterable, Mapping
@@ -41,7 +41,7 @@ class Verdict(Enum):
 
 
 class Values(NamedTuple):
-    """Of one ref. ``ZERO_OID``: it does not exist there."""
+    """The three values of one ref. ``ZERO_OID`` means that the ref does not exist there."""
 
     ref: RefName
     home: Oid
@@ -54,15 +54,15 @@ class Values(NamedTuple):
 
     @property
     def has_ancestry(self) -> bool:
-        """Two values of a tag are never compared, and a deletion has no history."""
+        """Whether the two ends' values can be compared by ancestry. Tags never are, and a deletion has no history."""
         return ZERO_OID not in (self.home, self.outpost) and not self.ref.startswith("refs/tags/")
 
 
 def compare(values: Values, contains: Contains) -> Verdict:
     _, home, outpost, common = values
-    if outpost in (common, home):  # H4
+    if outpost in (common, home):  # an end that has not moved takes the other's value (H4)
         return Verdict.FOLLOW
-    if home == common:  # H4
+    if home == common:  # only the outpost has moved (H4)
         return Verdict.SEND
     if values.has_ancestry:
         if contains(home, outpost):
@@ -73,23 +73,23 @@ def compare(values: Values, contains: Contains) -> Verdict:
 
 
 class Taken(NamedTuple):
-    """A value of the outpost that home has dealt with."""
+    """An outpost's value of a ref that home has processed."""
 
     ref: RefName
     oid: Oid
     at_ms: int
-    """H10: when it was pushed to the outpost."""
+    """When the value was pushed to the outpost, for ``last-writer-wins`` (H10)."""
 
 
 @dataclass(frozen=True, slots=True)
 class Receipt:
-    """The blob behind ``receipt_ref``."""
+    """The list of outpost values that home has processed, stored in the blob at ``receipt_ref``."""
 
     number: int = 0
-    """H7: it rises with every receipt, so a compare-and-set never mistakes a later one for an earlier one."""
+    """Increases with every receipt, so a compare-and-set never mistakes a later receipt for an earlier one (H7)."""
     job: str = ""
     files_version: int = 0
-    """H9: home has got the large files that clients had uploaded to the outpost by this version."""
+    """Home has all large files that clients had uploaded to the outpost up to this version (H9)."""
     taken: tuple[Taken, ...] = ()
 
     @property
@@ -110,23 +110,23 @@ class Receipt:
 
 
 class Push(NamedTuple):
-    """It is atomic."""
+    """One atomic push to either end."""
 
     updates: tuple[RefUpdate, ...]
     receipt: Receipt | None = None
-    """The one that it writes."""
+    """The receipt that the push writes, if any."""
 
 
 @dataclass(frozen=True, slots=True)
 class Ends:
-    """Both repositories, as one job has read them: the outpost first."""
+    """The outpost and its home, as one job has read them. The job reads the outpost first."""
 
     region: str
     policy: Policy
     outpost: Register
     home: Register
     receipt: Receipt
-    """Home's."""
+    """The receipt stored at home."""
 
     def values(self, ref: RefName) -> Values:
         refs = self.outpost.refs
@@ -138,19 +138,19 @@ class Ends:
 
     @property
     def recorded(self) -> bool:
-        """H8: until this holds, the common values are out of date and nothing may be compared."""
+        """Whether the outpost has home's receipt. Until it does, the common values are stale and must not be compared (H8)."""
         return _oid(self.home.refs, self.receipt_ref) in (ZERO_OID, _oid(self.outpost.refs, self.receipt_ref))
 
     def claimed_by(self, job: str) -> bool:
         return self.receipt.job == job
 
     def claim(self, job: str) -> Push:
-        """For home."""
+        """Return the push to home that writes a new receipt for ``job``."""
         return self._with_receipt((), Receipt(self.receipt.number + 1, job, self.receipt.files_version))
 
     def record(self) -> Push:
-        """For the outpost. The branches may have moved on meanwhile, and are left alone. It names every old common value,
-        even one that seems to stay: the outpost may have followed home since it was read."""
+        """Return the push that copies home's receipt to the outpost. It leaves the branches alone, since they may have moved.
+        It names every old common value, even an unchanged one: the outpost may have followed home since it was read."""
         refs, name = self.outpost.refs, self.receipt_ref
         updates = (RefUpdate(common_ref(ref), self.values(ref).common, oid) for ref, oid, _ in self.receipt.taken)
         return Push((*updates, RefUpdate(name, _oid(refs, name), self.receipt.oid)), self.receipt)
@@ -158,19 +158,19 @@ class Ends:
     def send(
         self, pushed_ms: Mapping[RefName, int], home_ms: Mapping[RefName, int], refused: Collection[RefName], contains: Contains
     ) -> Push:
-        """For home. ``pushed_ms`` has the refs to send, and when each last moved at the outpost. ``home_ms`` has that time at
-        home, for the conflicts that ``last-writer-wins`` decides. ``refused`` are those that home does not allow (H6)."""
+        """Return the push to home. ``pushed_ms`` maps each ref to send to when it last moved at the outpost. ``home_ms`` has
+        that time at home, for conflicts under ``last-writer-wins``. ``refused`` has the refs that home does not allow (H6)."""
         draft = Draft(self.home.refs, self.home.head)
         updates: list[RefUpdate] = []
         for values in sorted(map(self.values, pushed_ms), key=lambda each: each.outpost != ZERO_OID):  # deletions first
             ref, verdict = values.ref, compare(values, contains)
             later = verdict is Verdict.CONFLICT and self.policy == "last-writer-wins" and pushed_ms[ref] > home_ms[ref]
-            move = RefUpdate(ref, values.home, values.outpost)  # H1
+            move = RefUpdate(ref, values.home, values.outpost)  # name home's old value, so no push to home is lost (H1)
             wins = (verdict is Verdict.SEND or later) and ref not in refused and not draft.refuses(move)
             if wins:
                 draft.take(move)
                 updates.append(move)
-            if later or not wins:  # H3
+            if later or not wins:  # store the losing value in the same push (H3)
                 updates += self._keep(draft, ref, values.home if wins else values.outpost)
         taken = tuple(Taken(ref, self.values(ref).outpost, at_ms) for ref, at_ms in pushed_ms.items())
         return self._with_receipt(
@@ -188,16 +188,17 @@ class Ends:
 
     def _with_receipt(self, updates: Iterable[RefUpdate], receipt: Receipt) -> Push:
         name = self.receipt_ref
-        return Push((*updates, RefUpdate(name, _oid(self.home.refs, name), receipt.oid)), receipt)  # H5
+        # Name the receipt that this job has read, so that the push fails if a later job has replaced it (H5).
+        return Push((*updates, RefUpdate(name, _oid(self.home.refs, name), receipt.oid)), receipt)
 
     def follow(self, refs: Iterable[RefName], contains: Contains) -> Push | None:
-        """For the outpost. It leaves out a ref that another one is in the way of, until that has been sent."""
+        """Return the push that gives the outpost home's values. A ref that another ref blocks waits until that one is sent."""
         draft = Draft(self.outpost.refs, self.outpost.head)
         updates: list[RefUpdate] = []
         for values in sorted(map(self.values, refs), key=lambda each: each.home != ZERO_OID):  # deletions first
             if values.equal or compare(values, contains) is not Verdict.FOLLOW or self.holds(values, contains):
                 continue
-            move = RefUpdate(values.ref, values.outpost, values.home)  # H2
+            move = RefUpdate(values.ref, values.outpost, values.home)  # name the old value, so no outpost push is lost (H2)
             if not draft.refuses(move):
                 draft.take(move)
                 updates += _moving((move, RefUpdate(common_ref(values.ref), values.common, values.home)))

@@ -13,7 +13,7 @@ from node.protocol.ids import NodeId
 
 
 class Candidate(NamedTuple):
-    """A node that takes repositories."""
+    """A node on which repositories may be placed."""
 
     node: NodeId
     zone: str = ""
@@ -34,6 +34,6 @@ def place(key: str, candidates: Iterable[Candidate], count: int) -> tuple[NodeId
 
 
 def _score(key: str, candidate: Candidate) -> float:
-    """Changing this function would move most repositories of every cluster."""
+    """Return the candidate's rendezvous score. Changing this function would move most repositories of every cluster."""
     drawn = int.from_bytes(sha256(f"{key}\n{candidate.node}".encode()).digest()[:6])
     return -candidate.weight / log((drawn + 0.5) / 2**48)

@@ -1,7 +1,7 @@
-"""Which large file a blob points to. Reference: https://github.com/git-lfs/git-lfs/blob/main/docs/spec.md
+"""Finds the large file that a blob points to. Reference: https://github.com/git-lfs/git-lfs/blob/main/docs/spec.md
 
-Like git-lfs it takes the older names of the format, extensions, and any white space. A pointer that it missed would cost its
-file at the next sweep (L5).
+Like git-lfs, the parser accepts the format's older names, extensions, and any white space. If it missed a pointer, the next
+sweep would drop that pointer's file (L5).
 """
 
 import re
@@ -9,7 +9,7 @@ import re
 from node.protocol.ids import Digest
 
 SIZES = range(100, 1025)
-"""Of a pointer, in bytes."""
+"""The possible sizes of a pointer, in bytes."""
 
 _VERSION = re.compile(rb"(?:\A\s*|\Aext-[^\0]*\n)version \S*(?:git-lfs|hawser|git-media)")
 _FILE = re.compile(rb"\soid sha256:([0-9a-f]{64})\s")

@@ -1,4 +1,4 @@
-"""How far one node's repositories are from where the list of nodes wants them."""
+"""One node's progress in moving its repositories to the placement that the node list implies."""
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
@@ -11,13 +11,13 @@ class Progress:
     """The result of one node's last pass over its journal."""
 
     version: int = 0
-    """Of the list of nodes. 0: nothing has been counted."""
+    """The version of the node list that the pass used, or 0 if nothing has been counted."""
     copies: int = 0
-    """Copies that the cluster may still need, of deleted repositories too. At 0 the node can be switched off (P8)."""
+    """Copies that the cluster may still need, including deleted repositories. At 0, the node can be shut down (P8)."""
     voting: int = 0
     """Existing repositories that it votes on, without ``gitquorum/access``."""
     outgoing: int = 0
-    """Copies that it is to give up."""
+    """Copies that this node is due to give up."""
     incoming: Mapping[NodeId, int] = field(default_factory=dict)
     """Copies that each node is to receive. Only the first live voter counts a repository, so all nodes' figures add up."""
     under_replicated: int = 0
@@ -27,4 +27,4 @@ class Progress:
     read_replicas: int = 0
     """Existing repositories that it keeps without a vote."""
     problem: str = ""
-    """Why a move has failed, until it succeeds or is no longer wanted."""
+    """Why a move has failed. It is cleared when the move succeeds or is no longer needed."""

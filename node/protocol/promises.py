@@ -1,4 +1,4 @@
-"""The promises that a claim has gathered, and what C3 derives from them.
+"""The promises that a claim has collected, and what the coordinator derives from them (C3).
 
 They count only once there is a majority. The coordinator checks that; this module decides nothing.
 """
@@ -18,7 +18,7 @@ class Promises:
         self._of: dict[NodeId, Promise] = {}
 
     def add(self, node: NodeId, promise: Promise) -> None:
-        """R4: a promise does not count once another one has told of a newer epoch of its sender."""
+        """Add a promise. Drop any promise whose sender has a newer epoch according to another promise (R4)."""
         self._of[node] = promise
         if promise.seen:
             told = [(sender, each) for sender, held in self._of.items() for each in held.seen or ()]
@@ -27,7 +27,7 @@ class Promises:
                 del self._of[sender]
 
     def drop_older(self, table: Incarnations) -> None:
-        """R4: a promise from an older incarnation does not count once ``table`` has a newer one."""
+        """Drop the promises from incarnations older than those in ``table`` (R4)."""
         for node in older(((node, promise.incarnation) for node, promise in self._of.items()), table):
             del self._of[node]
 
@@ -54,7 +54,7 @@ class Promises:
         return tuple(node for node, promise in self._of.items() if promise.committed.version >= version)
 
     def top(self, base: Position) -> Accepted | None:
-        """P5: of the accepted records on ``base``, the one with the highest ballot. It decides what must be finished (C3)."""
+        """Return the accepted record on ``base`` with the highest ballot (P5). It determines what must be finished (C3)."""
         records = (promise.accepted for promise in self._of.values())
         accepted = (record for record in records if record is not None and record.base == base)
         return max(accepted, key=lambda record: record.ballot, default=None)
@@ -65,7 +65,7 @@ class Promises:
         return tuple(dict.fromkeys(a.change for a in accepted if a.change is not None and a.base == base))
 
     def objects_of(self, digest: Digest) -> tuple[tuple[NodeId, ...], tuple[InlinePack, ...]]:
-        """For the accepted change that leads to ``digest``: (nodes that have staged it, its small packs)."""
+        """Return the nodes that have staged the accepted change that leads to ``digest``, and that change's small packs."""
         carriers = [(node, promise) for node, promise in self._of.items() if _carries(promise, digest)]
         holders = tuple(node for node, promise in carriers if promise.staged)
         packs = {pack.sha256: pack for _, promise in carriers for pack in promise.packs}

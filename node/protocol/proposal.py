@@ -1,7 +1,7 @@
 """One ballot's proposal and its tally, and the reports that clients get about it.
 
-A ``Proposal`` counts as long as its ballot is the highest that this node has issued (C4). ``clients.py`` keeps it longer, to
-report the votes.
+Votes for a ``Proposal`` count as long as its ballot is the highest that this node has issued (C4). ``clients.py`` keeps it
+longer, to report the votes.
 """
 
 from dataclasses import dataclass, field
@@ -24,7 +24,7 @@ class ProposalKind(Enum):
     NEW = "new"
     """A change first proposed in this round by this process: it may be aborted at its deadline (C5)."""
     FOUND = "found"
-    """A change found by a claim: never aborted, never replaced by none (C3)."""
+    """A change found by a claim. It is never aborted, and never replaced by "no change" (C3)."""
     NONE = "none"
     """No change: to abort one of this node's changes, or to settle a doubt."""
 
@@ -45,17 +45,17 @@ class Proposal:
     """Voters that accepted durably. This node's own vote is ``None``: it is signed together with the decision."""
     noes: dict[NodeId, str] = field(default_factory=dict)
     others: dict[NodeId, str] = field(default_factory=dict)
-    """Neither yes nor no: lagging, behind-coordinator, already-committed."""
+    """Replies that are neither yes nor no: lagging, behind-coordinator or already-committed."""
     voters: VoterSet | None = None
-    """Those who were asked. Clients may get their answer after a handover."""
+    """The voters that were asked. They are kept because clients may be answered after a handover."""
 
     def verdict(self, reach: Reach) -> Verdict:
-        """An abort needs a blocking set, whatever the configured quorum (docs/rules.md, Terms)."""
+        """Tally the votes. An abort needs a blocking set, whatever the configured quorum (docs/rules.md, Terms)."""
         needed = reach.voters.blocking if self.kind is ProposalKind.NONE else self.quorum
         return tally(reach.voters, needed, self.yes, self.noes, reach.suspected)
 
     def drop_older(self, me: NodeId, incarnation: int, table: Incarnations) -> None:
-        """R4: a yes from an older incarnation of a voter, or of this node, does not count once ``table`` has a newer one."""
+        """Drop the yes votes, including this node's own, from incarnations older than those in ``table`` (R4)."""
         answered = ((node, incarnation if node == me else vote.incarnation if vote else 0) for node, vote in self.yes.items())
         for node in older(answered, table):
             del self.yes[node]
@@ -68,7 +68,7 @@ class Proposal:
         )
 
     def reports(self, reach: Reach) -> tuple[VoterReport, ...]:
-        """Each voter's part, for people."""
+        """Return each voter's response, for display."""
         return tuple(self._report(node, reach.suspected) for node in (self.voters or reach.voters).nodes)
 
     def _report(self, node: NodeId, suspected: frozenset[NodeId]) -> VoterReport:
@@ -85,7 +85,7 @@ class Proposal:
 
 
 def shortfall(proposal: Proposal, reach: Reach) -> str:
-    """``quorum not reached (1/2): node-2 no answer, node-3 refused: disk full``."""
+    """Describe a missed quorum, as in ``quorum not reached (1/2): node-2 no answer, node-3 refused: disk full``."""
     missing = [str(report) for report in proposal.reports(reach) if report.vote != "yes"]
     return f"quorum not reached ({len(proposal.yes)}/{proposal.quorum}): {', '.join(missing) or 'nobody refused'}"
 

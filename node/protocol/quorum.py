@@ -1,8 +1,8 @@
 """How many votes are enough: the voter set, its majority, its blocking set, and the tally of votes against a quorum.
 
 The tally is three-valued: WON as soon as a quorum said yes, LOST as soon as a quorum can no longer be reached, else PENDING.
-The first design of this system counted ``ceil(N/2) - 1`` peers. With 4 or 6 nodes that is no majority, and two halves could
-both commit. ``docs/protocol.md`` has the table for N = 1…7, generated from this file.
+Counting ``ceil(N/2) - 1`` peers would be wrong: with 4 or 6 nodes that is not a majority, and two halves could both commit.
+``docs/protocol.md`` has the table for N = 1…7, generated from this file.
 """
 
 from collections.abc import Collection, Iterable
@@ -37,9 +37,9 @@ class VoterSet(Struct, frozen=True, omit_defaults=True):
 
     nodes: tuple[NodeId, ...]
     number: int = 0
-    """How many handovers have led to it."""
+    """The number of handovers that led to this set."""
     listed: int = 0
-    """P16: the version of the node list that it was computed from."""
+    """The version of the node list that this set was computed from (P16)."""
 
     def __post_init__(self) -> None:
         if not self.nodes or list(self.nodes) != sorted(set(self.nodes)):
@@ -58,12 +58,12 @@ class VoterSet(Struct, frozen=True, omit_defaults=True):
         return VoterSet(tuple(sorted(set(nodes))), self.number + 1, listed)
 
     def may_follow(self, earlier: "VoterSet") -> bool:
-        """P12: whether a later version of a repository with the ``earlier`` voters can have these."""
+        """Whether this set can be in force at a later version of a repository that had the ``earlier`` set (P12)."""
         return self == earlier or self.number > earlier.number
 
     @property
     def first_round(self) -> int:
-        """P11: its claims are above this round."""
+        """The round above which all claims for this set lie (P11)."""
         return self.number * ROUNDS_PER_SET
 
     def others(self, me: NodeId) -> tuple[NodeId, ...]:
@@ -94,7 +94,7 @@ class VoterSet(Struct, frozen=True, omit_defaults=True):
 
 @lru_cache(maxsize=4096)
 def _digest(voters: VoterSet) -> Digest:
-    """Cached, because every message has it."""
+    """Return the set's digest. It is cached, because every message carries it."""
     if voters == VoterSet(voters.nodes):
         return digest_of("gitquorum-voters-v1", *voters.nodes)
     return digest_of("gitquorum-voters-v2", f"{voters.number} {voters.listed}", *voters.nodes)
@@ -106,12 +106,12 @@ def _others(nodes: tuple[NodeId, ...], me: NodeId) -> tuple[NodeId, ...]:
 
 
 def majority(voters: int) -> int:
-    """Any two majorities overlap."""
+    """Return the size of a majority. Any two majorities overlap."""
     return voters // 2 + 1
 
 
 def blocking(voters: int) -> int:
-    """Overlaps with every majority: enough to make sure that nothing else can be decided."""
+    """Return the size of a blocking set. It overlaps every majority, so it can prevent any other decision."""
     return voters - majority(voters) + 1
 
 

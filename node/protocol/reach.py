@@ -1,4 +1,4 @@
-"""The voters of one repository as one of them sees them now: how many votes a change needs, and who can give them.
+"""One voter's current view of a repository's voters: how many votes a change needs, and which peers are reachable.
 
 The coordinator keeps it up to date, and ``clients.py`` reads the same object.
 """
@@ -11,7 +11,7 @@ from node.protocol.quorum import VoterSet
 
 @dataclass(slots=True)
 class Reach:
-    """Suspected peers are not waited for, but they never lower the quorum (C8)."""
+    """A repository's voters and their reachability. Suspected peers are not waited for, but never lower the quorum (C8)."""
 
     me: NodeId
     voters: VoterSet
@@ -30,5 +30,5 @@ class Reach:
 
     @property
     def alive(self) -> int:
-        """This node and the reachable peers."""
+        """The number of reachable voters, including this node."""
         return 1 + len(self.peers)

@@ -1,4 +1,4 @@
-"""A repository's refs, and a draft of them while a change is formed or checked. Neither looks at refs that it does not change.
+"""A repository's refs, and a draft of them for building or checking a change. Neither reads refs that it does not change.
 
 A draft says why an update is not possible (old values, directory/file conflicts), in git's own words.
 """
@@ -25,7 +25,7 @@ class Ref:
 
 
 class RefTable(Table[RefName, Ref]):
-    """``folders`` has the number of refs below each folder, and ``branches`` of those below ``refs/heads``."""
+    """A repository's refs. ``folders`` counts the refs below each folder, and ``branches`` those below ``refs/heads``."""
 
     __slots__ = ("branches", "folders")
 
@@ -52,7 +52,7 @@ EMPTY = RefTable()
 
 
 class Draft:
-    """Requests are applied to it one after another."""
+    """A tentative view of the refs and HEAD, to which requests are applied one after another."""
 
     def __init__(self, refs: RefTable, head: RefName) -> None:
         self.head = head
@@ -61,13 +61,13 @@ class Draft:
         self._more_below: dict[RefName, int] = {}
 
     def copy(self) -> "Draft":
-        """An independent copy, for a trial."""
+        """Return an independent copy, on which updates can be tried."""
         twin = Draft(self._refs, self.head)
         twin._changes, twin._more_below = {**self._changes}, {**self._more_below}
         return twin
 
     def refuses(self, update: RefUpdate) -> str | None:
-        """Why this update cannot follow, or ``None``."""
+        """Return why this update cannot be applied, or ``None`` if it can."""
         current = self._get(update.ref)
         if update.old != (current.oid if current else ZERO_OID):
             return _stale(update, current)
@@ -76,14 +76,14 @@ class Draft:
         return None if current else self._conflict(update.ref)
 
     def take(self, update: RefUpdate) -> None:
-        """``update`` is not refused."""
+        """Apply ``update``, which must have passed ``refuses``."""
         if more := (update.new != ZERO_OID) - (update.old != ZERO_OID):
             for parent in _parents(update.ref):
                 self._more_below[parent] = self._more_below.get(parent, 0) + more
         self._changes[update.ref] = value_of(update)
 
     def refuses_head(self, head: RefName | None) -> str | None:
-        """Why HEAD cannot point there, or ``None``. It names no branch only while there is none."""
+        """Return why HEAD cannot point to ``head``, or ``None``. HEAD may name a missing branch only while there are none."""
         if head is None or (self._get(head) and head.startswith("refs/heads/")):
             return None
         return f"{head} is no branch here: push it first"
@@ -103,12 +103,12 @@ class Draft:
         return self._changes[ref] if ref in self._changes else self._refs.get(ref)
 
     def _below(self, folder: str) -> Iterable[RefName]:
-        """Looks at all refs."""
+        """Return the refs below ``folder``. This scans all refs."""
         start = f"{folder}/"
         return (ref for ref in (*self._refs, *self._changes) if ref.startswith(start) and self._get(ref))
 
     def _conflict(self, ref: RefName) -> str | None:
-        """A ref cannot be a directory and a file at once."""
+        """Return why ``ref`` conflicts with an existing ref, if it does. A name cannot be both a directory and a file."""
         for parent in _parents(ref):
             if self._get(parent):
                 return f"cannot create '{ref}': '{parent}' exists"

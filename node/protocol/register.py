@@ -23,7 +23,7 @@ LABELED_ALREADY = "the repository has this label or a newer one"
 
 @dataclass(frozen=True, slots=True)
 class Listed:
-    """K1: a pack of the repository, and the version of the last change that brought it."""
+    """A pack of the repository, and the version of the last change that added it (K1)."""
 
     pack: PackRef
     version: int
@@ -42,7 +42,7 @@ class Register:
 
     repository: RepoId
     voters: VoterSet
-    """From the last handover or the creation; before that, the first voters."""
+    """The voters named by the last handover or the creation. Before the creation, these are the first voters."""
     position: Position = ORIGIN
     exists: bool = False
     name: str = ""
@@ -51,21 +51,21 @@ class Register:
     deleted_at_version: int = 0
     """Version of the last deletion: packs of changes up to it are gone, and not needed."""
     packs: Table[str, Listed] = field(default_factory=lambda: NO_PACKS)
-    """By name. They hold everything that the refs reach."""
+    """The packs, by name. They hold every object that is reachable from the refs."""
     marked: int = 0
-    """K3: the version of the last mark. Packs that came before it wait for the sweep."""
+    """The version of the last mark. Packs added before it are waiting for the sweep (K3)."""
     files: FileTable = field(default_factory=lambda: NO_FILES)
-    """L3: its large files, by name."""
+    """The repository's large files, by name (L3)."""
     dropped: int = 0
-    """L5: the version of the last change that dropped some."""
+    """The version of the last change that dropped large files (L5)."""
     locks: Table[str, Lock] = field(default_factory=lambda: NO_LOCKS)
-    """By path."""
+    """The Git LFS locks, by path."""
     labeled: int = 0
-    """N5: ``Label.version`` of the last label. It outlasts a deletion."""
+    """The ``Label.version`` of the last label. It survives a deletion (N5)."""
 
     @property
     def value(self) -> Digest:
-        """K6: a digest of all but the position."""
+        """A digest of everything except the position (K6)."""
         facts = f"{self.exists} {self.name} {self.head} {self.deleted_at_version} {self.refs.sum:x} {self.packs.sum:x}"
         if self.files.count or self.dropped or self.locks.count:
             facts += f" lfs {self.files.sum:x} {self.dropped} {self.locks.sum:x}"
@@ -81,7 +81,7 @@ class Register:
 
     @property
     def marked_packs(self) -> tuple[str, ...]:
-        """K3: the names of the packs that wait for the sweep, in order."""
+        """The sorted names of the packs that are waiting for the sweep (K3)."""
         return tuple(sorted(name for name, each in self.packs.items() if each.version < self.marked)) if self.marked else ()
 
     def needs(self, since: int) -> Needs:
@@ -96,7 +96,7 @@ class Register:
         return self._after(change, change.position)
 
     def value_after(self, change: Change) -> Digest:
-        """K6: what ``change.value`` must be."""
+        """Return the digest of the value after ``change``, which ``change.value`` must equal (K6)."""
         return self._after(change, self.position).value
 
     def _after(self, change: Change, at: Position) -> "Register":
@@ -210,6 +210,6 @@ class Register:
 
 
 def preferred(repository: RepoId, voters: VoterSet, alive: Iterable[NodeId]) -> NodeId | None:
-    """The preferred writer: the first live voter by rendezvous hash (C7). Never a safety rule."""
+    """Return the preferred writer, which is the first live voter by rendezvous hash (C7). Safety never depends on it."""
     candidates = sorted(set(alive).intersection(voters.nodes), key=lambda node: digest_of(repository, node))
     return candidates[0] if candidates else None

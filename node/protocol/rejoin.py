@@ -1,7 +1,7 @@
 """How a node that lost its journal, or may have, becomes a member again (R4). ``rejoin_states.py`` has the transition table.
 
-The mark is durable before this machine exists. While it stands, the node answers nothing for any repository: it has no
-``Voter`` and no ``Coordinator``. So this machine learns at least everything that its node had said.
+The rejoin mark is durable before this machine is created. While the mark exists, the node answers nothing for any repository:
+it has no ``Voter`` and no ``Coordinator``. The machine therefore recovers at least all of the node's promises and votes.
 
 The contract with its host (``node/membership/rejoin.py``, or a simulated node):
 
@@ -17,8 +17,8 @@ The contract with its host (``node/membership/rejoin.py``, or a simulated node):
                Clear            remove the mark and take the incarnation, in one write
                Wake, Note       as for the other machines
 
-After a crash at any point the mark still stands: create a new machine with the durable ``tried``. A wiped disk loses even that,
-but the members remember it.
+After a crash at any point, the mark still exists, and the host creates a new machine with the durable ``tried``. A wiped disk
+loses even that number, but the members remember it.
 
 Only members that stored this attempt's incarnation *before* they answered are asked for records. Their answers count only while
 none of them knows a newer incarnation of another (``incarnations.py``), or has seen a newer epoch of it (``epochs.py``). In
@@ -39,16 +39,16 @@ from node.protocol.quorum import VoterSet
 from node.protocol.rejoin_states import TRANSITIONS, RejoinStep, RejoinTrigger
 
 ANSWER_S = 3.0
-"""How long one step of an attempt waits for members without a new answer."""
+"""How long one step of an attempt waits for the members after the last new answer."""
 RESEND_S = 0.5
 PAUSE_S = 0.2
 PAUSE_S_MAX = 5.0
-"""Pause between attempts; doubles up to this. Two processes with one identity must not stay in step."""
+"""The pause between attempts doubles up to this limit. Two processes with one identity must not retry in lockstep."""
 RECORDS_PAGE = 64
 RESTORES_MAX = 4
-"""Repositories that are learned at the same time."""
+"""The maximum number of repositories that are restored concurrently."""
 TRIES_MAX = 8
-"""How often one repository is tried before the whole attempt starts over."""
+"""How many times one repository is tried before the whole attempt starts over."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -64,7 +64,7 @@ class Answered:
 
 @dataclass(frozen=True, slots=True)
 class Kept:
-    """``problem`` says why the journal refused."""
+    """The result of a ``Keep``. ``problem`` says why the journal write failed, if it did."""
 
     incarnation: int
     epoch: str
@@ -95,7 +95,7 @@ class Keep:
 
 @dataclass(frozen=True, slots=True)
 class Restore:
-    """One repository as the members remember it."""
+    """Restore one repository from what the members have recorded about it."""
 
     repository: RepoId
     voters: VoterSet
@@ -113,9 +113,9 @@ class Restore:
 class Clear:
     incarnation: int
     incarnations: Incarnations
-    """Of other nodes, as the sources know them. They include what this node had granted before its loss."""
+    """The other nodes' incarnations, as the sources know them. They include those that this node granted before its loss."""
     by_repository: bool = False
-    """The cluster has lists, so nothing was restored. The host must fence each repository first (``rejoin_repository.py``)."""
+    """If set, nothing is restored yet, and the host must first fence each listed repository (``rejoin_repository.py``)."""
 
 
 RejoinEvent = Begin | Answered | Kept | Restored | Cleared | Tick
@@ -123,7 +123,7 @@ RejoinEffect = Ask | Keep | Restore | Clear | Wake | Note
 
 
 class Rejoin:
-    """Brings one node back. ``spread`` in [0, 1) makes its pauses differ from those of another process of the same node."""
+    """Rejoins one node. ``spread``, in [0, 1), makes its pauses differ from those of another process of the same node."""
 
     def __init__(
         self,
@@ -135,12 +135,12 @@ class Rejoin:
         spread: float = 0.0,
         sources: frozenset[NodeId] | None = None,
     ) -> None:
-        """``incarnation`` is the journal's, ``tried`` the highest that it ever asked for. ``sources``: an operator decided that
-        these members, however few, have everything that is left (``--accept-loss``)."""
+        """``incarnation`` is the journal's current one, and ``tried`` the highest it ever requested. If ``sources`` is set,
+        an operator has decided that these members, however few, have all the data that is left (``--accept-loss``)."""
         self.me = me
         self.step = RejoinStep.WAITING
         self.incarnation = 0
-        """The one that this attempt asks for."""
+        """The incarnation that this attempt requests."""
         self._members = members
         self._others = members.others(me)
         self._highest = max(incarnation, tried)
@@ -161,7 +161,7 @@ class Rejoin:
         self._learned = 0
         self._attempts = 0
         self._ended = ""
-        """How the last attempt ended, for people."""
+        """How the last attempt ended, for display."""
         self._until = 0.0
         self._resend_at = 0.0
         self._out: list[RejoinEffect] = []
@@ -189,7 +189,7 @@ class Rejoin:
 
     @property
     def waits_for(self) -> str:
-        """For people: what the current step needs."""
+        """A description of what the current step is waiting for."""
         match self.step:
             case RejoinStep.ASKING | RejoinStep.ENROLLING:
                 open_ = [node for node in self._others if node not in self._answered]
@@ -235,17 +235,17 @@ class Rejoin:
             self._answered.add(sender)
             self._go_on(now)
         elif self.step is RejoinStep.ENROLLING and message.newest > self.incarnation:
-            # Another process of this node, or an earlier attempt that a wiped disk has forgotten.
+            # Another process of this node enrolled it, or an earlier attempt did before the disk was wiped.
             self._again(f"{sender} knows incarnation {message.newest} already", now)
 
     def _enough(self) -> bool:
-        """A majority of all members, this node not counted; or all others, if an operator chose the sources."""
+        """Whether a majority of the members has answered, not counting this node. With chosen sources, all others must."""
         if self._sources is not None:
             return self._answered >= set(self._others)
         return len(self._answered) >= self._members.majority and self._answered >= self._wanted
 
     def _go_on(self, now: float, *, late: bool = False) -> None:
-        """``late``: the step's time is over. If an operator chose the sources, they are then enough."""
+        """Advance if enough members have answered. After the step's deadline (``late``), an operator's sources are enough."""
         chosen = late and self._sources is not None and self._answered >= self._sources
         if not (self._enough() or chosen):
             return
@@ -268,7 +268,7 @@ class Rejoin:
         self._out += (Ask(node, Enrol(self.incarnation, self._epoch)) for node in self._others)
         self._go_on(now)
 
-    # ------------------------------------------------------------ 2: what they hold
+    # ------------------------------------------------------------ 2: listing the members' records
 
     def _list(self, now: float) -> None:
         sources = self._answered if self._sources is None else self._answered & self._sources
@@ -335,7 +335,7 @@ class Rejoin:
         return combined(repository, held)
 
     def _uncovered(self, restores: Iterable[Restore]) -> frozenset[NodeId]:
-        """Voters that are missing from the sources, if the sources are no majority of a repository's voters."""
+        """Return the voters that are not among the sources, for each repository in which the sources are not a majority."""
         if self._sources is not None:
             return frozenset()
         sources = set(self._held)
@@ -346,7 +346,7 @@ class Rejoin:
         ]
         return frozenset(node for voters in short for node in voters.nodes if node in self._others and node not in sources)
 
-    # ------------------------------------------------------------ 3, 4: learning it
+    # ------------------------------------------------------------ 3, 4: restoring the repositories
 
     def _restore_more(self) -> None:
         while self._to_restore and len(self._restoring) < RESTORES_MAX:
@@ -390,7 +390,7 @@ class Rejoin:
             self._out += self._questions()
 
     def _questions(self) -> list[RejoinEffect]:
-        """The current step's questions, to members that have not answered."""
+        """Return the current step's requests for the members that have not answered."""
         if self.step is RejoinStep.LISTING:
             return [self._page_after(node) for node in self._cursor]
         message = Enrol(0, "") if self.step is RejoinStep.ASKING else Enrol(self.incarnation, self._epoch)
@@ -401,7 +401,7 @@ class Rejoin:
         self._resend_at = now + RESEND_S
 
     def _again(self, reason: str, now: float) -> None:
-        """Interrupted: start over at step 1, with a higher number."""
+        """Abandon this attempt. After a pause, the next one starts at step 1 with a higher incarnation."""
         self._note(reason)
         self._ended = reason
         self._move(RejoinTrigger.AGAIN)
@@ -415,7 +415,7 @@ class Rejoin:
             self._out.append(Wake(max(now, min(self._until, self._resend_at))))
 
     def _move(self, trigger: RejoinTrigger) -> None:
-        """The only writer of ``step``."""
+        """Make a transition. Nothing else writes ``step``."""
         self.step = TRANSITIONS[self.step][trigger]
 
     def _note(self, reason: str) -> None:
@@ -423,12 +423,12 @@ class Rejoin:
 
 
 def combined(repository: RepoId, held: Mapping[NodeId, HeldRecord]) -> Restore:
-    """Combine what the sources hold of one repository.
+    """Combine the sources' records of one repository.
 
-    History comes only from replicas that are not set aside. What a replica that is set aside calls committed may be wrong,
-    and must not keep this node out. No decided change is missed. Of the quorum that had accepted it, at least one source is
-    not this node. That source reports this change or a later one as accepted, even if it is set aside. An accepted record
-    whose base no source can provide is not taken (``RejoinOp``).
+    History comes only from replicas that are not set aside. The committed position of a set-aside replica may be wrong, and
+    must not keep this node from rejoining. Even so, no decided change is missed: the quorum that accepted it includes at least
+    one source, which reports that change or a later one as accepted, even if it is set aside. An accepted record is ignored if
+    no source can provide its base (``RejoinOp``).
     """
     giving = {node: record for node, record in held.items() if not record.set_aside} or held
     committed = max((record.committed for record in giving.values()), key=lambda position: position.version)
@@ -453,6 +453,6 @@ def superseded_sources(pages: Mapping[NodeId, AcceptorPage]) -> frozenset[NodeId
 
 
 def rolled_back_sources(pages: Mapping[NodeId, AcceptorPage]) -> frozenset[NodeId]:
-    """Sources whose disk was rolled back, by what the other sources have seen of them."""
+    """Return the sources whose disks were rolled back, judging by the epochs that the other sources have seen."""
     answered = {node: page.life for node, page in pages.items() if page.life is not None}
     return outdated(answered, (each for page in pages.values() for each in page.seen))

@@ -1,4 +1,4 @@
-"""P14: when a node that has lost its journal knows enough about one repository to answer for it again.
+"""Decides when a node that has lost its journal knows enough about one repository to answer for it again (P14).
 
 The sources are a majority of the voters in force, not counting this node. Each has stored the new incarnation before it
 answered, and has its own record intact (P6). Like a read (P4), the node waits while a handover is in doubt. Every later set is
@@ -17,7 +17,7 @@ from node.protocol.rejoin import Restore, combined, rolled_back_sources, superse
 
 @dataclass(frozen=True, slots=True)
 class Wait:
-    """The answers prove too little. Ask again later."""
+    """The answers so far are not sufficient, so the caller must ask again later."""
 
     reason: str
 
@@ -25,8 +25,8 @@ class Wait:
 def decide(
     me: NodeId, repository: RepoId, first_voters: VoterSet, pages: Mapping[NodeId, AcceptorPage], *, accept_loss: bool = False
 ) -> Restore | Wait:
-    """What to restore, given the answers of any other nodes. If the resulting voters lack this node, it needs no copy, but must
-    never again answer for an earlier set (P7). With ``accept_loss``, an operator has waived the majority."""
+    """Return what to restore, given other nodes' answers. If this node is not among the resulting voters, it needs no copy, but
+    must never again answer for an earlier set (P7). With ``accept_loss``, an operator has waived the majority."""
     pages = {node: page for node, page in pages.items() if page.granted and repository not in (page.unrestored or ())}
     held = {node: record for node, page in pages.items() for record in page.records if record.repository == repository}
     found = combined(repository, held) if held else Restore(repository, first_voters, NO_BALLOT, None, ORIGIN, ())
@@ -50,7 +50,7 @@ def _sources(me: NodeId, voters: VoterSet, pages: Mapping[NodeId, AcceptorPage])
 
 
 def _missing(me: NodeId, voters: VoterSet, pages: Mapping[NodeId, AcceptorPage]) -> str:
-    """Why the sources are no majority; empty if they are."""
+    """Return why the sources are not a majority, or "" if they are."""
     sources = _sources(me, voters, pages)
     if len(sources) >= voters.majority:
         return ""
@@ -65,8 +65,8 @@ def _overtaken(found: Restore) -> bool:
 
 
 def _taken_over(voters: VoterSet, sources: set[NodeId], held: Mapping[NodeId, HeldRecord]) -> bool:
-    """P8: whether a majority of these voters has the handover that names them. A replica that is set aside counts: it may
-    stay so, and waiting would not help it."""
+    """Whether a majority of these voters has the handover that names them (P8). A replica that is set aside counts, because
+    it may stay set aside, and waiting would not help it."""
     having = sum(held[node].voters.number >= voters.number for node in sources if node in held)
     return not voters.number or having >= voters.majority
 

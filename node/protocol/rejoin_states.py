@@ -1,6 +1,6 @@
 """The steps of a rejoining node, and the table of their transitions (R4).
 
-``docs/protocol.md`` shows this table as a diagram; ``rejoin.py`` pulls the triggers.
+``docs/protocol.md`` shows this table as a diagram; ``rejoin.py`` fires the triggers.
 """
 
 from collections.abc import Mapping
@@ -8,28 +8,28 @@ from enum import Enum
 
 
 class RejoinStep(Enum):
-    """Where an attempt to rejoin stands. The durable mark stands in every step but the last."""
+    """The current step of an attempt to rejoin. The durable mark exists in every step but the last."""
 
     WAITING = "waiting"
-    """Between two attempts."""
+    """Pausing between two attempts."""
     ASKING = "asking"
-    """R4.1: asking the others which incarnation of this node they know. A majority must answer, not counting this node."""
+    """Asking the others which incarnation of this node they know. A majority must answer, not counting this node (R4.1)."""
     KEEPING = "keeping"
     """Writing the new incarnation number, so that no later attempt asks for it again."""
     ENROLLING = "enrolling"
-    """R4.1: a majority is storing the new incarnation."""
+    """Waiting for a majority to store the new incarnation (R4.1)."""
     LISTING = "listing"
-    """R4.2: the same majority lists what it holds of every repository."""
+    """Fetching every repository's acceptor record from the same majority (R4.2)."""
     LEARNING = "learning"
-    """R4.3: catching up, staging and taking over, repository by repository."""
+    """Catching up, staging objects and restoring the acceptor record of each repository (R4.3)."""
     CLEARING = "clearing"
-    """R4.4: everything is learned; removing the mark."""
+    """Removing the mark, now that everything is restored (R4.4)."""
     DONE = "done"
-    """A member again."""
+    """The node is a member again."""
 
 
 class RejoinTrigger(Enum):
-    """Why a rejoining node moves on."""
+    """Why a rejoining node changes its step."""
 
     RESUME = "pause is over"
     KNOWN = "a majority told"

@@ -1,8 +1,8 @@
-"""Which packs of a repository are repacked into one (K1). Never a safety rule: any choice is right, K2 sees to that.
+"""Chooses the packs to repack into one (K1). Safety does not depend on the choice, because a quorum verifies the result (K2).
 
-All small packs are repacked, and each pack that is less than twice as large as all smaller ones together, so a byte is written
-again a few times in its life. Pushed packs shrink to a tenth when they are repacked, so their bytes alone would draw in a whole
-history too early: a pack also stays if it has ``OBJECTS_FACTOR`` times as many objects as all smaller ones.
+All small packs are chosen, as is each pack that is less than twice as large as all smaller ones together, so each byte is
+rewritten only a few times. Pushed packs shrink to a tenth when repacked, so going by size alone would rewrite a whole history
+too early. A pack is therefore also left alone if it has ``OBJECTS_FACTOR`` times as many objects as all smaller ones.
 """
 
 from collections.abc import Iterable
@@ -19,17 +19,17 @@ _INDEX_BYTES, _INDEX_BYTES_EACH = 1072, 28
 
 @dataclass(frozen=True, slots=True)
 class Thresholds:
-    """``Config`` documents each field."""
+    """The settings that control repacking. ``Config`` documents each field."""
 
     packs: int
     small_bytes: int
     quiet_packs: int
     bytes_max: int
-    """No more is repacked at once."""
+    """The maximum number of bytes in one repack."""
 
 
 def chosen(packs: Iterable[PackRef], thresholds: Thresholds, *, quiet: bool) -> tuple[PackRef, ...]:
-    """At least two packs, the smallest first; or none. ``quiet``: the repository has not changed for a while."""
+    """Return at least two packs, smallest first, or none. ``quiet`` means that the repository has not changed for a while."""
     ordered = sorted(packs, key=lambda pack: (size_of(pack), pack.name))
     within = count = total = objects = small_bytes = 0
     for pack in ordered[:REPLACED_MAX]:
@@ -53,5 +53,5 @@ def _objects_in(pack: PackRef) -> int:
 
 
 def size_of(pack: PackRef) -> int:
-    """With its index."""
+    """Return the size of the pack plus its index."""
     return pack.size_bytes + pack.index_size_bytes

@@ -1,11 +1,11 @@
-"""One repository on one node, as a single machine: its voter, its coordinator, and the value that both stand on.
+"""One repository on one node, as a single state machine: its voter, its coordinator, and the committed value that they share.
 
 The machine decides in which order its two halves get events. Each event goes to the half that it is for, or to both, the voter
 first. Four rules hold in nodes and in simulations:
 
-- A decided change that is accepted here counts at once (J1). History from other nodes counts when it is written.
+- A decided change that this node has accepted takes effect at once (J1). History from peers takes effect when it is written.
 - New history comes first (``Committed``), then the result of the write.
-- An alarm of one half sets both aside before either does anything more.
+- An alarm from either half sets both aside before either does anything more.
 - If a half raises an exception, its effects are lost and its state cannot be trusted. The replica is set aside. If the half
   raises again, it gets no more events.
 
@@ -37,7 +37,7 @@ class Machine(Protocol):
 
 
 class Replica:
-    """``aside`` says why the replica is set aside; ``register`` is the last committed value."""
+    """Routes events to a voter and a coordinator. ``register`` is the committed value; ``aside`` says why it is set aside."""
 
     def __init__(
         self,
@@ -54,7 +54,7 @@ class Replica:
         self._applied = applied
         self._out: list[Effect] = []
         self._decisions: list[Decided] = []
-        """What the voter has found decided. It counts when both halves have had the event."""
+        """Changes that the voter has found to be decided. They take effect after both halves have handled the event."""
         self._wakes_at = -math.inf
         """The last wake-up requested from the host. The first tick comes without a request."""
 
@@ -99,7 +99,7 @@ class Replica:
         return not self._halves[isinstance(event, Submitted)].broken
 
     def _decided(self, decided: Decided, now: float) -> None:
-        """J1: the commit is queued before anything that stands on it."""
+        """Commit a decided change. Its journal write is queued ahead of anything that depends on it (J1)."""
         change, certificate = decided.change, decided.certificate
         if change.base == self.register.position:
             self._out.append(WriteLater(CommitOp(change.repository, change), certificate))
@@ -109,13 +109,13 @@ class Replica:
 
     def _commit(self, change: Change, certificate: Certificate | None, now: float) -> None:
         self.register = self._applied(self.register, change)
-        if change.value and change.value != self.register.value and self.aside is None:  # K6: a quorum had the other value
+        if change.value and change.value != self.register.value and self.aside is None:  # a quorum has another value (K6)
             self._alarm(SetAside(Cause.INTERNAL_ERROR, f"its value is not that of version {change.position.version}"), now)
         self._out.append(Apply(change, self.register, certificate))
         self._tell_both(Committed(change, self.register, certificate), now)
 
     def _skip(self, op: SnapshotOp, certificate: Certificate | None, now: float) -> None:
-        """K9."""
+        """Jump to a snapshot's value, skipping the versions in between (K9)."""
         self.register = op.register
         self._out.append(Apply(op.change, op.register, certificate, snapshot=True))
         self._tell_both(Committed(op.change, op.register, certificate), now)
@@ -162,7 +162,7 @@ class _Half:
     def __init__(self, machine: Machine) -> None:
         self.machine = machine
         self.wakes_at = -math.inf
-        """When it wants its next tick. The first tick, at the start, is for both."""
+        """When the half needs its next tick. Both halves receive the first tick, at startup."""
         self.broken = False
 
 
@@ -180,8 +180,8 @@ def machines(
     incarnations: Incarnations = (),
     departed: int = 0,
 ) -> tuple[Voter, Coordinator]:
-    """The halves of a replica, as the journal has it. ``spread`` in [0, 1) makes its pauses differ from other nodes'.
-    For ``departed``, see ``handover.abstention``."""
+    """Build a replica's voter and coordinator from its journal state. ``spread``, in [0, 1), makes their pauses differ from
+    other nodes'. For ``departed``, see ``handover.abstention``."""
     voter = Voter(me, incarnation, record, register, timing, now=now, spread=spread, aside=aside, departed=departed)
     coordinator = Coordinator(
         me,

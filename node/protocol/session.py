@@ -1,7 +1,7 @@
-"""One request under way at a voter, and the table of its transitions.
+"""One request in progress at a voter, and the table of its transitions.
 
 A session begins when a claim, prepare, abort or commit arrives, and ends with its one answer. ``docs/protocol.md`` shows this
-table as a diagram; ``voter.py`` pulls the triggers.
+table as a diagram; ``voter.py`` fires the triggers.
 """
 
 from collections.abc import Mapping
@@ -13,28 +13,28 @@ from node.protocol.messages import TransportRequest
 
 
 class Phase(Enum):
-    """Where one request stands."""
+    """How far a voter has processed one request."""
 
     ARRIVED = "arrived"
-    """Not examined yet."""
+    """The request has not been examined yet."""
     HELD = "held"
-    """C7: another node's claim waits, once, for a recent change to be decided."""
+    """Another node's claim is delayed, once, so that a recent change can be decided (C7)."""
     PROMISING = "promising"
-    """V1: the promise is being written."""
+    """The promise is being written (V1)."""
     CATCHING_UP = "catching up"
-    """V2, V3: history on this node ends before the request's base; waiting for it to grow."""
+    """This node's history ends before the request's base, so the request waits for catch-up (V2, V3)."""
     INFERRING = "inferring"
-    """V2: the base proves that the change accepted here is committed; it is about to count."""
+    """The base proves that the change that this node accepted is committed. That change is about to take effect (V2)."""
     STAGING = "staging"
-    """V2: objects are being downloaded and checked."""
+    """The change's objects are being downloaded and checked (V2)."""
     ACCEPTING = "accepting"
-    """V2, V4: the acceptance is being written."""
+    """The acceptance is being written (V2, V4)."""
     ANSWERED = "answered"
     """The reply is sent. A commit has none."""
 
 
 class VoterTrigger(Enum):
-    """Why a session moves on."""
+    """Why a session changes its phase."""
 
     HOLD = "young change in doubt"
     PROMISE = "may be promised"
@@ -72,7 +72,7 @@ TRANSITIONS: Mapping[Phase, Mapping[VoterTrigger, Phase]] = {
 
 @dataclass(slots=True)
 class VoterSession:
-    """One request under way."""
+    """One request in progress at a voter."""
 
     request: int
     sender: NodeId
@@ -84,7 +84,7 @@ class VoterSession:
     held_until: float = 0.0
 
     def move(self, trigger: VoterTrigger) -> None:
-        """The only writer of ``phase``."""
+        """Make a transition. Nothing else writes ``phase``."""
         self.phase = TRANSITIONS[self.phase][trigger]
 
     def __repr__(self) -> str:

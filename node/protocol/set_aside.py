@@ -9,23 +9,23 @@ from enum import IntEnum
 
 
 class Cause(IntEnum):
-    """The journal keeps the last three, by name."""
+    """Why a replica is set aside. The journal stores the last three causes, by name."""
 
     CLOSED = 1
     """This object is closed. The next request gets a new one."""
     NOT_APPLIED = 2
-    """The disk refuses a committed change. The node replays the journal at its next start."""
+    """A committed change cannot be written to disk. The node replays the journal at its next start."""
     DAMAGED = 3
     """Stored bytes are not what was written. The node repairs them without an operator."""
     INTERNAL_ERROR = 4
-    """The program raised an unexpected exception. A repair ends it if an operator asks for one."""
+    """The program raised an unexpected exception. An operator can clear this by requesting a repair."""
     HISTORY = 5
-    """One ballot or one version has two values, or a promise was lowered. No repair ends it."""
+    """One ballot or one version has two values, or a promise was lowered. No repair clears this."""
 
 
 @dataclass(frozen=True, slots=True)
 class SetAside:
-    """Also the event that tells both machines."""
+    """The reason that a replica is set aside. It is also the event that notifies the voter and the coordinator."""
 
     cause: Cause
     detail: str
@@ -38,5 +38,5 @@ _BEGINNING = {Cause.DAMAGED: "damaged: ", Cause.INTERNAL_ERROR: "internal error:
 
 
 def harder(known: SetAside | None, other: SetAside) -> SetAside:
-    """Which of two reasons is kept; ``known`` came first."""
+    """Return the reason that is harder to remove. On a tie, keep ``known``, which came first."""
     return other if known is None or other.cause > known.cause else known

@@ -1,7 +1,7 @@
-"""A snapshot: a node's present value, with the last change as its proof (K6). A node that is far behind takes it.
+"""Snapshots, for nodes that are far behind. A snapshot is a node's current value, with the last change as its proof (K6).
 
-The certificate proves the change, and the change names the digest of the value. So any holder will do. The value travels in
-pages.
+The certificate proves the change, and the change carries the digest of the value, so any node that has the value may supply it.
+The value is sent in pages.
 """
 
 from collections.abc import Callable, Collection, Sequence
@@ -25,14 +25,14 @@ PACKS_PER_PAGE = 128
 
 FAR = 256
 REFS_PER_CHANGE = 50
-"""Learning one change costs about as much as taking so many refs."""
+"""Fetching one change costs about as much as copying this many refs."""
 PACKS_MAX = 2048
-"""With more packs history is the shorter way: it brings them page by page, and a snapshot must hold them all at once."""
+"""With more packs than this, history is preferred: it delivers them page by page, while a snapshot must hold them all."""
 
 
 @dataclass(frozen=True, slots=True)
 class Snapshot:
-    """``register`` is the value that the change of ``entry`` leads to."""
+    """A committed value, ``register``, and the history entry of the change that led to it."""
 
     register: Register
     entry: HistoryEntry
@@ -75,10 +75,10 @@ def proved(
     flaw: Callable[[VoterSet, Certificate], str | None],
     known_committed: Collection[Position] = (),
 ) -> Snapshot:
-    """The snapshot in these pages. As in ``catch_up.steps``, a known position does for a certificate.
+    """Assemble and verify a snapshot. As in ``catch_up.steps``, a known committed position can replace a certificate.
 
     Raises:
-        HistoryRefused: it is not proved.
+        HistoryRefused: the snapshot cannot be verified.
     """
     outline = pages[0].outline
     if outline is None or outline.entry.change.repository != repository:

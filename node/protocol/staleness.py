@@ -13,22 +13,22 @@ class Instant(NamedTuple):
     """One moment by two clocks, in seconds."""
 
     boot_s: float
-    """Since the machine started, including the time that it was suspended."""
+    """The time since the machine started, including the time that it was suspended."""
     wall_s: float
 
     def since(self, earlier: "Instant") -> float:
-        """B2."""
+        """Return the time elapsed since ``earlier``, by whichever clock has advanced more (B2)."""
         return max(self.boot_s - earlier.boot_s, self.wall_s - earlier.wall_s)
 
 
 @dataclass(slots=True)
 class Confirmation:
-    """Invariant: the copy has every change that was acknowledged before ``asked_at``."""
+    """When a majority last confirmed a copy. Invariant: the copy has every change acknowledged before ``asked_at``."""
 
     asked_at: Instant | None = None
 
     def renew(self, asked_at: Instant) -> None:
-        """After a complete linearizable read (B3, B5) whose first question was sent at that moment or later (B1)."""
+        """Record a complete linearizable read (B3, B5) whose first query was sent no earlier than ``asked_at`` (B1)."""
         if self.asked_at is None or asked_at.boot_s >= self.asked_at.boot_s:
             self.asked_at = asked_at
 
@@ -36,6 +36,6 @@ class Confirmation:
         return inf if self.asked_at is None else now.since(self.asked_at)
 
     def within(self, max_age_s: float, now: Instant) -> float | None:
-        """B4: the age, or ``None`` if a majority must be asked again."""
+        """Return the age, or ``None`` if it exceeds ``max_age_s`` and a majority must be queried again (B4)."""
         age_s = self.age_s(now)
         return age_s if age_s <= max_age_s else None

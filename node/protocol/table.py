@@ -1,4 +1,4 @@
-"""A mapping that never changes, and of which a changed copy costs little however large it is.
+"""An immutable mapping whose modified copies are cheap, however large it is.
 
 It has two layers: a large dictionary that its copies share, and a small one with the latest changes. It also keeps a sum over
 the hashes of its entries, so that two nodes can compare whole tables at every change (K6). The sum finds damage and bugs. It
@@ -13,25 +13,25 @@ Key = TypeVar("Key", bound=str)
 Value = TypeVar("Value")
 
 SMALL_MAX = 1000
-"""With more changes the layers become one. A table of no more entries always has one layer."""
+"""With more changes than this, the two layers are merged. A table with at most this many entries always has one layer."""
 
 _MODULUS = 2**512
 
 
 class Table(Mapping[Key, Value]):
-    """``str(value)`` must tell all of a value: the sum is made of it."""
+    """An immutable mapping with a checksum. The checksum uses ``str(value)``, which must therefore show the entire value."""
 
     __slots__ = ("_large", "_small", "count", "sum")
 
     def __init__(self, entries: Mapping[Key, Value] | None = None) -> None:
         self._large = dict(entries or {})
         self._small: dict[Key, Value | None] = {}
-        """``None``: deleted."""
+        """The latest changes. ``None`` marks a deleted key."""
         self.count = len(self._large)
         self.sum = sum(map(_hash, self._large, self._large.values())) % _MODULUS
 
     def changed(self, changes: Mapping[Key, Value | None]) -> Self:
-        """A copy with these values; ``None`` deletes."""
+        """Return a copy with these changes applied. ``None`` deletes a key."""
         if not changes:
             return self
         length, total = self.count, self.sum
@@ -47,7 +47,7 @@ class Table(Mapping[Key, Value]):
         return twin
 
     def keys_changed_since(self, earlier: Self) -> set[Key]:
-        """Looks at all entries only if the layers have been merged in between."""
+        """Return the keys whose values differ from ``earlier``. This scans all entries only if the layers were merged since."""
         if self._large is earlier._large:
             ours, theirs = self._small, earlier._small
             keys = {key for key, value in ours.items() if theirs.get(key, self) is not value} | (theirs.keys() - ours.keys())
@@ -85,7 +85,7 @@ class Table(Mapping[Key, Value]):
         return f"<{type(self).__name__} of {self.count}>"
 
     def _whole(self) -> dict[Key, Value]:
-        """Not to be changed."""
+        """Return all entries in one dictionary, which the caller must not modify."""
         if not self._small:
             return self._large
         whole: dict[Key, Any] = {**self._large, **self._small}

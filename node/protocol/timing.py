@@ -1,4 +1,4 @@
-"""How long things may take. For liveness only: no safety rule depends on these values."""
+"""The protocol's timeouts and delays. They affect only liveness: no safety rule depends on these values."""
 
 from dataclasses import dataclass, replace
 
@@ -7,31 +7,31 @@ from node.protocol.change import Change, Request
 
 @dataclass(frozen=True, slots=True)
 class Timing:
-    """In seconds. ``prepare_s`` is "the deadline" in messages and documentation."""
+    """Timeouts and delays, in seconds. Messages and documentation call ``prepare_s`` "the deadline"."""
 
     prepare_s: float = 2.0
     """Quorum deadline of a request, from its submission to its decision."""
     abort_s: float = 0.6
     """How much longer a client waits for the abort of its change before it gets ``unknown``."""
     hold_s: float = 0.3
-    """C7: how long after an acceptance another node's claim may be delayed."""
+    """How long after an acceptance another node's claim may be delayed (C7)."""
     turn_s: float = 0.3
-    """C7: how much longer a node pauses for a rival that has claimed, and has not proposed yet. 0: nodes take no turns."""
+    """How much longer a node pauses for a rival that has claimed but not yet proposed (C7). 0 disables taking turns."""
     doubt_jitter_s: float = 0.4
-    """R1: spreads the nodes that settle a doubt, so that they do not duel."""
+    """Staggers the nodes that settle a doubt, so that they do not preempt each other (R1)."""
     backoff_s: float = 0.03
     """First pause after a lost claim; doubles up to ``backoff_max_s``."""
     backoff_max_s: float = 1.0
     resend_s: float = 0.5
-    """Interval between identical resends of what must not be given up."""
+    """The interval between identical resends of a message that must not be abandoned."""
     grace_s: float = 0.1
-    """After a decision: how long the answer waits for the other live voters, so that it can name them."""
+    """How long after a decision the client's answer waits for the other live voters, so that it can list their votes."""
     ready_s: float = 0.5
-    """P3: how long a handover holds up other requests while the new voters catch up."""
+    """How long a handover may delay other requests while the new voters catch up (P3)."""
     updates_in_time: int = 2_500
-    """These times are for a change of at most so many ref updates."""
+    """The largest number of ref updates for which these times apply unscaled."""
 
     def of(self, work: Change | Request | None) -> "Timing":
-        """C1: a larger change has more time, in proportion. Every voter reads, checks and stores each of its updates."""
+        """Scale the times to the size of a large change, since every voter reads, checks and stores each update (C1)."""
         factor = work.update_count / self.updates_in_time if work else 0
         return self if factor <= 1 else replace(self, prepare_s=factor * self.prepare_s, resend_s=factor * self.resend_s)

@@ -6,7 +6,7 @@ prepare that waits for objects, the prepare cannot undo the promise.
 
 It has no access to clocks, disks, sockets or keys. ``node/replica/host.py`` performs its effects, in order.
 
-R4: every promise and vote has this node's incarnation. A rejoining node has no ``Voter`` at all until its mark is cleared
+Every promise and vote carries this node's incarnation (R4). A rejoining node has no ``Voter`` at all until its mark is cleared
 (``rejoin.py``).
 """
 
@@ -49,7 +49,7 @@ from node.protocol.timing import Timing
 from node.protocol.unset import UNSET
 
 SESSIONS_MAX = 256
-"""Requests held for one repository at a time. Further ones get ``lagging`` at once; they are resent."""
+"""The maximum number of pending requests per repository. Further ones get ``lagging`` at once, and are resent."""
 
 JOURNAL_REFUSED = "its journal refused the write"
 
@@ -85,7 +85,7 @@ class Voter:
         at which each was prepared. An abort gives up lower ballots only (V4): a pending write may still accept a higher one."""
         self._suspected: frozenset[NodeId] = frozenset()
         self._held: dict[tuple[int, NodeId], float] = {}
-        """C7: until when the claim of each round waits, from its first arrival. A duplicate does not get through sooner."""
+        """When each round's claim is released, set on its first arrival so that a duplicate cannot pass sooner (C7)."""
         self._accepted_at = now
         self._settle_at = self._next_settle(now)
         self._out: list[Effect] = []
@@ -116,7 +116,7 @@ class Voter:
         return out
 
     def status(self, applied: int, set_aside: str = "") -> Status:
-        """The answer to R5's question. P7: one for a set that this node has left does not count."""
+        """Return the reply to a read's query (R5). A reply for a set that this node has left does not count (P7)."""
         record, voters = self.record, self.register.voters
         if self.abstains is Abstention.SUPERSEDED:
             set_aside = set_aside or self.abstains.value
@@ -169,7 +169,7 @@ class Voter:
                 self._check_commit(session, session.message)
 
     def _check_other_set(self, session: VoterSession) -> None:
-        """P1: a voter that is ahead answers ``moved``, and one that is behind catches up first."""
+        """Handle a request for another voter set. A voter that is ahead answers ``moved``; one behind catches up first (P1)."""
         message, register = session.message, self.register
         ballot = message.certificate.ballot if isinstance(message, Commit) else message.ballot
         committed = _committed_by(message)
@@ -191,7 +191,7 @@ class Voter:
             self._grow(session, committed)
 
     def _check_claim(self, session: VoterSession, claim: Claim, now: float) -> None:
-        """V1, and C7's delay."""
+        """Refuse a claim or promise it (V1), possibly after a delay for a recent change (C7)."""
         if claim.ballot < self.record.promised:
             self._refuse(session)
         elif (until := self._hold_until(claim.ballot)) > now:
@@ -203,7 +203,7 @@ class Voter:
             self._out.append(Write(PromiseOp(claim.repository, claim.ballot)))
 
     def _hold_until(self, claim: Ballot) -> float:
-        """C7: until when a claim waits, once, for the change in doubt. Not if its owner is suspected, or made the claim."""
+        """Return until when a claim waits, once, for the change in doubt: 0 if its owner is suspected or is claiming (C7)."""
         accepted = self.record.accepted
         if accepted is None or self.record.in_doubt is None:
             return 0.0
@@ -230,7 +230,7 @@ class Voter:
         return self.record.in_doubt is None or dead or now >= session.held_until
 
     def _check_prepare(self, session: VoterSession, message: Prepare | Abort) -> None:
-        """V2 and V4: all checks before the write. The write repeats them."""
+        """Run all checks of a prepare or abort before the write, which repeats them (V2, V4)."""
         record, ballot = self.record, message.ballot
         change = message.change if isinstance(message, Prepare) else None
         base = change.base if change else message.base if isinstance(message, Abort) else record.committed
@@ -252,7 +252,8 @@ class Voter:
             assert isinstance(message, Prepare)
             session.move(VoterTrigger.STAGE)
             self._out.append(StageObjects(change, (*message.holders, session.sender), message.packs))
-        elif change is not None and change.value and change.value != self.register.value_after(change):  # K6
+        elif change is not None and change.value and change.value != self.register.value_after(change):
+            # The change is also a checkpoint, so a different digest means that the replicas have diverged (K6).
             self._out.append(Alarm(f"{session.sender} and this node have different refs or packs at version {base.version}"))
             self._vote(session, VoteKind.NO, "its refs or packs differ")
         else:
@@ -268,7 +269,7 @@ class Voter:
         return self.register.refuses(change)
 
     def _repeat(self, session: VoterSession, base: Position, change: Change | None) -> None:
-        """The same ballot again: repeat the vote. Two values at one ballot must never happen."""
+        """Repeat the vote for a ballot that is already accepted. A different value at that ballot raises an alarm."""
         held = self.record.accepted
         assert held is not None
         if held.base == base and held.change == change:
@@ -277,7 +278,7 @@ class Voter:
             self._diverged(session, f"{session.sender} uses ballot {held.ballot} for two values")
 
     def _grow(self, session: VoterSession, base: Position) -> None:
-        """V2: the base is ahead. If the change accepted here leads exactly to it, the base proves that change committed."""
+        """Advance to a base that is ahead. If the accepted change leads exactly to it, the base proves it committed (V2)."""
         own = self.record.in_doubt
         if own is not None and own.base == self.register.position and own.position == base:
             session.move(VoterTrigger.INFER)
@@ -286,7 +287,7 @@ class Voter:
             self._lag(session, base)
 
     def _check_commit(self, session: VoterSession, commit: Commit) -> None:
-        """V3. The ballots of the certificate and of this node's accepted record are not compared."""
+        """Handle a commit (V3). The certificate's ballot need not match that of this node's accepted record."""
         position = self.register.position
         own = self.record.in_doubt
         if commit.position.version <= position.version:
@@ -302,7 +303,7 @@ class Voter:
             self._lag(session, commit.position)
 
     def _lag(self, session: VoterSession, committed: Position) -> None:
-        """The others decide without the slowest voter. If it is still accepting that very change, it needs no history."""
+        """Catch up to ``committed``, unless this voter was merely the slowest and is still accepting that very change."""
         session.move(VoterTrigger.LAG)
         for other in self._in_phase(Phase.ACCEPTING):
             if isinstance(other.message, Prepare) and other.message.change.position == committed:
@@ -384,7 +385,7 @@ class Voter:
                     self._again(session, now)
 
     def _on_time(self, now: float) -> None:
-        """Deadlines: requests that still wait get ``lagging``, held claims continue, a lasting doubt is settled (R1)."""
+        """Handle deadlines: answer overdue requests with ``lagging``, release held claims, and settle a lasting doubt (R1)."""
         doubts = not self.aside and self.record.in_doubt is not None
         if not doubts and not self._sessions:
             return
@@ -408,7 +409,7 @@ class Voter:
     # ------------------------------------------------------------ helpers
 
     def _drop_stages(self, base: Position, below: Ballot | None = None) -> None:
-        """Give up other changes on this base: V4 allows it after an abort, and after a commit they are impossible."""
+        """Discard the other staged changes on this base. An abort allows that (V4), and a commit makes them impossible."""
         for digest, (change, ballot) in list(self._staged.items()):
             if change.base.version <= base.version and (below is None or ballot < below):
                 del self._staged[digest]
@@ -436,7 +437,7 @@ class Voter:
         del self._sessions[session.request]
 
     def _promise(self, session: VoterSession, ballot: Ballot, record: AcceptorRecord) -> None:
-        """P1: it names the claim's set, even if a handover was committed while it was written."""
+        """Send the promise. It names the claim's voter set, even if a handover was committed during the write (P1)."""
         self._answer(
             session,
             Promise(
@@ -476,7 +477,7 @@ class Voter:
     def _refuse(self, session: VoterSession, reason: str = "", promised: Ballot | None = None) -> None:
         message = session.message
         if isinstance(message, Commit):
-            self._end(session)  # V3: a commit has no answer
+            self._end(session)  # a commit has no reply (V3)
         else:
             self._answer(session, Refused(message.repository, message.ballot, promised or self.record.promised, reason))
 

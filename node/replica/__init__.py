@@ -1,1 +1,1 @@
-"""One repository on this node: runs the protocol, performs its effects, keeps disk and journal in step."""
+"""One repository on this node: runs the protocol, performs its effects, and keeps the disk consistent with the journal."""

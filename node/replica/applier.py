@@ -1,15 +1,15 @@
-"""V6: takes committed changes to the repository on disk, in order. A change is *applied*, then *placed*, then *synced*.
+"""Writes committed changes to the repository on disk, in order. A change is *applied*, then *placed*, then *synced* (V6).
 
-    applied    at once: reads get its refs, from memory
-    placed     its files are there. That takes a second, so that many changes are written together; less if git needs them (F2)
+    applied    reads see its refs, from memory. This happens at once
+    placed     its files are written. This waits a second to batch many changes, or less if git needs the files (F2)
     synced     its files are durable. Until then the journal keeps its small packs (F3)
 
-The journal is the truth; the repository follows it. Only objects are placed before their commit is in the journal (F1). While
-the disk refuses a change, reads get what is placed: git can serve that.
+The journal is authoritative, and the repository follows it. Only objects are placed before their commit is in the journal (F1).
+While writing a change fails, reads see the placed value, which git can serve.
 
-A *gap* is what was committed before this object was created and may not be on stable storage: its objects were missing when the
-node replayed, its replica was reloaded half-way, or its last sync failed. A snapshot opens a gap too (K9). The gap is closed
-first, by writing new files, and by downloading packs if necessary. Nothing after it counts as applied until then.
+A *gap* is the part of history that was committed before this object was created and may not be on stable storage: its objects
+were missing during replay, its replica was reloaded halfway, or its last sync failed. A snapshot also opens a gap (K9). The gap
+is closed first, by writing new files and downloading packs if necessary. Until then, no later change counts as applied.
 """
 
 import asyncio
@@ -38,22 +38,22 @@ from node.replica.packs import Packs
 log = structlog.get_logger()
 
 RUN_MAX = 128
-"""The most changes that are placed together."""
+"""The maximum number of changes that are placed together."""
 
 SYNC_DELAY_S, SYNC_PAUSE_S_MAX = 1.0, 60.0
 """Changes are placed and synced after this delay. It doubles while syncs fail."""
 
 APPLY_TRIES = 5
 APPLY_PAUSE_S, APPLY_PAUSE_S_MAX = 0.2, 5.0
-"""A change that the disk refuses is tried again after this pause, which doubles each time. If the disk fails, the replica is
-set aside after ``APPLY_TRIES``. If it is full, or if no reachable node has a pack that this one lost, there is no limit."""
+"""A change that cannot be written is retried after this pause, which doubles each time. On disk errors, the replica is set
+aside after ``APPLY_TRIES``. If the disk is full, or no reachable node has a pack that this one lost, there is no limit."""
 
 
 Writing = asyncio.Future[tuple[WriteVerdict, AcceptorRecord]]
 
 
 def unwritten(commit: Writing) -> str:
-    """Why the journal does not have a commit whose write has ended; or empty."""
+    """Return why a commit's finished journal write failed, or "" if it succeeded."""
     if (error := commit.exception()) is not None:
         return str(error) or type(error).__name__
     verdict, _ = commit.result()
@@ -73,13 +73,13 @@ class Owner(Protocol):
 
 
 class Applier:
-    """One repository's files. It sets its replica aside if the disk keeps refusing a change."""
+    """Writes one repository's committed changes to disk. It sets the replica aside if a change keeps failing."""
 
     def __init__(self, context: Context, replica: Owner, loaded: Loaded, packs: Packs, tasks: Tasks) -> None:
         self.register = self.placed_register = loaded.register
-        """The value that reads get, and that of the repository on disk."""
+        """The value that reads see, and the value of the repository on disk."""
         self.applied = self._placed = loaded.synced
-        """Their versions; less while there is a gap."""
+        """The versions of those two values, or lower ones while there is a gap."""
         self._gap = loaded.synced < loaded.register.position.version and not loaded.aside
         """Whether part of the loaded value may not be on stable storage. A replica that is set aside is repaired instead."""
         self.deleted_at_version = 0
@@ -91,25 +91,25 @@ class Applier:
         self._replica = replica
         self._set_aside = bool(loaded.aside)
         self._waiting: deque[tuple[Change, Register]] = deque()
-        """Changes that are not placed, each with the value after it."""
+        """Changes that are not placed yet, each with the value after it."""
         self._skipped: list[Change] = []
-        """Those that waited when a gap opened. The stage holds their packs until it is closed."""
+        """Changes that were waiting when a gap opened. Their packs stay staged until it is closed."""
         self._wanted = 0
-        """The version up to which they are placed now."""
+        """The version up to which changes must be placed without further delay."""
         self._objects = 0
-        """The version up to which their packs are placed already."""
+        """The version up to which the waiting changes' packs are already placed."""
         self._unwritten: deque[tuple[int, Writing]] = deque()
-        """Those of them that counted before their commit was written (J1), by version."""
+        """The version and journal write of each waiting change that took effect before its commit was written (J1)."""
         self._changed: asyncio.Event | None = None
         self._disk = asyncio.Lock()
         """Held while the repository on disk is changed, or compared with ``placed_register``."""
         self._placing = False
         self._refusals = 0
-        """How often in a row the disk has refused."""
+        """The number of consecutive failures to place a change."""
         self._denied = ""
         self._gave_up = False
         self._loaded = loaded.register
-        """Where the gap ends."""
+        """The value at the end of the gap."""
         self._syncing = False
         self._place_first = False
         """Whether the last sync failed: its changes are then written again, into new files, before the next one."""
@@ -126,17 +126,17 @@ class Applier:
         return self._synced
 
     def packs_needed(self) -> set[str] | None:
-        """K4: those of the placed value and of the changes that wait. ``None`` while there is a gap."""
+        """Return the packs of the placed value and of the waiting changes, or ``None`` while there is a gap (K4)."""
         waiting = (pack.name for change, _ in self._waiting for pack in change.packs)
         return None if self._gap else {*self.placed_register.packs, *waiting}
 
     def unwritten(self, version: int, commit: Writing) -> None:
-        """The change that is added next is not in the journal yet."""
+        """Record that the commit of the next change to be added is not in the journal yet."""
         self._unwritten.append((version, commit))
 
     def add(self, change: Change, after: Register) -> None:
-        """``change`` is committed and leads to ``after``. Called in order. It waits for company, unless it is history from
-        another node, a deletion, or has a large pack or many refs: these take much room."""
+        """Queue a committed change that leads to ``after``. Calls must be in order. Placing is delayed for batching, except
+        for history from another node, a deletion, or a change with a large pack or many refs, which take up much space."""
         self._waiting.append((change, after))
         version = after.position.version
         accepted_here = self._unwritten and self._unwritten[-1][0] == version
@@ -148,24 +148,24 @@ class Applier:
         self._sync_soon()
 
     def skip_to(self, after: Register) -> None:
-        """``after`` is in the journal. All up to it becomes a gap: the changes that wait may name packs that are gone."""
+        """Make everything up to ``after``, which is in the journal, a gap: waiting changes may name packs that are gone."""
         self._gap, self._loaded = True, after
         self._show()
         self._want(0)
 
     @asynccontextmanager
     async def still(self) -> AsyncIterator[Register | None]:
-        """The placed value. Nothing is placed within the context: new changes wait. ``None`` while there is a gap."""
+        """Pause placing within the context, and yield the placed value, or ``None`` while there is a gap."""
         async with self._disk:
             yield None if self._gap else self.placed_register
 
     def set_aside(self) -> None:
-        """The replica is set aside: reads wait for it no more."""
+        """Record that the replica is set aside, so that reads stop waiting for it."""
         self._set_aside = True
         self._show()
 
     def close(self) -> None:
-        """The tasks have ended."""
+        """Stop applying changes. Call this after the replica's tasks have ended."""
         self._gave_up = True
         self.set_aside()
 
@@ -176,8 +176,8 @@ class Applier:
         return self.applied >= version
 
     async def place(self, version: int, timeout_s: float, *, patient: bool = False) -> bool:
-        """F2: places the changes up to ``version`` now. Returns whether that took less than ``timeout_s``. Only a ``patient``
-        caller goes on waiting after the disk has refused."""
+        """Place the changes up to ``version`` now, for git (F2). Return whether that succeeded within ``timeout_s``. Only a
+        ``patient`` caller keeps waiting after a write has failed."""
         if self._placed < version:
             self._want(version)
             await self._until(
@@ -186,12 +186,12 @@ class Applier:
         return self._placed >= version
 
     def place_soon(self) -> None:
-        """F2: starts placing the changes that wait, for a git that will probably need them."""
+        """Start placing the waiting changes, because a git process will probably need them (F2)."""
         self._want(self.applied)
 
     async def place_objects(self, timeout_s: float) -> int:
-        """F2: places the objects of all changes that wait. They are decided, so that needs no commit in the journal (F1).
-        Returns the version up to which objects are placed."""
+        """Place the objects of all waiting changes, for git (F2). The changes are decided, so their commits need not be in the
+        journal yet (F1). Return the version up to which objects are placed."""
         if self._waiting and self._objects < (version := self._waiting[-1][1].position.version):
             with suppress(TimeoutError):
                 async with asyncio.timeout(timeout_s if self._disk.locked() else None):
@@ -201,7 +201,7 @@ class Applier:
         return max(self._objects, self._placed)
 
     async def _place_small(self) -> bool:
-        """False if more than small packs in memory are needed, or if the disk refuses them."""
+        """Place the waiting changes' small packs from memory. Return False if more is needed, or if the write fails."""
         store = self._context.store
         async with self._disk:
             changes = [change for change, after in self._waiting if after.position.version > self._objects]
@@ -227,7 +227,7 @@ class Applier:
                     await self._changed.wait()
 
     def _show(self) -> None:
-        """Sets what reads get, and wakes all who wait."""
+        """Update the value that reads see, and wake all waiters."""
         if self._waiting and not (self._gap or self._refusals):
             self.register = self._waiting[-1][1]
             self.applied = self.register.position.version
@@ -248,8 +248,8 @@ class Applier:
         return self._gap or (bool(self._waiting) and self._waiting[0][1].position.version <= self._wanted)
 
     async def _place(self) -> None:
-        """V6, in order. After a failure, changes are tried again one at a time. If the disk keeps refusing, the replica is set
-        aside until the node restarts and replays: the disk is wrong, not the journal."""
+        """Place the due changes in order (V6). After a failure, retry them one at a time. If writes keep failing, the replica
+        is set aside until the node restarts and replays, since the fault is in the disk and not in the journal."""
         try:
             while self._due:
                 try:
@@ -275,16 +275,16 @@ class Applier:
             self._placing = False
 
     async def _written(self) -> None:
-        """F1: returns when the journal has the commit of the next change, and if possible those of all that are wanted.
+        """Wait until the journal has the next change's commit, and if possible those of all due changes (F1).
 
         Raises:
-            NotHere: it does not have it yet.
-            StorageError: it will never have it.
+            NotHere: the journal does not have it yet.
+            StorageError: the journal will never have it.
         """
         if any(version <= self._wanted and not commit.done() for version, commit in self._unwritten):
             try:
                 await self._context.journal.flush()
-            except StorageError as error:  # J2: unless the journal has failed, the commit stays in its queue
+            except StorageError as error:  # unless the journal has failed, the commit stays in its queue (J2)
                 raise NotHere(f"its commit is not in the journal: {error}") from error
         while self._unwritten and self._unwritten[0][1].done() and not unwritten(self._unwritten[0][1]):
             self._unwritten.popleft()
@@ -292,7 +292,7 @@ class Applier:
             raise StorageError(f"its commit is not in the journal: {unwritten(self._unwritten[0][1])}")
 
     def _sync_soon(self) -> None:
-        """Also while more changes wait: a long catch-up must not delay the sync until its end."""
+        """Schedule a sync, even while more changes are waiting: a long catch-up must not delay the sync until its end."""
         if not self._syncing:
             self._syncing = True
             self._tasks.spawn(self._sync())
@@ -313,7 +313,7 @@ class Applier:
         return after.position.version <= self.deleted_at_version
 
     async def _refused(self, error: Exception, tries: int) -> bool:
-        """Whether to give up."""
+        """Handle a failure to place a change. Return True to give up, or False after a pause to retry."""
         version, ours = self._placed + 1, not isinstance(error, NodeError | OSError | ObjectsMissing)
         said = repr(error) if ours else str(error)
         log.error("change not applied", repository=self._repository, version=version, tries=tries, error=said, exc_info=ours)
@@ -339,7 +339,7 @@ class Applier:
         self._context.damage_signs.tell(self.placed_register, f"a change cannot be applied: {error}")
 
     async def _stage_again(self) -> None:
-        """After a failure: packs of the next change may be gone from the stage. Another node has them.
+        """Stage the next change's packs again after a failure. They may be gone from the stage, but another node has them.
 
         Raises:
             NotHere: no reachable node has them; the caller tries again.
@@ -350,20 +350,20 @@ class Applier:
             raise NotHere(problem)
 
     def _deletion_pending(self) -> bool:
-        """Whether a deletion waits to be applied. It makes the objects of all changes before it unnecessary."""
+        """Whether a deletion is waiting to be placed. It makes the objects of all earlier changes unnecessary."""
         deletions = [after.position.version for change, after in self._waiting if change.kind is ChangeKind.DELETE]
         self.deleted_at_version = max(self.deleted_at_version, *deletions[-1:], 0)
         return bool(deletions)
 
     def _skip_replaced(self) -> None:
-        """After a failure: a lost pack may be on no node any more, if a change that waits replaces it."""
+        """After a failure, skip to a waiting change that replaces packs, because no node may still have a replaced pack."""
         written = min((version for version, commit in self._unwritten if not commit.done() or unwritten(commit)), default=inf)
         for change, after in self._waiting:
             if change.kind in REPLACING and self._loaded.position.version < after.position.version < written:
                 self._gap, self._loaded = True, after
 
     async def _close_gap(self) -> None:
-        """Write the value at its end to disk, as at the start. A deletion that was committed since makes that unnecessary.
+        """Write the value at the end of the gap to disk, as at startup. A later committed deletion makes that unnecessary.
 
         Raises:
             NotHere: no reachable node has the missing objects; the caller tries again.
@@ -379,7 +379,7 @@ class Applier:
                     raise NotHere(problem) from error
                 await place(context.journal, context.store, loaded, self._placed)
             self.placed_register, self._placed = loaded, loaded.position.version
-        self._gap = self._loaded is not loaded  # another snapshot has come meanwhile
+        self._gap = self._loaded is not loaded  # another snapshot may have arrived meanwhile
         while self._skipped:
             await context.store.discard(self._skipped.pop())
 
@@ -398,7 +398,7 @@ class Applier:
         self.placed_register, self._placed = after, after.position.version
 
     async def _sync(self) -> None:
-        """Place what waits, sync it, then let the journal drop its copies of small packs.
+        """Place the waiting changes, sync them, then let the journal drop its copies of small packs.
 
         A failed fsync is never just repeated: the next one would succeed and prove nothing. If the disk fails, this node stops
         voting until it is restarted and replays. If the disk was full, everything since the last sync is written again.
@@ -417,7 +417,7 @@ class Applier:
             if self._context.journal.failed:
                 return  # nothing can be recorded any more; the next start replays
             if self._placed == self._synced and not self._place_first:
-                return  # this begins again when something is placed
+                return  # the next placed change schedules another sync
             try:
                 if self._place_first and not await self._place_again():
                     continue
@@ -462,7 +462,7 @@ class Applier:
         return True
 
     def _reopen(self) -> None:
-        """Placed objects are lost, and nowhere on this disk: treat them as a gap again, and download them."""
+        """Reopen the gap, so that placed objects that have vanished from this disk are downloaded again."""
         self._loaded = self._loaded if self._gap else self.placed_register
         self._gap, self._placed, self._place_first = True, self._synced, False
         self._show()

@@ -30,7 +30,7 @@ class Host(Protocol):
 
 
 class Commits:
-    """One repository's commits."""
+    """Notifies the rest of the node of one repository's commits."""
 
     def __init__(self, context: Context, host: Host, applier: Applier, answers: WaitingClients, tasks: Tasks) -> None:
         self._context = context
@@ -39,7 +39,7 @@ class Commits:
         self._answers = answers
         self._tasks = tasks
         self.certified: Position | None = None
-        """The last commit that came with its certificate: history need not be read to check it."""
+        """The position of the last commit that had its certificate. A repeat of it can be checked without reading history."""
 
     def apply(self, effect: Apply) -> None:
         context, me, change, certificate = self._context, self._context.config.me, effect.change, effect.certificate
@@ -73,12 +73,12 @@ class Commits:
                 break
 
     async def check_history(self, certificate: Certificate) -> None:
-        """V3: a commit at or below this node's version. The same digest is acknowledged, another one is an alarm."""
+        """Check a commit at or below this node's version. Store a missing certificate, or alarm if the digest differs (V3)."""
         version = certificate.position.version
         try:
             entries = await self._context.journal.history(self._host.repository, version - 1, 1)
         except HistorySkipped:
-            return  # K10 compares it when it comes
+            return  # backfill checks this version when it fetches it (K10)
         if not entries:
             return
         if entries[0].change.position != certificate.position:
@@ -89,7 +89,7 @@ class Commits:
             await self._context.journal.add_certificate(certificate)
 
     async def check_handover(self, certificate: Certificate) -> None:
-        """P12: keeps the certificate of a handover that this node has inferred from the new voters' first claim."""
+        """Store the certificate of a handover that this node has inferred from the new voters' first claim (P12)."""
         with suppress(NodeError):
             for entry in await self._context.journal.history(self._host.repository, certificate.position.version - 1, 1):
                 handover = entry.change.handover if entry.certificate is None else None
@@ -97,7 +97,7 @@ class Commits:
                     await self.check_history(certificate)
 
     def _tell(self, followers: frozenset[NodeId], certificate: Certificate, voters: VoterSet) -> None:
-        """Nodes without a vote need not wait for the next heartbeat. Every node follows the access rights."""
+        """Send the commit to non-voters, so they need not wait for the next heartbeat. Every node follows the access rights."""
         peers = self._context.peers
         for node in sorted(followers.difference(voters.nodes, peers.silent)):
             peers.outbox.tell(node, Commit(self._host.repository, certificate.voters, certificate.position, certificate))
@@ -110,7 +110,7 @@ class Commits:
             self._tasks.spawn(self._wake_reconciler())
 
     async def _wake_reconciler(self) -> None:
-        """The keeper reads the journal, which may not have the commit yet (J1)."""
+        """Wake the large file reconciler. It reads the journal, so first flush the commit, which may still be queued (J1)."""
         with suppress(NodeError):
             await self._context.journal.flush()
         self._context.files.activity.set()

@@ -1,4 +1,4 @@
-"""What the parts of a node share: the ports, the other nodes, and where to report."""
+"""The dependencies that a node's components share: the ports, the peers, and the reporting."""
 
 import asyncio
 from dataclasses import dataclass, field
@@ -29,7 +29,7 @@ from node.replica.transfers import Transfers
 
 @dataclass(frozen=True, slots=True)
 class Context:
-    """Shared by all parts of one node."""
+    """The dependencies shared by all components of one node."""
 
     config: Config
     clock: Clock
@@ -60,7 +60,7 @@ class Context:
         return self.config.me in self.catalog.read_replicas(repository)
 
     def quorum_rule(self, repository: RepoId) -> str:
-        """Access rights need only a majority, so that one dead node keeps no token alive."""
+        """Return the quorum rule. Access rights need only a majority, so that one dead node cannot block revoking a token."""
         return "majority" if repository == REGISTER.key else self.config.quorum
 
     def quorum(self, repository: RepoId, voters: VoterSet) -> int:

@@ -1,5 +1,5 @@
-"""Signs of damage. A part that cannot read or write a repository on disk leaves one here; ``maintenance/read_repair.py`` takes
-them."""
+"""A queue of signs of damage. A component that cannot read or write a repository on disk adds one, and
+``maintenance/read_repair.py`` consumes them."""
 
 import asyncio
 
@@ -8,7 +8,7 @@ from node.protocol.ids import RepoId
 from node.protocol.register import Register
 
 SIGNS_MAX = 1024
-"""Signs that wait, for one turn of the loop. Beyond that the oldest is dropped: its damage is met again, or by the scrub."""
+"""The maximum number of queued signs. Beyond it the oldest is dropped; a later access or the scrub finds that damage again."""
 
 
 class DamageSigns:
@@ -17,12 +17,12 @@ class DamageSigns:
         self._came = asyncio.Event()
 
     def tell(self, register: Register, sign: str) -> None:
-        """``sign`` is the text of the error."""
+        """Queue a sign of damage. ``sign`` is the error message."""
         self._signs[register.repository, sign] = register
         self._came.set()
 
     async def take(self) -> tuple[Register, str]:
-        """The oldest sign. Waits for one."""
+        """Remove and return the oldest sign, waiting if there is none."""
         while not self._signs:
             self._came.clear()
             await self._came.wait()

@@ -1,7 +1,7 @@
-"""P15: a node that does not vote on a repository passes a validated request to a voter, which coordinates it.
+"""Passes a validated request from a node that does not vote on a repository to a voter, which coordinates it (P15).
 
-So a push survives the handover that replaces its node, and every node can write to ``gitquorum/access``. A request that may
-have reached one voter is never sent to another: without an answer its outcome is unknown. ``service/delegated.py`` is the
+This lets a push survive the handover that replaces its node, and lets every node write to ``gitquorum/access``. A request that
+may have reached one voter is never sent to another: without an answer, its outcome is unknown. ``service/delegated.py`` is the
 receiving side.
 """
 
@@ -21,11 +21,11 @@ from node.replica.context import Context
 
 PROBE_S = 1.0
 STAGE_S = 60.0
-"""How long the voter may take to get the objects. Large ones are on a quorum already."""
+"""How long the voter may take to fetch the objects. Large ones are already on a quorum."""
 
 
 async def delegate(context: Context, register: Register, submitted: Submitted, refusal: Outcome) -> Outcome:
-    """``refusal`` is the local coordinator's. Its ID has not been proposed."""
+    """Pass the request to a voter. ``refusal`` is the local coordinator's outcome, whose transaction ID was never proposed."""
     repository, request = register.repository, submitted.request
     small = context.store.inline(request.packs) if sum(map(size_of, request.packs)) <= INLINE_TOTAL_BYTES_MAX else ()
     message = Delegate(
@@ -64,7 +64,7 @@ async def delegate(context: Context, register: Register, submitted: Submitted, r
 
 
 async def _ask(context: Context, peer: NodeId, message: Delegate) -> Delegated:
-    """After a push's usual time, it waits only while the voter answers heartbeats."""
+    """Send the request. Once a push's usual time has passed, keep waiting only while the voter answers heartbeats."""
     timing = context.config.timing.of(message.request)
     usual_s = 2 * timing.prepare_s + timing.abort_s
     asking = asyncio.create_task(context.peers.ask(peer, message, timeout_s=STAGE_S + usual_s))
@@ -79,7 +79,7 @@ async def _ask(context: Context, peer: NodeId, message: Delegate) -> Delegated:
 
 
 def _next(context: Context, register: Register, voters: VoterSet, tried: dict[NodeId, str]) -> NodeId | None:
-    """The known voters first. They may all have left the cluster, so then any other node."""
+    """Choose the next node to try: a known voter if possible, or else any other, since all voters may have left the cluster."""
     live = context.peers.others - context.peers.silent - tried.keys()
     ranked = context.locator.ranked(register.repository, live.intersection(voters.nodes) or live)
     return ranked[0] if ranked else None

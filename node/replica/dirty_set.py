@@ -1,4 +1,4 @@
-"""The repositories that have changed, or were checked, since the maintenance of packs last looked. So it never polls any."""
+"""The repositories that were changed or checked since the last pass of pack maintenance, which therefore never has to poll."""
 
 import asyncio
 from dataclasses import dataclass
@@ -8,7 +8,7 @@ from node.protocol.ids import RepoId
 from node.protocol.register import Register
 
 MOVES_MAX = 4096
-"""Repositories that wait, for a second. Others are left to their next change, or to the scrub."""
+"""The maximum number of entries, each of which waits a second. Other repositories wait for their next change or the scrub."""
 
 
 @dataclass(slots=True)
@@ -19,21 +19,21 @@ class DirtyEntry:
     changed: bool = False
     checked: bool = False
     walked: bool = False
-    """The scrub has let git look for every object."""
+    """Whether the scrub has had git verify that every object is present."""
     marked: bool | None = None
-    """Whether this node decided a mark; ``None``: there was none."""
+    """Whether this node decided a mark, or ``None`` if there was no mark."""
     swept: bool = False
     """A sweep may have ended."""
     replaced: bool = False
-    """Packs may have left its list."""
+    """Packs may have been removed from the repository's list."""
     mine: bool = False
     """This node decided the last change, so it owns the round."""
     filled: bool | None = None
-    """Whether this node decided the change that brought the packs to ``packs_full``; ``None``: no change did."""
+    """Whether this node decided the change that raised the pack count to ``packs_full``, or ``None`` if no change did."""
 
 
 class DirtySet:
-    """Of one node."""
+    """Collects the repositories on this node that pack maintenance should examine."""
 
     def __init__(self, packs_full: int) -> None:
         self.wanted = True
@@ -42,7 +42,7 @@ class DirtySet:
         self._came = asyncio.Event()
 
     def changed(self, register: Register, kind: ChangeKind | None, *, mine: bool) -> None:
-        """``kind`` is ``None`` for a snapshot, which may have skipped any."""
+        """Record a committed change. ``kind`` is ``None`` for a snapshot, which may have skipped changes of any kind."""
         move = self._moves[register.repository] if register.repository in self._moves else self._new(register)
         move.register, move.changed, move.mine = register, True, mine
         if kind is not ChangeKind.UPDATE:
@@ -56,7 +56,7 @@ class DirtySet:
             move.filled = mine
 
     def checked(self, register: Register) -> None:
-        """Its folder may have obsolete packs: the scrub, a rejoin or the first git since the start has been there."""
+        """Request a check for obsolete packs, after the scrub, a rejoin or the repository's first git process since startup."""
         (self._moves.get(register.repository) or self._new(register)).checked = True
 
     def walked(self, register: Register) -> None:

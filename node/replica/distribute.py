@@ -1,6 +1,6 @@
-"""O3: copies large packs to a quorum before their change exists, so that a slow transfer delays its own push only.
+"""Copies large packs to a quorum before their change exists, so that a slow transfer delays only its own push (O3).
 
-The peers download from this node, so this node sees the progress of every transfer. A transfer that moves never times out.
+The peers download from this node, so this node sees the progress of every transfer. A transfer that progresses never times out.
 The check of a replacement pack (K2) shows no progress, so a peer that answers heartbeats gets much longer for it.
 """
 
@@ -20,8 +20,8 @@ STRAGGLERS_S = 0.25
 CHECKED_BYTES_PER_S = 25e6
 """How fast a peer with a slow disk checks and syncs a pack after its last byte. The stall time allows for that."""
 REPACK_S, REPACK_BYTES_PER_S = 300.0, 1e5
-"""The same for a replacement pack (K2). Its git gets only what others leave of the processor, and giving up throws all work
-away."""
+"""The extra time for checking a replacement pack (K2). That git process gets only spare CPU time, and a timeout would waste
+all its work."""
 
 
 @dataclass(slots=True, eq=False)
@@ -42,7 +42,7 @@ class Distributor:
         self._transfers: dict[tuple[NodeId, str], set[_Transfer]] = {}
 
     def moved(self, peer: NodeId, sha256: str) -> bool:
-        """Bytes of this pack are on their way to ``peer``. Returns whether a push waits for that; two may."""
+        """Record progress in sending this pack to ``peer``. Return whether any push, possibly several, is waiting for it."""
         transfers = self._transfers.get((peer, sha256), ())
         for transfer in transfers:
             transfer.moved_at = self._clock.now()
@@ -60,13 +60,13 @@ class Distributor:
         parent: str = "",
         copied: Callable[[int], None] = lambda size_bytes: None,
     ) -> str:
-        """O3: copy large packs to a quorum, before the vote. Returns empty, or what went wrong. See also ``Stage``, and
-        ``Staged`` for what ``copied`` gets."""
+        """Copy large packs to a quorum before the vote (O3). Return "" or an error message. See ``Stage`` for the options;
+        ``copied`` receives each peer's ``Staged.copied_bytes``."""
         message = Stage(register.repository, packs, (self._config.me,), replaces, version, marked, parent)
         voters, quorum = register.voters, self._context.quorum(register.repository, register.voters)
         suspected = self._peers.suspected.intersection(voters.nodes)
         peers = [node for node in voters.others(self._config.me) if node not in suspected]
-        own = int(self._config.me in voters.nodes)  # P15
+        own = int(self._config.me in voters.nodes)  # this node counts only if it is a voter (P15)
         needed = quorum - own
         problems: list[str] = [self._peers.explain(f"{node} unreachable") for node in sorted(suspected)]
         if len(peers) < needed:
@@ -91,12 +91,12 @@ class Distributor:
         return f"quorum not reached ({own + staged}/{quorum}): {', '.join(problems)}; nothing was voted on"
 
     async def _stragglers(self, tasks: dict[asyncio.Task[str], NodeId]) -> bool:
-        """A quorum has the objects: give the others a moment, so that they need not download them while they vote."""
+        """Once a quorum has the objects, wait briefly for the others, so that they need not download them while they vote."""
         _, pending = await asyncio.wait(tasks, timeout=STRAGGLERS_S)
         return bool(pending)
 
     async def _stage_on(self, peer: NodeId, message: Stage, copied: Callable[[int], None]) -> str:
-        """Returns empty, or why ``peer`` could not stage the packs. Gives up if the transfer stalls, or the peer is silent."""
+        """Stage the packs on ``peer``, and return "" or an error. Give up if the transfer stalls or the peer is silent."""
         packs, size = message.packs, sum(pack.size_bytes for pack in message.packs)
         stall_s = self._config.stage_stall_timeout_s + size / CHECKED_BYTES_PER_S
         patience_s = stall_s + (REPACK_S + size / REPACK_BYTES_PER_S if message.replaces else 0)

@@ -1,6 +1,6 @@
-"""This node's copies of large files: it reads along with uploads, fetches what it lacks, and serves what it has (L1).
+"""This node's copies of large files: it copies uploads as they arrive, fetches missing files, and serves its own (L1).
 
-A copy counts when it is whole, right and durable. ``maintenance/lfs_reconciler.py`` decides which are needed in the long run.
+A copy counts once it is complete, verified and durable. ``maintenance/lfs_reconciler.py`` decides which copies to keep.
 """
 
 import asyncio
@@ -22,27 +22,27 @@ from node.protocol.messages import DownloadFile, StageFile
 from node.replica.transfers import Transfers
 
 VOTE_S = 0.5
-"""How long a vote waits for a file. A voter that lacks one says no, and is asked again if the change needs it (C3)."""
+"""How long a vote waits for a file. A voter that lacks one votes no, and is asked again if the change needs it (C3)."""
 STAGED_S = 600.0
-"""How long a file that was read along is kept for its change."""
+"""How long a file that was copied during its upload is kept while waiting for its change."""
 FETCHES_MAX = 16
 WANTED_MAX = 50_000
 WRITE_BYTES, WRITE_S = 1024**2, 0.5
-"""Bytes are written when so many have come, or after so long."""
+"""Received bytes are written once this many have accumulated, or after this long."""
 
 log = structlog.get_logger()
 
 
 class FileCopies:
-    """Of one node; ended by ``close``."""
+    """Fetches and serves this node's copies of large files. ``close`` stops its tasks."""
 
     def __init__(self, config: Config, peers: Peers, store: FileStore, transfers: Transfers) -> None:
         self.wanted: dict[LargeFile, None] = {}
-        """Listed files that may be lacking here, in their order."""
+        """Listed files that may be missing on this node, in the order in which they were requested."""
         self.lost: set[LargeFile] = set()
-        """Those of them that no node gave at the last try."""
+        """The wanted files that no node supplied at the last attempt."""
         self.came, self.activity = asyncio.Event(), asyncio.Event()
-        """For the keeper: a file is wanted, or has arrived; any file may have come or gone."""
+        """Wake the reconciler: ``came`` when a file is wanted or has arrived, ``activity`` when any file may have changed."""
         self._config = config
         self._peers = peers
         self._store = store
@@ -50,7 +50,7 @@ class FileCopies:
         self._fetches: dict[LargeFile, asyncio.Task[str]] = {}
         self._following: dict[str, asyncio.Task[str]] = {}
         self._keeping: dict[str, asyncio.Task[None]] = {}
-        """Both by upload."""
+        """This and ``_following`` are keyed by upload ID."""
         self._tasks = Tasks()
 
     async def close(self) -> None:
@@ -59,7 +59,7 @@ class FileCopies:
     # ------------------------------------------------------------ for changes
 
     async def follow(self, holder: NodeId, message: StageFile) -> str:
-        """L2. Returns empty once the file is durable here, or why it is not. It goes on if the holder stops waiting."""
+        """Copy an upload as it arrives, even if the holder stops waiting (L2). Return "" once it is durable, or an error."""
         if (task := self._following.get(message.upload)) is None:
             if message.upload not in self._keeping:
                 keeping = self._keeping[message.upload] = self._tasks.spawn(self._keep(message))
@@ -69,20 +69,20 @@ class FileCopies:
         return await asyncio.shield(task)
 
     async def _keep(self, message: StageFile) -> None:
-        """``committed`` ends it."""
+        """Protect an uploaded file from deletion for ``STAGED_S``, or until ``committed`` cancels this task."""
         with self._store.kept([message.file]):
             await asyncio.wait([self._following[message.upload]])
             await asyncio.sleep(STAGED_S)
 
     async def _follow(self, holder: NodeId, message: StageFile) -> str:
-        """It takes the bytes even if the file is here: that copy may have rotted."""
+        """Download the file even if this node already has it, because that copy may be corrupt."""
         try:
             return await self._from_anybody(message.file, holder, message.upload)
         finally:
             self.came.set()
 
     async def for_vote(self, change: Change, holders: tuple[NodeId, ...] = ()) -> str:
-        """L1: empty if the files of ``change`` are durable here. Else they are on their way. Raises ``StorageError``."""
+        """Return "" if the change's files are durable here (L1), or else an error and fetch them. Raises ``StorageError``."""
         if lacking := await self._store.lacking(change.files, durably=True):
             self._rely_on_uploads(change)
             coming = [
@@ -94,7 +94,7 @@ class FileCopies:
         return f"large file {lacking[0].sha256[:10]} has not arrived" if lacking else ""
 
     def committed(self, change: Change) -> None:
-        """L1: the change counts already, and its files follow."""
+        """Request the files of a committed change, which takes effect without waiting for them (L1)."""
         for upload in map(_upload_of, change.requests):
             if upload in self._keeping:
                 self._keeping[upload].cancel()
@@ -102,14 +102,14 @@ class FileCopies:
         self.want(change.files)
 
     def _rely_on_uploads(self, change: Change) -> None:
-        """An upload that has become a change is whole and right. Any other may be a stranger's, who sends slowly."""
+        """Let fetches share this change's uploads, which are complete and valid. Any other upload may be from a slow client."""
         for request in change.requests:
             task = self._following.get(_upload_of(request))
             if task is not None and request.lfs and (file := request.lfs.adds[0]) not in self._fetches:
                 self._share(file, task)
 
     def want(self, files: Collection[LargeFile]) -> int:
-        """Returns for how many there was no room: the keeper finds them later."""
+        """Queue files for fetching, and return how many did not fit. The reconciler finds those later."""
         new = [file for file in files if file not in self.wanted]
         room = max(0, WANTED_MAX - len(self.wanted))
         self.wanted |= dict.fromkeys(new[:room])
@@ -120,7 +120,7 @@ class FileCopies:
     # ------------------------------------------------------------ fetching
 
     async def fetch(self, file: LargeFile, first: tuple[NodeId, ...] = ()) -> str:
-        """From ``first``, else any peer. Returns empty, or what went wrong. Callers that want the same file share the work."""
+        """Fetch a file from ``first``, or else any peer. Return "" or an error message. Concurrent callers share one fetch."""
         return await asyncio.shield(self._fetch(file, first))
 
     def _fetch(self, file: LargeFile, first: tuple[NodeId, ...]) -> asyncio.Task[str]:
@@ -134,7 +134,7 @@ class FileCopies:
     async def _from_anybody(
         self, file: LargeFile, uploader: NodeId | None = None, upload: str = "", first: tuple[NodeId, ...] = ()
     ) -> str:
-        """A broken transfer goes on from the next peer. If the result is wrong, that peer may still have the right bytes."""
+        """Download a file, resuming from the next peer on failure. If a resumed copy is bad, retry that peer from byte 0."""
         first += incoming.holders if (incoming := self._transfers.bringing(file)) else ()
         others = sorted(self._holders, key=lambda node: node not in first)
         holders, failures = list(dict.fromkeys(filter(None, (uploader, *others)))), dict[NodeId, str]()
@@ -166,7 +166,7 @@ class FileCopies:
         return sorted(self._peers.others - self._peers.silent)
 
     async def _take(self, arriving: IncomingFile, holder: NodeId, question: DownloadFile) -> None:
-        """An upload is silent as long as its client is. So heartbeats say whether its node is still there."""
+        """Download from one holder. An upload stalls whenever its client does, so heartbeats decide if its node is down."""
         stall_s = self._config.stage_stall_timeout_s
         stall_s += self._config.body_timeout_s + stall_s if question.upload else 0
         pieces = self._peers.download(holder, question, stall_s=stall_s)
@@ -179,7 +179,7 @@ class FileCopies:
         await arriving.finish()
 
     async def _unless_silent(self, holder: NodeId, pieces: AsyncIterator[bytes]) -> bytes:
-        """The next piece; empty at the end."""
+        """Return the next chunk, or an empty one at the end. Raises ``NoAnswer`` if the holder stops answering heartbeats."""
         coming = asyncio.ensure_future(anext(pieces, b""))
         try:
             while not (await asyncio.wait([coming], timeout=self._config.suspect_after_s))[0]:
@@ -208,7 +208,7 @@ class FileCopies:
             raise
 
     async def read(self, file: LargeFile, offset: int) -> AsyncGenerator[bytes, None]:
-        """For a client: from this node's copy, else from the peers'. Raises ``NodeError``."""
+        """Stream a file to a client, from this node's copy or else from a peer's. Raises ``NodeError``."""
         if (own := await self.own(file, offset)) is not None:
             try:
                 async with aclosing(own):
@@ -217,7 +217,7 @@ class FileCopies:
                         offset += len(piece)
                 return
             except (FileRefused, StorageError):
-                if offset:  # what has left may be the damaged part
+                if offset:  # the bytes already sent may include the damaged part
                     raise
         self.want([file])
         for holder in self._holders:
@@ -232,12 +232,12 @@ class FileCopies:
 
 
 def _upload_of(request: Request) -> str:
-    """A later try of a request has a number after its id."""
+    """Return the request's upload ID, which is its transaction ID without the suffix of a retry."""
     return request.txn.partition(".")[0]
 
 
 async def gathered(pieces: AsyncIterator[bytes]) -> AsyncIterator[bytes]:
-    """Fewer and larger pieces: each costs a call to a thread."""
+    """Combine chunks into fewer, larger ones, because each costs a call to a thread."""
     clock, held = asyncio.get_running_loop().time, bytearray()
     due_at = clock() + WRITE_S
     async for piece in pieces:

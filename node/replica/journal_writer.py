@@ -52,7 +52,7 @@ class Host(Protocol):
 
 
 class JournalWriter:
-    """One repository's writes. Nothing is accepted or committed before its objects are on this node."""
+    """Performs one repository's journal writes. Nothing is accepted or committed before its objects are on this node."""
 
     def __init__(self, context: Context, host: Host, messaging: Messaging, applier: Applier, tasks: Tasks) -> None:
         self._context = context
@@ -61,12 +61,12 @@ class JournalWriter:
         self._applier = applier
         self._tasks = tasks
         self.pending = 0
-        """Writes that the journal has not finished."""
+        """The number of writes that the journal has not finished."""
         self.accepted_at = context.clock.now()
         """When the change in doubt was first accepted here, or loaded."""
 
     def write(self, op: Op, certificate: Certificate | None) -> None:
-        """One conditional write, whose result is an event. An acceptance is written with its small packs."""
+        """Start a conditional write, and feed its result back as an event. An acceptance is written with its small packs."""
         change = None
         if isinstance(op, AcceptOp):
             change = op.change
@@ -82,7 +82,7 @@ class JournalWriter:
             self._tasks.spawn(self._accept_large(op, change))
 
     def write_later(self, op: CommitOp, certificate: Certificate | None) -> None:
-        """J1. Its packs are in the journal since the acceptance. J3: this object is busy until it is written."""
+        """Queue a commit (J1); its packs were stored with the acceptance. The replica stays busy until it is written (J3)."""
         context = self._context
         writing = context.journal.write(op, at_ms=context.clock.wall_ms(), certificate=certificate, later=True)
         writing.add_done_callback(partial(self._written_later, op.change.position))
@@ -90,8 +90,8 @@ class JournalWriter:
         self._applier.unwritten(op.change.position.version, writing)
 
     async def learn(self, proved: Sequence[Step]) -> None:
-        """R2: commit proven changes whose objects are staged, in order. The journal takes writes in the order of the calls, and
-        writes that wait together share one fsync. If a commit arrived meanwhile, the journal refuses the write that no longer
+        """Commit proven changes whose objects are staged, in order (R2). The journal performs writes in call order, and writes
+        that are queued together share one fsync. If a commit arrived meanwhile, the journal refuses the write that no longer
         fits, and those that follow it."""
         store = self._context.store
         writes = []
@@ -106,16 +106,16 @@ class JournalWriter:
             await asyncio.wait([self._write_with(op, certificate, packs) for op, certificate, packs in writes])
 
     async def skip_to(self, snapshot: Snapshot) -> None:
-        """K9: commit a proved snapshot whose objects are staged."""
+        """Commit a verified snapshot whose objects are staged (K9)."""
         store, needs = self._context.store, snapshot.register.needs(self._host.register.position.version)
-        if missing := await store.missing(needs):  # a small one may have left memory while large ones came
+        if missing := await store.missing(needs):  # a small pack may have been evicted while large ones were downloaded
             await store.discard(needs)
             raise DiskRefused(f"objects are missing: {missing[0].name}")
         op = SnapshotOp(self._host.repository, snapshot.entry.change, snapshot.register)
         writing = self._write_with(op, snapshot.entry.certificate, store.inline(needs.packs))
         await asyncio.wait([writing])
         if self._context.journal.failed:
-            return  # O4: the next start may find the snapshot in the journal
+            return  # keep the objects, since the next start may find the snapshot in the journal (O4)
         if writing.exception() or writing.result()[0] is not WriteVerdict.DONE:
             await store.discard(needs)
 
@@ -130,7 +130,7 @@ class JournalWriter:
             self._write_with(op, None, store.inline(change.packs))
 
     async def _accept_files(self, op: Op, change: Change) -> None:
-        """L1: the files stay from the check of them until the journal names them."""
+        """Accept an upload, protecting its files from deletion from the time of the check until the journal lists them (L1)."""
         files = self._context.store.files
         with ExitStack() as stack:
             stack.enter_context(files.kept(change.files))
@@ -171,7 +171,7 @@ class JournalWriter:
             self._messaging.accepted(op.ballot, now - began_at)
 
     def _not_written(self, op: Op, error: BaseException) -> None:
-        """This node will never say that it promised anything here: for the machine this is a refusal."""
+        """Report a failed write to the machine as a refusal, so that this node never sends a promise or vote for it."""
         ours = not isinstance(error, StorageError)
         said = repr(error) if ours else str(error)
         log.error(
@@ -186,7 +186,7 @@ class JournalWriter:
         self._host.feed(Written(op, WriteVerdict.REFUSED, self._host.voter.record))
 
     def _written_later(self, position: Position, writing: Writing) -> None:
-        """J2: if it failed, memory is ahead of the journal, and must not stay in use. A failed journal ends all votes."""
+        """Set the replica aside if a queued commit failed, since memory is then ahead (J2). A failed journal ends all votes."""
         self.pending -= 1
         if problem := unwritten(writing):
             log.error("journal refused a write", repository=self._host.repository, op="CommitOp", error=problem)

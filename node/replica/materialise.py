@@ -1,7 +1,7 @@
-"""Writes one repository to disk again, as the journal has it: objects, refs, HEAD (V6). For replay, after a failed sync, and
-after a snapshot. It needs no history: the register lists the packs (K1).
+"""Rewrites one repository's objects, refs and HEAD on disk to match the journal (V6). This is used for replay, after a failed
+sync, and after a snapshot. It needs no history, because the register lists the packs (K1).
 
-The store writes new files, whatever exists already: bytes that can be read back are not necessarily on the disk.
+The store writes new files even if they already exist, because bytes that can be read back are not necessarily on the disk.
 """
 
 from collections.abc import Sequence
@@ -24,7 +24,7 @@ class ObjectsMissing(Exception):
 async def place(journal: Journal, store: ObjectStore, register: Register, since: int) -> None:
     """Write the packs that came after version ``since``, and the refs of ``register``. The caller runs ``store.sync``.
 
-    If there was a deletion since, the folder may be the deleted repository's: all packs that are not listed go.
+    After a deletion since then, the folder may still be the deleted repository's, so all unlisted packs are removed.
 
     Raises:
         ObjectsMissing: neither packs nor refs were written.

@@ -1,10 +1,10 @@
-"""The messages between one replica and the other voters, complete and signed.
+"""Completes, signs and sends the messages between one replica and the other voters.
 
-The machine writes only what it decides. Here a prepare gets its small packs, a promise says whether the objects of the accepted
-change are on this node, and votes and decisions are signed. A vote says how long it took. Messages travel by
+The machine fills in only what it decides. This module adds small packs to a prepare, records in a promise whether this node has
+the accepted change's objects, adds timings to a vote, and signs votes and decisions. Messages are sent through
 ``peers/outbox.py``.
 
-A request of a peer stays here until it is answered. The machine knows it by a number of its own.
+A peer's request is kept here until it is answered. The machine refers to it by a local number.
 """
 
 from dataclasses import dataclass, replace
@@ -38,17 +38,17 @@ log = structlog.get_logger()
 
 @dataclass(slots=True)
 class _PeerRequest:
-    """A peer's request that is not answered yet. ``number`` is the peer's."""
+    """A peer's request that is not answered yet. ``number`` is the request number that the peer assigned."""
 
     sender: NodeId
     number: str
     message: Claim | Prepare | Abort
     disk_s: float = 0.0
-    """How long its acceptance took in the journal."""
+    """How long the journal took to write its acceptance."""
 
 
 class Messaging:
-    """One replica's messages."""
+    """Sends one replica's requests and replies."""
 
     def __init__(self, context: Context, repository: RepoId, packs: Packs, tasks: Tasks) -> None:
         self._context = context
@@ -59,17 +59,17 @@ class Messaging:
         self._request_count = 0
         self._last_sent: dict[tuple[NodeId, type[TransportRequest]], Ballot] = {}
         self._prepare: tuple[Prepare | None, Prepare | None] = (None, None)
-        """The prepare that is being sent: as the machine made it, and complete."""
+        """The prepare that is being sent, before and after ``_complete``."""
 
     @property
     def owed(self) -> int:
-        """Requests of peers that are not answered yet."""
+        """The number of requests from peers that are not answered yet."""
         return len(self._requests)
 
-    # ------------------------------------------------------------ requests of this node
+    # ------------------------------------------------------------ requests from this node
 
     def send(self, to: NodeId, message: TransportRequest) -> None:
-        """If the reply does not come, the machine sends the request again. A commit has none."""
+        """Send a request. The machine resends it if no reply arrives, except for a commit, which has no reply."""
         context = self._context
         if isinstance(message, Commit):
             context.peers.outbox.tell(to, message)
@@ -82,24 +82,24 @@ class Messaging:
         context.peers.outbox.send(to, self._complete(message) if isinstance(message, Prepare) else message, message.deadline_s)
 
     def genuine(self, sender: NodeId, reply: TransportReply) -> bool:
-        """A yes has its sender's signature; an unsigned one never counts."""
+        """Whether a reply may be counted. A yes vote needs a valid signature from its sender."""
         if not isinstance(reply, Vote) or reply.kind is not VoteKind.YES:
             return True
         return self._context.signer.verify(sender, reply.statement.encode(), reply.signature)
 
     def _complete(self, prepare: Prepare) -> Prepare:
-        """With its small packs, and this node as a holder of all objects. The same object for every peer: it is encoded
-        once."""
+        """Add the small packs to a prepare, and this node as a holder of all objects. Every peer gets the same object, so that
+        it is encoded only once."""
         if self._prepare[0] is not prepare:
             context = self._context
             forks, holders = prepare.change.requests[0].parent, (context.config.me, *prepare.holders)
-            packs = () if forks else context.store.inline(prepare.change.packs)  # a fork's are many, and linked already
+            packs = () if forks else context.store.inline(prepare.change.packs)  # a fork has many packs, all linked already
             self._prepare = (prepare, replace(prepare, packs=packs, holders=holders))
         assert self._prepare[1] is not None
         return self._prepare[1]
 
     def sent(self) -> None:
-        """Every message of one event is sent. The packs of a prepare may be large, so it is not kept."""
+        """Drop the cached prepare, whose packs may be large. Call this after all messages of one event are sent."""
         self._prepare = (None, None)
 
     def _repeats(self, to: NodeId, message: Claim | Prepare | Abort) -> bool:
@@ -108,10 +108,10 @@ class Messaging:
         self._last_sent[to, type(message)] = message.ballot
         return again
 
-    # ------------------------------------------------------------ requests of peers
+    # ------------------------------------------------------------ requests from peers
 
     def receive(self, sender: NodeId, number: str, message: TransportRequest) -> int:
-        """The number under which ``reply`` answers it."""
+        """Register a peer's request, and return the local number to pass to ``reply``."""
         self._request_count += 1
         if not isinstance(message, Commit):
             self._requests[self._request_count] = _PeerRequest(sender, number, message)
@@ -126,20 +126,20 @@ class Messaging:
         self._post(request, message)
 
     def with_epochs(self, promise: Promise, peers: tuple[NodeId, ...]) -> Promise:
-        """R4: this node may be the only one to know that another voter's disk was rolled back."""
+        """Add the voters' epochs to a promise: only this node may know that another voter's disk was rolled back (R4)."""
         context = self._context
         if context.journal.levels.current.active == LOWEST:
             return promise
         return replace(promise, seen=((context.config.me, context.journal.epochs.epoch), *context.peers.epochs.among(peers)))
 
     def accepted(self, ballot: Ballot, disk_s: float) -> None:
-        """The journal took so long for a peer's proposal."""
+        """Record how long the journal took to accept a peer's proposal."""
         for request in self._requests.values():
             if request.message.ballot == ballot:
                 request.disk_s = disk_s
 
     def _complete_vote(self, vote: Vote, request: _PeerRequest) -> Vote:
-        """A yes is signed. Every vote says where this node's time went."""
+        """Add this node's timings to a vote, and sign it if it is a yes."""
         context = self._context
         signature = context.signer.sign(vote.statement.encode()) if vote.kind is VoteKind.YES else b""
         held_s = context.clock.now() - context.peers.outbox.arrived_at(request.sender, request.number)
@@ -151,7 +151,7 @@ class Messaging:
             self._post(number, refused(request.message, reason))
 
     async def _reply_promise(self, request: int, message: Promise, change: Change) -> None:
-        """V1: say whether this node has the accepted change's objects, and add the small packs."""
+        """Send a promise with the accepted change's small packs, and with whether this node has all its objects (V1)."""
         try:
             packs = await self._packs.small(change)
             missing = [pack for pack in await self._context.store.missing(change) if pack.sha256 not in packs]
@@ -171,7 +171,7 @@ class Messaging:
     # ------------------------------------------------------------ decisions
 
     def certificate(self, decision: Decide, voters: Digest) -> Certificate:
-        """C4: the peers' votes, this node's own vote, and its signature of the decision."""
+        """Build a certificate from the peers' votes, this node's own vote, and its signature of the decision (C4)."""
         position, ballot, quorum = decision.change.position, decision.ballot, decision.quorum
         signer, incarnation = self._context.signer, self._context.journal.identity.incarnation
 

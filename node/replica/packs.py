@@ -19,7 +19,7 @@ class NobodyHasIt(NodeError):
 
 
 class Packs:
-    """Used by the repository's replica, and by a node that restores it."""
+    """Finds, downloads and stages one repository's packs, for its replica or while the repository is being restored."""
 
     def __init__(self, context: Context, repository: RepoId, voters: Callable[[], Iterable[NodeId]] | None = None) -> None:
         """``voters`` are asked for packs that no named holder has. By default all nodes are."""
@@ -30,7 +30,7 @@ class Packs:
         """The last mark after which the folder was seen without marked packs."""
 
     async def is_swept(self, placed: Register, committed: Callable[[], Register]) -> bool:
-        """K3: whether git, if it starts now, finds no object that a sweep takes away. Raises ``StorageError``."""
+        """Whether a git process started now would see no object that a sweep removes (K3). Raises ``StorageError``."""
         marked, obsolete_packs = placed.marked, self._context.store.obsolete_packs
         if marked not in (0, self._swept) and obsolete_packs is not None and not placed.marked_packs:
             shown = (await obsolete_packs.survey(placed.name)).shown
@@ -39,7 +39,7 @@ class Packs:
         return committed().marked == marked and marked in (0, self._swept)
 
     async def link(self, packs: tuple[PackRef, ...], parent: RepoId) -> tuple[PackRef, ...]:
-        """For a fork: stage those that ``parent`` has on this disk. Returns the others. Raises ``StorageError``."""
+        """Stage a fork's packs by linking those that ``parent`` has on this disk. Return the rest. Raises ``StorageError``."""
         store = self._context.store
         for name in await store.cleanup.namesakes(parent):
             packs = tuple([pack for pack in packs if not await store.stage_linked(name, pack)])
@@ -53,8 +53,8 @@ class Packs:
         *,
         source: RepoId | None = None,
     ) -> str:
-        """Make these packs durable, or hold them in memory if they are small. Returns empty, or what went wrong. ``source``:
-        the peers have them in that repository."""
+        """Make these packs durable, or hold them in memory if they are small. Return "" or an error message. If ``source`` is
+        given, download them from that repository on the peers."""
         context = self._context
         along = {pack.sha256: pack for pack in inline}
         try:
@@ -72,7 +72,7 @@ class Packs:
     async def stage_change(
         self, change: Change | Needs, holders: tuple[NodeId, ...], inline: tuple[InlinePack, ...] = ()
     ) -> str:
-        """The same for all packs of ``change``. From then on the store keeps them for it (O4)."""
+        """Like ``stage``, for all packs of ``change``. The store then keeps them for that change (O4)."""
         known = {pack.sha256 for pack in inline}
         along = tuple(pack for pack in change.packs if pack.sha256 in known)
         missing = await self._context.store.missing(change) if along != change.packs else ()
@@ -93,7 +93,7 @@ class Packs:
         return family if family != self._repository else ""
 
     async def hold(self, changes: Iterable[Change], inline: tuple[InlinePack, ...]) -> None:
-        """Check those of ``inline`` that ``changes`` name, and hold them in memory until the journal has them.
+        """Verify the packs in ``inline`` that ``changes`` name, and hold them in memory until the journal has them.
 
         Raises:
             PackRefused: one of them does not match its change.

@@ -1,4 +1,4 @@
-"""Whether a copy is complete: the question behind a handover (P3) and behind the deletion of a replaced copy (P8, P13)."""
+"""Checks whether a copy is complete, before a handover (P3) and before a replaced copy is deleted (P8, P13)."""
 
 import asyncio
 from collections.abc import Callable
@@ -31,14 +31,14 @@ class Copy(Protocol):
 
 
 async def shortfall(context: Context, copy: Copy, version: int, lost: Lost) -> str:
-    """Empty if history, objects and large files up to ``version`` are durable on this node. Else what is missing.
+    """Return "" if history, objects and large files up to ``version`` are durable on this node, or else what is missing.
 
     The objects of an applied change are in the journal, on the stage or in the repository. Raises ``StorageError``.
     """
     if not await copy.wait_applied(version, PLACE_S) or copy.aside:
         return str(copy.aside or f"it does not have version {version} yet")
     register = copy.register
-    await context.journal.flush()  # J1: the commit may only be queued
+    await context.journal.flush()  # the commit may still be queued (J1)
     if (skipped := await context.journal.skipped(register.repository)).stop > lost.versions[1]:
         return f"it lacks {len(skipped):,} versions of the history"
     if lacking := await lacking_files(context, register, lost):
@@ -47,7 +47,7 @@ async def shortfall(context: Context, copy: Copy, version: int, lost: Lost) -> s
 
 
 async def lost_here(context: Context, register: Register) -> Lost:
-    """A repository that has lost something on all nodes must still get new copies of the rest."""
+    """Return the data that this node lacks and could not fetch, so that it does not prevent new copies of the rest."""
     repository = register.repository
     skipped = await context.journal.skipped(repository) if repository in context.transfers.unfilled else range(0)
     files = await context.store.files.lacking([file for file in context.files.lost if file.sha256 in register.files])
@@ -61,7 +61,7 @@ async def lacking_files(context: Context, register: Register, lost: Lost) -> lis
 
 
 async def ask_ready(context: Context, copy: Copy, effect: AskReady, feed: Callable[[Ready], None]) -> None:
-    """P3: reports each new voter that has everything up to the base."""
+    """Query the new voters, and feed ``Ready`` for each one that has everything up to the base (P3)."""
     question = CheckCopy(copy.register.repository, effect.base, lost=await lost_here(context, copy.register))
 
     async def ask(node: NodeId) -> None:

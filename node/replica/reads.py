@@ -1,14 +1,14 @@
-"""Reads on every node. Linearizable (R5): ask a majority, then wait until this node has applied the version that they know.
+"""Linearizable, bounded and local reads, which every node serves.
 
-The question is sent after the read's request arrived (``peers/majority.py`` asks it), also if reads share it (M7). If
-the highest accepted record has a change, the read waits for its commit. Meanwhile it asks again, because the change may end as
-"no change"; a later question is as good. The voters settle a lasting doubt themselves (R1).
+A linearizable read queries a majority, then waits until this node has applied the version that they know (R5). The query
+(``peers/majority.py``) is sent after the read arrived, even if several reads share it (M7). If the highest accepted record has
+a change, the read waits for its commit. Meanwhile it repeats the query, because the change may end as "no change"; a later
+query is equally valid. The voters settle a lasting doubt themselves (R1).
 
-Bounded: what this node has applied, if a linearizable read has confirmed its copy recently enough (``protocol/staleness.py``).
+A bounded read serves the applied value, if a linearizable read confirmed the copy recently enough (``protocol/staleness.py``).
 
-Local: what this node has applied, at once. If the reader names a version that it has already seen, either kind of read waits
-for it, for a limited time. It does not wait for a version that a majority does not know: every majority knows all acknowledged
-ones.
+A local read serves the applied value at once. If the client names a version that it has already seen, any read waits a
+limited time for it, unless a majority does not know that version: every majority knows all acknowledged versions.
 
 A replica that is set aside serves no reads: its data may be wrong, not only old.
 """
@@ -28,8 +28,8 @@ from node.replica.host import ReplicaHost
 
 PAUSE_S = 0.05
 PAUSE_S_MAX = 0.5
-"""Pause between two questions of a read that cannot be served yet. It doubles up to this; for a read that has waited long, it
-is an eighth of that time. So one read asks about 13 times in 5 seconds, and 35 times in a minute."""
+"""The pause between two queries of a read that cannot be served yet doubles up to this. For a read that has waited long, it is
+an eighth of the time waited. One read thus sends about 13 queries in 5 seconds, and 35 in a minute."""
 
 BUDGET_PAUSE_S = 2.0
 """The pause while the retry budget is spent."""
@@ -65,14 +65,14 @@ class Reader:
             replica.readers -= 1
 
     async def confirm(self, replica: ReplicaHost, at_least: int = 0) -> Register:
-        """``linearizable``, for a bounded read: later ones may rely on its answer."""
+        """Perform a linearizable read, and record its time so that later bounded reads can rely on it."""
         asked_at = self._clock.instant()
         register = await self.linearizable(replica, at_least)
         replica.confirmation.renew(asked_at)
         return register
 
     def age_s(self, replica: ReplicaHost, max_age_s: float) -> float | None:
-        """How old the applied value is at most; ``None`` if it may be older than ``max_age_s``."""
+        """Return an upper bound on the age of the applied value, or ``None`` if it may be older than ``max_age_s``."""
         return replica.confirmation.within(max_age_s, self._clock.instant())
 
     async def local(self, replica: ReplicaHost, at_least: int = 0) -> Register:
@@ -94,13 +94,13 @@ class Reader:
             replica.readers -= 1
 
     def check(self, replica: ReplicaHost) -> None:
-        """Raise ``ReadUnavailable`` if a linearizable read would be refused without a question to any peer."""
+        """Raise ``ReadUnavailable`` if a linearizable read would be refused without querying any peer."""
         refuse_if_set_aside(replica)
         self._majority.check(replica.register.voters, replica.status())
 
 
 class _Read:
-    """One read under way: bounded in time and in questions."""
+    """One read in progress, limited in its duration and in how often it queries peers."""
 
     def __init__(self, reader: Reader, replica: ReplicaHost, at_least: int) -> None:
         self._reader = reader
@@ -119,7 +119,7 @@ class _Read:
         return max(0.0, self._timeout_s - self._waited_s)
 
     async def _applied(self, version: int, *, ask_again: bool) -> bool:
-        """Wait for ``version`` until the read's time is over, or until another question is due."""
+        """Wait for ``version`` until the read times out, or until another query is due."""
         wait_s = self._left_s
         if ask_again:
             wait_s = min(wait_s, max(self._pause_s, self._waited_s / 8))
@@ -129,7 +129,7 @@ class _Read:
         return await self._replica.wait_applied(version, wait_s)
 
     async def _follow(self, changed: VotersChanged) -> None:
-        """P1: learns the handover, or gives a voter time to learn it."""
+        """Catch up to a handover, or give a voter time to catch up to it (P1)."""
         if changed.later is None:
             await asyncio.sleep(PAUSE_S)
         else:
@@ -149,15 +149,15 @@ class _Read:
         )
 
     def _prefetch(self, wall: Barrier, answers: Mapping[NodeId, Status]) -> None:
-        """Download what is committed elsewhere, from those who just said that they have it: others may have frozen. The read
-        can only wait for what is just accepted."""
+        """Download committed changes from the nodes that just reported them, since other nodes may be unresponsive. For a
+        change that is only accepted, the read has to wait."""
         committed = wall.applied - 1 if wall.doubtful else wall.applied
         holders = tuple(node for node, status in answers.items() if status.committed.version == committed)
         self._replica.catch_up(committed, holders, answers[holders[0]].committed if holders else None)
 
 
 class _Linearizable(_Read):
-    """R5."""
+    """A read that sees every change acknowledged before it began (R5)."""
 
     async def read(self) -> Register:
         reader, replica = self._reader, self._replica
@@ -183,7 +183,8 @@ class _Linearizable(_Read):
                 replica.settle(wall.applied - 1)
             if await self._applied(wall.applied, ask_again=wall.doubtful):
                 refuse_if_set_aside(replica)
-                if replica.applied >= self._at_least and wall.holds(asked, replica.applied_register.voters):  # P4
+                # If the change was a handover, query the new voters, which may have acknowledged more since (P4).
+                if replica.applied >= self._at_least and wall.holds(asked, replica.applied_register.voters):
                     return replica.applied_register
             if not self._left_s:
                 doubt = (
@@ -195,7 +196,7 @@ class _Linearizable(_Read):
 
 
 class _LocalRead(_Read):
-    """Not R5: any peer that knows the version will do, and only committed changes count."""
+    """A read that waits for a given version. It needs no majority (unlike R5), and only committed changes count."""
 
     async def read(self) -> Register:
         reader, replica = self._reader, self._replica

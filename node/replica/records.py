@@ -28,7 +28,7 @@ _FORGOTTEN: Mapping[str, Any] = {
     "outcome": OutcomeKind.UNKNOWN,
     "reason": "its node stopped before it was decided; what is still to be found of it is settled, else it never was sent",
 }
-"""For a transaction that had no outcome when this node stopped. Another voter may have it, so it is not "aborted" (C6)."""
+"""Overrides for a transaction that was undecided when this node stopped. Another voter may have it, so it is unknown (C6)."""
 
 
 async def _any(record: TransactionRecord) -> bool:
@@ -36,7 +36,7 @@ async def _any(record: TransactionRecord) -> bool:
 
 
 class Records:
-    """Finds transactions."""
+    """Looks up transactions on this node and its peers."""
 
     def __init__(self, context: Context) -> None:
         self._journal = context.journal
@@ -44,15 +44,15 @@ class Records:
         self._trace = context.transactions
 
     async def report(self, txn: TxnId) -> str:
-        """This node's record as JSON for a peer, or empty."""
+        """Return this node's record as JSON for a peer, or "" if it has none."""
         record = await self._own(txn)
         return msgspec.json.encode(record).decode() if record else ""
 
     async def find(self, txn: TxnId, shown: Shown = _any) -> TransactionRecord | None:
-        """The most complete record with a certain outcome: that of the node that received the request, with all votes and
-        phases; else what history says.
+        """Return the most complete record, preferring a certain outcome. The best is that of the node that received the
+        request, with all votes and phases; otherwise the record comes from history.
 
-        A record that is not ``shown`` takes the steps of one that does not exist. So ``shown`` must not ask any other node."""
+        A record that ``shown`` hides must take the same steps as a missing one, so ``shown`` must not query other nodes."""
         own = await self._own(txn)
         if own is not None and own.phases_ms and certain(own) and await shown(own):
             return own
@@ -63,7 +63,7 @@ class Records:
             return None
         if own is None or certain(own) or not certain(best):
             return best
-        # This node had a record of it, but not its outcome: now it does.
+        # This node has a record without an outcome, so complete it with the peer's.
         best = replace(best, phases_ms=best.phases_ms or own.phases_ms, votes=best.votes or own.votes)
         if self._trace.running(first_try(txn)) is None:
             with suppress(StorageError):
@@ -71,7 +71,7 @@ class Records:
         return best
 
     async def follows(self, record: TransactionRecord, deleted_at: int) -> bool:
-        """Whether it came after the deletion that has this version, or is that deletion."""
+        """Whether the transaction came after the deletion at version ``deleted_at``, or is that deletion."""
         if not deleted_at:
             return True
         if record.position is None:  # it changed nothing, and its refs may be an earlier repository's

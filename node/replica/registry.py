@@ -22,7 +22,7 @@ from node.replica.host import ReplicaHost
 from node.replica.replay import replay
 
 REPLICAS_MAX = 1024
-"""Kept in memory at once, 10 KB each without their refs. Beyond that, idle ones are dropped; the journal has them all."""
+"""How many replicas are kept in memory, at 10 KB each plus refs. Beyond it, idle ones are dropped; the journal has them all."""
 
 log = structlog.get_logger()
 
@@ -42,10 +42,10 @@ class Registry:
         self._tasks = Tasks()
         self._placed = False
         self._provisional: set[RepoId] = set()
-        """Loaded at version 0 before the list of repositories was complete, so their first voters may be others (N2)."""
+        """Replicas loaded at version 0 before the repository list was complete. Their first voters may still change (N2)."""
 
     async def get(self, repository: RepoId) -> ReplicaHost:
-        """The one object for this repository, even for concurrent callers. Loading it copies nothing.
+        """Return the repository's replica, loading it if needed. Concurrent callers get one object. Loading copies nothing.
 
         Raises:
             RepositoryAbsent: the list of repositories is complete, and lacks it.
@@ -63,7 +63,7 @@ class Registry:
         return await asyncio.shield(loading)
 
     def at_hand(self, repository: RepoId) -> ReplicaHost | None:
-        """The replica, if it is in memory and this node serves repositories. It is used now, so it stays in memory."""
+        """Return the replica if it is in memory and this node is serving, and mark it as recently used."""
         known = self._replicas.get(repository) if self.open else None
         if known is not None:
             if repository in self._provisional and self._context.catalog.complete and not known.has_copy:
@@ -85,11 +85,11 @@ class Registry:
         return now - min((replica.accepted_at for replica in self._replicas.values() if replica.in_doubt), default=now)
 
     def check(self) -> None:
-        """Raises ``NotAMember``."""
+        """Raise ``NotAMember`` if this node is not serving repositories."""
         self._context.fence.check()
 
     async def place_all(self) -> None:
-        """Make the disk agree with the journal. Only once in a process: later, each replica applies what it commits."""
+        """Replay the journal to disk. This runs only once per process; after that, each replica applies its own commits."""
         if not self._placed:
             await replay(self._context.config, self._journal, self._context.store)
             self._placed = True
@@ -118,7 +118,7 @@ class Registry:
                 log.warning("not loaded at startup", repository=repository, error=str(error), exc_info=ours)
 
     async def leave(self, reason: str) -> None:
-        """R4: close every replica. Waiting clients get ``unknown``."""
+        """Close every replica, because the node is rejoining (R4). Waiting clients get ``unknown``."""
         self._drops += 1
         replicas = list(self._replicas.values())
         self._replicas.clear()
@@ -134,9 +134,9 @@ class Registry:
         return replica.aside if replica else (await self._journal.load(repository, self._members)).aside
 
     async def reload(self, repository: RepoId, reason: str) -> ReplicaHost:
-        """Drop the replica from memory, and load it again from the journal, because it is set aside or was repaired. All its
-        work has ended by then. Callers of ``get`` meanwhile wait for the new one: loading it during a write of the old one
-        would miss what that write commits.
+        """Drop the replica from memory and load it again from the journal, because it is set aside or was repaired. The old
+        replica's work ends first, and callers of ``get`` wait meanwhile: loading during one of the old replica's writes would
+        miss what that write commits.
 
         Raises:
             NotAMember, StorageError: as ``get``.
@@ -145,7 +145,7 @@ class Registry:
         return await asyncio.shield(self._load_by(repository, work))
 
     async def drop(self, repository: RepoId, moved: Moved) -> bool:
-        """P7, P13: delete this node's copy, unless it has learned of a later set than ``moved``. Raises as ``get``."""
+        """Delete this node's copy, unless it knows a later voter set than ``moved`` (P7, P13). Raises as ``get`` does."""
         old = self._replicas.get(repository)
         if old is None or old.voters != moved.voters or self._context.config.me in moved.voters.nodes:
             return False
@@ -163,7 +163,7 @@ class Registry:
         return await self._load(old.repository)
 
     def suspect(self, nodes: frozenset[NodeId]) -> None:
-        """The set of suspected nodes has changed."""
+        """Pass the new set of suspected nodes to every replica."""
         self._context.transfers.changed.set()
         for replica in list(self._replicas.values()):
             try:
@@ -172,7 +172,7 @@ class Registry:
                 log.exception("machine failed", repository=replica.repository, told="Suspected")
 
     def enrolled(self, node: NodeId, incarnation: int) -> None:
-        """R4: a newer incarnation of a node is durable on this node. Replicas that are loaded later find it in the journal."""
+        """Pass a node's newly persisted incarnation to every replica (R4). Replicas loaded later find it in the journal."""
         for replica in list(self._replicas.values()):
             replica.enrolled(node, incarnation)
 
@@ -205,12 +205,12 @@ class Registry:
         if old is not None:
             await old.place()
             await old.close(reason)
-        await self._journal.flush()  # its last writes are done
+        await self._journal.flush()  # wait for the old replica's last writes
         return await self._load(repository)
 
     async def _load(self, repository: RepoId) -> ReplicaHost:
         drops = None
-        while drops != self._drops:  # rows that were read before a drop may have been learned again since
+        while drops != self._drops:  # if the node began rejoining meanwhile, the rows that were read may be out of date
             drops = self._drops
             await self._context.fence.restored(repository)
             loaded = await self._journal.load(repository, self._members)
@@ -225,7 +225,7 @@ class Registry:
         return replica
 
     async def _without_copy(self, loaded: Loaded) -> Loaded:
-        """N2: the list names the first voters. After a departure this deletes the folder, so a crash only delays that."""
+        """Take the first voters from the list (N2). After a departure, delete the folder here, so a crash only delays that."""
         repository, catalog, store = loaded.register.repository, self._context.catalog, self._context.store
         if loaded.departure:
             for name in await store.cleanup.namesakes(repository):
@@ -238,7 +238,7 @@ class Registry:
         return replace(loaded, register=Register(repository, voters))
 
     def _forget_idle(self, spare: ReplicaHost) -> None:
-        """The least recently used first. ``spare`` was just loaded, and its caller has not used it yet."""
+        """Drop surplus idle replicas, least recently used first. Keep ``spare``, which was just loaded and is not used yet."""
         surplus = len(self._replicas) - REPLICAS_MAX
         idle = (known for known in self._replicas.items() if known[1] is not spare and not known[1].busy)
         for repository, replica in list(islice(idle, surplus)):

@@ -1,7 +1,7 @@
-"""L2: brings an upload to a quorum while it arrives, before its change exists.
+"""Relays an upload to a quorum as it arrives, before its change exists (L2).
 
-The peers download from this node, so this node sees how far each has come. The client waits for them all along, and so never
-for long at the end.
+The peers download from this node, so this node sees the progress of each. The client is slowed to their pace throughout, and so
+never waits long at the end.
 """
 
 import asyncio
@@ -20,22 +20,22 @@ from node.replica.distribute import CHECKED_BYTES_PER_S, STRAGGLERS_S
 from node.replica.file_copies import gathered
 
 UPLOAD_S_MAX = 7 * 86_400.0
-"""The client's pace and the peers' progress end a transfer long before."""
+"""An upper bound only. The timeouts on the client's pace and on the peers' progress end a transfer much sooner."""
 
 
 class NoQuorum(NodeError):
-    """Too few nodes have taken the file."""
+    """Too few nodes have stored the file."""
 
 
 class _Relay:
-    """One upload."""
+    """The state of one upload that is being relayed."""
 
     def __init__(self, file: LargeFile, arriving: IncomingFile, peers: list[NodeId], own: int, quorum: int) -> None:
         self.own, self.quorum = own, quorum
         self.file = file
         self.arriving = arriving
         self.sent = dict.fromkeys(peers, 0)
-        """Bytes, by each peer that has not failed."""
+        """The number of bytes sent to each peer that has not failed."""
         self.staged: set[NodeId] = set()
         self.problems: list[str] = []
         self.broken = False
@@ -46,21 +46,21 @@ class _Relay:
         moved.set()
 
     async def until(self, claim: Callable[[], bool], stall_s: float | None = None) -> None:
-        """Raises ``TimeoutError`` if nothing moves for ``stall_s``."""
+        """Wait until ``claim`` returns true. Raises ``TimeoutError`` if there is no progress for ``stall_s``."""
         while not claim():
             async with asyncio.timeout(stall_s):
                 await self._moved.wait()
 
 
 class Relays:
-    """The uploads that arrive at one node."""
+    """Relays the uploads that arrive at this node to the other voters."""
 
     def __init__(self, context: Context) -> None:
         self._context = context
         self._relays: dict[str, _Relay] = {}
 
     def obstacle(self, register: Register) -> str:
-        """Why no quorum can take a file now, or empty."""
+        """Return why no quorum can store a file now, or "" if one can."""
         peers, voters = self._context.peers, set(register.voters.nodes)
         quorum = self._context.quorum(register.repository, register.voters)
         if (alive := len(voters - peers.suspected)) >= quorum:
@@ -107,7 +107,7 @@ class Relays:
                 await relay.until(lambda: len(relay.staged) == len(relay.sent))
 
     async def _enough(self, relay: _Relay, holds: Callable[[NodeId], bool]) -> None:
-        """Waits until it holds for enough peers. Raises ``NoQuorum``."""
+        """Wait until ``holds`` is true for enough peers. Raises ``NoQuorum``."""
         stall_s = self._context.config.stage_stall_timeout_s + SYNC_BYTES / CHECKED_BYTES_PER_S
         needed = relay.quorum - relay.own
         try:
@@ -132,7 +132,7 @@ class Relays:
         relay.move()
 
     async def serve(self, peer: NodeId, question: DownloadFile) -> AsyncGenerator[bytes, None] | None:
-        """For a peer: the bytes of an upload as they come, else those of this node's copy. ``None``: there is neither."""
+        """Stream an upload to a peer as it arrives, or else this node's copy. Return ``None`` if there is neither."""
         relay = self._relays.get(question.upload)
         if relay is None or relay.file != question.file:
             return await self._context.files.own(question.file, question.offset)
@@ -140,7 +140,7 @@ class Relays:
 
 
 async def _following(relay: _Relay, peer: NodeId, at: int) -> AsyncGenerator[bytes, None]:
-    """It ends early if the upload does: the peer knows the size."""
+    """Stream an upload from offset ``at``. If the upload fails, the stream is truncated, which the peer detects by its size."""
     while at < relay.file.size_bytes:
         await relay.until(lambda: relay.broken or relay.arriving.size_bytes > at)  # noqa: B023
         if relay.broken or not (piece := await relay.arriving.read(at)):

@@ -1,15 +1,15 @@
-"""Replay at start (V6): sweeps unused files, then makes the disk agree with the journal, durably.
+"""Replay at startup: removes unused files, then durably brings the disk in line with the journal (V6).
 
 The journal is the truth; the refs on disk are its materialised view. Changes that were applied but not synced when the process
 ended are written again. So are torn packs of a change in doubt (F4). The code is the same after a SIGKILL and
 after a power cut.
 
-Only repositories that are unsynced or in doubt were being written, so the start looks at no others. The scrub does
-(``maintenance/leftovers.py``). The exception is a node that has lost its journal: it looks at every folder.
+Only repositories that are unsynced or in doubt were being written, so startup examines no others; the scrub does that
+(``maintenance/leftovers.py``). The exception is a node that has lost its journal, which examines every folder.
 
-A change whose objects are nowhere on this disk does not prevent the start. A node that crashed while it learned history from
+A change whose objects are nowhere on this disk does not prevent startup. A node that crashed while it fetched history from
 before a deletion has such changes, and does not need their objects. The repository stays unapplied, and serves no linearizable
-read, until its packs are downloaded, or until a deletion that it learns of makes them unnecessary (``applier.py``).
+read, until its packs are downloaded, or until the node learns of a deletion that makes them unnecessary (``applier.py``).
 
 Nor does a damaged row of the journal, or a folder where a file should be. The scrub repairs damage once the node has started.
 Until then that repository is set aside, durably, and nothing that may belong to it is swept.
@@ -36,12 +36,12 @@ log = structlog.get_logger()
 
 
 async def replay(config: Config, journal: Journal, store: ObjectStore) -> None:
-    """Runs under the data directory's lock, before anything is served. Raises ``StorageError``."""
+    """Replay the journal. Runs under the data directory's lock, before anything is served. Raises ``StorageError``."""
     unsynced, in_doubt = await journal.unsynced(), await journal.in_doubt()
     lost = journal.epochs.member_record.state is MemberState.REJOINING and not journal.epochs.unrestored
     swept = await _sweep_all(config, journal, store) if lost else Counter[str]()
     for repository in dict.fromkeys((*dict(unsynced), *in_doubt)):
-        with suppress(JournalDamaged, WrongKind, PermissionDenied):  # met again below, and reported there
+        with suppress(JournalDamaged, WrongKind, PermissionDenied):  # these recur below, and are reported there
             swept.update(await _sweep_one(store, await journal.load(repository, config.voters)))
     swept.update(await store.cleanup.remove_leftovers(await _packs_in_use(journal)))
     for repository, synced in unsynced:
@@ -54,7 +54,7 @@ async def replay(config: Config, journal: Journal, store: ObjectStore) -> None:
 
 
 def orphaned(name: str, register: Register) -> bool:
-    """Whether the folder ``name`` is not that of ``register``: it was never created, deleted, or has other capitals now."""
+    """Whether the folder ``name`` is unused, because its repository was never created, is deleted, or has a different case."""
     return not register.exists or register.name != name
 
 
@@ -69,7 +69,7 @@ async def _aside_if_damaged(journal: Journal, repository: RepoId) -> AsyncIterat
     except JournalDamaged as error:
         log.error("not replayed, the journal is damaged", repository=repository, error=str(error))
         await set_aside(journal, repository, error)
-    except PermissionDenied as error:  # the scrub takes it back once it can be written
+    except PermissionDenied as error:  # the scrub returns the replica to service once it is writable
         log.error("not replayed, permission denied", repository=repository, error=str(error))
         await set_aside(journal, repository, error)
     except WrongKind as error:
@@ -78,7 +78,7 @@ async def _aside_if_damaged(journal: Journal, repository: RepoId) -> AsyncIterat
 
 
 async def _rewrite_early_packs(config: Config, journal: Journal, store: ObjectStore, repository: RepoId) -> None:
-    """F4: the change in doubt may have been decided, and its packs placed for git. No sync has covered them."""
+    """Rewrite torn packs of the change in doubt. It may have been decided, and its packs placed for git but not synced (F4)."""
     loaded = await journal.load(repository, config.voters)
     if (change := loaded.record.in_doubt) is not None and loaded.register.exists:
         small = [(pack, inline) for pack in change.packs if (inline := await journal.inline_pack(pack)) is not None]
@@ -92,7 +92,7 @@ async def set_aside(journal: Journal, repository: RepoId, error: Exception | str
 
 
 async def _sweep_one(store: ObjectStore, loaded: Loaded) -> Counter[str]:
-    """A deletion that was not synced may have left folders under other capitals, beside the one that replay finds."""
+    """Remove one repository's leftovers. An unsynced deletion may have left folders whose names differ only in case."""
     register, swept = loaded.register, Counter[str]()
     if register.deleted_at_version > loaded.synced:
         for name in await store.cleanup.namesakes(register.repository):
@@ -105,7 +105,7 @@ async def _sweep_one(store: ObjectStore, loaded: Loaded) -> Counter[str]:
 
 
 async def _sweep_all(config: Config, journal: Journal, store: ObjectStore) -> Counter[str]:
-    """After the loss of a journal, files that no row names may be all that is left, if an operator accepts a loss (R4)."""
+    """Tidy all folders after a journal loss. Keep unknown ones aside: if a loss is accepted, they may be the last copy (R4)."""
     swept = Counter[str]()
     async with aclosing(store.cleanup.folders()) as names:
         async for name in names:
@@ -123,7 +123,7 @@ async def _sweep_all(config: Config, journal: Journal, store: ObjectStore) -> Co
 
 
 async def _packs_in_use(journal: Journal) -> set[str] | None:
-    """``None`` if the journal is damaged: then the whole stage is kept until the next start."""
+    """Return the packs in use, or ``None`` if the journal is damaged. The whole stage is then kept until the next start."""
     try:
         return await journal.packs_in_use()
     except JournalDamaged as error:

@@ -1,4 +1,4 @@
-"""What metrics and the log learn of transactions and votes. The id of a transaction is the same in the logs of all nodes."""
+"""Metrics and log lines for transactions and votes. A transaction has the same ID in the logs of all nodes."""
 
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Mapping
@@ -28,25 +28,25 @@ log = structlog.get_logger()
 
 
 class Report:
-    """One node's counts. With ``debug`` it also logs what went well."""
+    """Counts this node's transactions, votes and maintenance. With ``debug``, it also logs successes."""
 
     def __init__(self, *, debug: bool = False) -> None:
         self.outcomes: Counter[str] = Counter()
         self.seconds = Histogram()
         self.phase_seconds: defaultdict[str, Histogram] = defaultdict(Histogram)
         self.asked: Counter[str] = Counter()
-        """Prepares, by peer."""
+        """The number of prepares sent to each peer."""
         self.votes: Counter[tuple[str, str]] = Counter()
         self.vote_seconds: defaultdict[str, Histogram] = defaultdict(Histogram)
         self.joins = self.sweeps = self.packs_replaced = self.bytes_saved = self.packs_deleted = 0
-        """Since the start. All but the last count what any node did and this one has applied."""
+        """Totals since startup. All but ``packs_deleted`` count the changes that this node has applied, from any node."""
         self.history_bytes_saved = 0
         self._packing: list[str] = []
         self._debug = debug
         self._throttle = Throttle("voted")
 
     def ended(self, repository: str, outcome: Outcome, phases_ms: Mapping[str, float]) -> None:
-        """A client gets this outcome. If that is bad news, the line ``request`` says so."""
+        """Count the outcome that a client receives. A failure is logged separately, in the ``request`` line."""
         self.outcomes[outcome.kind.value] += 1
         submitted_ms = 0.0
         for phase, ms in phases_ms.items():
@@ -68,7 +68,7 @@ class Report:
 
     @contextmanager
     def packing(self, repository: str, *, sweeps: bool) -> Iterator[None]:
-        """This node makes or checks a pack that replaces others."""
+        """Record, within the context, that this node is building or checking a replacement pack."""
         self._packing.append(work := f"{repository} is being swept" if sweeps else f"packs of {repository} are being joined")
         try:
             yield
@@ -77,7 +77,7 @@ class Report:
 
     @property
     def maintenance(self) -> str:
-        """For /health, in one line; empty if there was none."""
+        """A one-line summary of maintenance for /health, or "" if there was none."""
         counts = (self.joins, "join"), (self.sweeps, "sweep")
         done = " and ".join(f"{count:,} {what}{'s' * (count > 1)}" for count, what in counts if count)
         old = f"old packs are deleted after replaced_packs_keep_s (10 minutes): {self.packs_deleted:,} so far"
@@ -87,12 +87,12 @@ class Report:
         return "; ".join(filter(None, (*dict.fromkeys(self._packing), packs, history)))
 
     def heard(self, peer: str, reply: Vote | Refused, after_ms: float) -> None:
-        """A peer's first reply to a prepare."""
+        """Count a peer's first reply to a prepare."""
         self.votes[peer, _VOTES[reply.kind] if isinstance(reply, Vote) else "no"] += 1
         self.vote_seconds[peer].add(after_ms / 1000)
 
     def voted(self, peer: str, prepare: Prepare, vote: Vote | Refused) -> None:
-        """This node answers a peer's prepare."""
+        """Log this node's reply to a peer's prepare."""
         word = _VOTES[vote.kind] if isinstance(vote, Vote) else "no"
         if self._debug or word != "yes":
             for request in prepare.change.requests:

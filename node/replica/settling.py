@@ -1,12 +1,12 @@
-"""Tells what became of a transaction from its base alone, on any node and without any record of it (C6).
+"""Determines a transaction's outcome from its base alone, on any node and without any record of it (C6).
 
-A client that got ``unknown`` has the id of the last try, and the base on which that try was proposed. It is never tried again.
-So the change after that base has the id (committed), or is another one (aborted).
+A client that got ``unknown`` has the ID of the last try, and the base on which that try was proposed. The request is never
+retried, so the change after that base either contains the ID (committed) or does not (aborted).
 
-If the base is still the last version, history says nothing yet: the change may survive on one voter (C3). This node then has
-its coordinator propose "no change" there. That leaves the version as it is, so an earlier "no change" proves nothing: the
-transaction may have been proposed after it. Only one counts that this node proposed after the question came. A majority had
-promised the transaction's round before, so a blocking set accepts that one only at a higher ballot.
+If the base is still the last version, history proves nothing yet: the change may survive on one voter (C3). This node then has
+its coordinator propose "no change" on that base. That leaves the version unchanged, so an earlier one proves nothing: the
+transaction may have been proposed after it. Only one that this node proposed after the query arrived counts. A majority had
+already promised the transaction's round by then, so a blocking set can accept that proposal only at a higher ballot.
 """
 
 import asyncio
@@ -26,15 +26,15 @@ from node.replica.reads import Reader, refuse_if_set_aside
 from node.replica.transactions import first_try
 
 SETTLE_EVERY_S = 0.5
-"""Questions make this node propose "no change" for one repository at most so often: it costs each voter an fsync."""
+"""The minimum interval between "no change" proposals that queries cause in one repository. Each costs every voter an fsync."""
 REPOSITORIES_MAX = 4096
 PAUSE_S = 0.1
-"""Between two checks at the voters."""
+"""The pause between two queries of the voters."""
 
 
 @dataclass(frozen=True, slots=True)
 class Fate:
-    """An outcome, and how it is known; for ``unknown``, why it is not."""
+    """An outcome and the evidence for it, or for ``unknown``, why it cannot be determined."""
 
     kind: OutcomeKind
     reason: str
@@ -42,7 +42,7 @@ class Fate:
 
 
 class Settling:
-    """Answers the questions that come to one node."""
+    """Answers the queries about transaction outcomes that reach this node."""
 
     def __init__(self, context: Context) -> None:
         self._context = context
@@ -50,10 +50,10 @@ class Settling:
         self._settled_at: BoundedDict[RepoId, float] = BoundedDict(REPOSITORIES_MAX)
 
     async def fate(self, replica: ReplicaHost, txn: TxnId, base: int, *, may_settle: bool) -> Fate:
-        """Takes ``read_timeout_s`` at most. Without ``may_settle`` it only reads.
+        """Determine the outcome of ``txn`` within ``read_timeout_s``. Without ``may_settle``, nothing is proposed.
 
         Raises:
-            VersionNotReached: a majority does not know that base, so no node has named it.
+            VersionNotReached: a majority does not know that base, so no node can have reported it.
         """
         replica.readers += 1
         try:
@@ -87,7 +87,7 @@ class Settling:
         return await self._from_history(replica, txn, base)
 
     def _blocked(self, voters: VoterSet, answers: Mapping[NodeId, Status], base: int, above: Ballot) -> Ballot | None:
-        """The ballot at which a blocking set has accepted this node's "no change" on that base, if it is a new one."""
+        """Return the ballot at which a blocking set accepted this node's "no change" on ``base``, if higher than ``above``."""
         me = self._context.config.me
         own = answers.get(me)
         if own is None or own.accepted_change or own.accepted_base.version != base:

@@ -1,6 +1,6 @@
-"""K9: takes a snapshot from a peer, objects first, where history is the longer way or its packs are gone.
+"""Fetches a snapshot from a peer, objects first, when fetching history would cost more or its packs are gone (K9).
 
-Packs may be replaced meanwhile. The next try then gets the newer list, and finds on the stage what it has downloaded.
+Packs may be replaced meanwhile. The next attempt then gets the newer list, and reuses the packs that are already staged.
 """
 
 import asyncio
@@ -29,7 +29,7 @@ log = structlog.get_logger()
 
 
 class NoSnapshot(NodeError):
-    """No reachable peer could provide one."""
+    """No reachable peer could provide a snapshot."""
 
 
 async def staged_snapshot(
@@ -41,7 +41,7 @@ async def staged_snapshot(
     *,
     lossy: bool = False,
 ) -> Snapshot:
-    """A proved snapshot beyond ``here``, whose packs are staged. ``lossy`` is as in ``catch_up.staged_history``.
+    """Fetch and verify a snapshot newer than ``here``, and stage its packs. For ``lossy``, see ``catch_up.staged_history``.
 
     Raises:
         NoSnapshot, StorageError, Busy
@@ -62,7 +62,7 @@ async def staged_snapshot(
 
 
 async def snapshot_pages(context: Context, here: Register, holder: NodeId) -> list[SnapshotPage]:
-    """As the holder gives them: nothing is proved. Raises ``NoSnapshot``, ``TransportError``."""
+    """Fetch a snapshot's pages from ``holder``, without verifying them. Raises ``NoSnapshot`` or ``TransportError``."""
     pages: list[SnapshotPage] = []
     question = SnapshotWanted(here.repository, here.position.version)
     while len(pages) < PAGES_MAX:
@@ -108,5 +108,5 @@ async def _stage(
         raise
     if problem:
         log.error("rejoined without objects", repository=here.repository, version=needs.position.version, error=problem)
-        for pack in await context.store.missing(needs):  # the first that no node has must not cost the others
+        for pack in await context.store.missing(needs):  # one by one, so that an unavailable pack does not block the rest
             await packs.stage((pack,), holders)

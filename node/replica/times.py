@@ -1,6 +1,6 @@
-"""Where the time of a transaction goes: its phases on this node, and each voter's part of one ballot.
+"""Transaction timings: the phases on this node, and each voter's response time for one ballot.
 
-Every figure is a duration on one clock, so clocks need not agree. They are told to people; the protocol never reads them.
+Every figure is a duration on one clock, so clocks need not agree. The figures are for display; the protocol never reads them.
 """
 
 from collections.abc import Iterable, Mapping
@@ -12,13 +12,13 @@ from node.protocol.messages import Refused, Vote, VoteKind
 from node.protocol.outcome import VoterReport
 
 PHASES = ("judge", "stage", "queue", "prepare", "decide", "answer", "abort")
-"""In their order. ``docs/troubleshooting.md`` says what each one is."""
+"""The phases of a transaction, in order. ``docs/troubleshooting.md`` explains each one."""
 
 _WORDS = {VoteKind.YES: "yes", VoteKind.NO: "refused"}
 
 
 class Stopwatch:
-    """The phases of one request. It is always in exactly one, so they add up to its whole time."""
+    """Times the phases of one request. The request is always in exactly one phase, so they add up to its total time."""
 
     __slots__ = ("phase", "phases_ms", "since")
 
@@ -26,10 +26,10 @@ class Stopwatch:
         self.phase = phase
         self.since = now
         self.phases_ms: dict[str, float] = {}
-        """Of the phases that have ended. A phase that comes again, in a later try, is added up."""
+        """The durations of the phases that have ended. If a retry repeats a phase, the durations are added."""
 
     def enter(self, phase: str, now: float) -> None:
-        """The current phase ends, and ``phase`` begins."""
+        """End the current phase, and begin ``phase``."""
         self.phases_ms[self.phase] = round(self.phases_ms.get(self.phase, 0.0) + (now - self.since) * 1000, 3)
         self.phase, self.since = phase, now
 
@@ -39,9 +39,9 @@ class BallotTimes:
     """One change that this node has proposed, and when each voter answered."""
 
     watches: list[Stopwatch]
-    """Of the requests in it."""
+    """The stopwatches of the change's requests."""
     asked_at: float
-    """When this node was asked; once it has accepted the change, when its peers were first asked."""
+    """When this node began to accept the change; once it has, when the prepare was first sent to the peers."""
     open: bool = True
     """Whether votes still count: the change is neither decided nor given up."""
     heard: dict[NodeId, VoterReport] = field(default_factory=dict)
@@ -49,13 +49,13 @@ class BallotTimes:
     """Records that ended as committed while a live voter had not answered. Its vote is added when it comes."""
 
     def accepted(self, me: NodeId, disk_s: float, now: float) -> None:
-        """This node has written the change, and sends it now."""
+        """Record that this node has written the change, and is about to send it."""
         held_ms = round((now - self.asked_at) * 1000, 3)
         self.heard[me] = VoterReport(me, "yes", "", held_ms, held_ms, round(disk_s * 1000, 3))
         self.asked_at = now
 
     def hear(self, peer: NodeId, reply: Vote | Refused, now: float) -> VoterReport | None:
-        """A peer's part. ``None`` if it has answered before: a prepare that is sent again is answered again."""
+        """Record and return a peer's report. Return ``None`` for a repeated reply, which a resent prepare causes."""
         if peer in self.heard:
             return None
         after_ms = round((now - self.asked_at) * 1000, 3)
@@ -67,7 +67,7 @@ class BallotTimes:
         return report
 
     def close(self, phase: str, now: float) -> None:
-        """The counting is over, and ``phase`` begins for its requests."""
+        """End the vote count, and begin ``phase`` for the change's requests."""
         if self.open:
             self.open = False
             for watch in self.watches:
@@ -75,8 +75,8 @@ class BallotTimes:
 
 
 def with_times(counted: Iterable[VoterReport], heard: Mapping[NodeId, VoterReport]) -> tuple[VoterReport, ...]:
-    """The coordinator's reports, each with the times of its vote. The coordinator ignores a vote that comes too late, but
-    people want to know of it."""
+    """Add each vote's times to the coordinator's reports. Late votes are included, because users want to see them although
+    the coordinator ignores them."""
     reports = []
     for report in counted:
         timed = heard.get(report.node)

@@ -24,7 +24,7 @@ from node.replica.times import BallotTimes, Stopwatch, with_times
 
 RUNNING_MAX = 100_000
 BALLOTS_MAX = 1024
-"""The latest ballots of this node whose votes are timed."""
+"""The number of this node's most recent ballots whose votes are timed."""
 ANSWERED_MAX = 200
 
 _MAINTENANCE = frozenset(kind.value for kind in MAINTENANCE)
@@ -37,9 +37,9 @@ class _Running:
     record: TransactionRecord
     watch: Stopwatch
     times: BallotTimes | None = None
-    """Of the last ballot that had it."""
+    """The times of the last ballot that included the transaction."""
     last_try: tuple[TxnId, int] | None = None
-    """Its id in that ballot, and the version of its base."""
+    """The transaction's ID in that ballot, and the version of its base."""
     delegated: bool = False
 
 
@@ -48,17 +48,17 @@ class Transactions:
 
     def __init__(self, journal: Journal, clock: Clock, report: Report) -> None:
         self.on_end: Callable[[TransactionRecord], None] | None = None
-        """Gets each record when its client is answered."""
+        """A callback that receives each record when its client is answered."""
         self.taken: deque[tuple[TxnId, int, Mapping[str, float]]] = deque(maxlen=ANSWERED_MAX)
-        """For the page, the last committed ones: id, when it was submitted, phases."""
+        """The ID, submission time and phase durations of the latest committed transactions, for the status page."""
         self.refused: deque[tuple[TxnId, RepoId]] = deque(maxlen=ANSWERED_MAX)
-        """The last ones with another outcome."""
+        """The latest transactions with any other outcome."""
         self._report = report
         self._journal = journal
         self._clock = clock
         self._running: dict[TxnId, _Running] = {}
         self._ballots: BoundedDict[tuple[RepoId, int, int], BallotTimes] = BoundedDict(BALLOTS_MAX)
-        """By repository, round and attempt."""
+        """The times of recent ballots, keyed by repository, round and attempt."""
 
     @property
     def clients_wait(self) -> bool:
@@ -73,19 +73,19 @@ class Transactions:
     # ------------------------------------------------------------ while it runs, in this order
 
     def begin(self, repository: RepoId, kind: ChangeKind, request: Request, watch: Stopwatch | None = None) -> None:
-        """A client's request is about to be submitted. ``watch`` has its phases so far."""
+        """Start recording a client's request that is about to be submitted. ``watch`` has its phases so far."""
         record = _record(repository, kind, request)
         self._journal.keep_transaction(record)
         if len(self._running) < RUNNING_MAX:
             self._running[request.txn] = _Running(record, watch or Stopwatch("queue", self._clock.now()))
 
     def delegated(self, txn: TxnId) -> None:
-        """P15: a voter takes it over, and counts it in its metrics."""
+        """Record that a voter takes over the transaction, and will count it in its own metrics (P15)."""
         if (running := self._running.get(txn)) is not None:
             running.delegated, running.times = True, None
 
     def proposed(self, op: AcceptOp) -> None:
-        """This node begins to write its own proposal. "No change" gives up the attempt before it."""
+        """Record that this node starts writing its own proposal. A "no change" proposal abandons the previous attempt."""
         ballot, now = op.ballot, self._clock.now()
         if op.change is None:
             if (given_up := self._ballots.get((op.repository, ballot.round, ballot.attempt - 1))) is not None:
@@ -99,13 +99,13 @@ class Transactions:
                 times.watches.append(running.watch)
 
     def accepted(self, op: AcceptOp, disk_s: float) -> None:
-        """This node has written its own proposal."""
+        """Record that this node has written its own proposal."""
         if (times := self._ballots.get((op.repository, op.ballot.round, op.ballot.attempt))) is not None:
             times.accepted(op.ballot.node, disk_s, self._clock.now())
 
     def heard(self, peer: NodeId, reply: Vote | Refused) -> VoterReport | None:
-        """Every reply to a prepare passes here, also after the decision and after the end of its transactions. Returns the
-        peer's part; ``None`` for a repeated reply, and for one to a claim or an abort."""
+        """Record a reply to a prepare, even after the decision or the end of its transactions. Return the peer's report, or
+        ``None`` for a repeated reply or a reply to a claim or an abort."""
         times = self._ballots.get((reply.repository, reply.ballot.round, reply.ballot.attempt))
         if times is None or (report := times.hear(peer, reply, self._clock.now())) is None:
             return None
@@ -115,26 +115,26 @@ class Transactions:
         return report
 
     def decided(self, repository: RepoId, ballot: Ballot) -> None:
-        """This node has counted a quorum."""
+        """Record that this node has counted a quorum."""
         if (times := self._ballots.get((repository, ballot.round, ballot.attempt))) is not None:
             times.close("decide", self._clock.now())
 
     def committed(self, requests: Iterable[Request]) -> None:
-        """Only the answer is left, whoever decided them."""
+        """Move committed requests to the ``answer`` phase, whichever node decided them."""
         if self._running:
             for request in requests:
                 if (running := self._running.get(first_try(request.txn))) is not None:
                     running.watch.enter("answer", self._clock.now())
 
     def last_try(self, submitted: TxnId) -> tuple[TxnId, int | None] | None:
-        """The id under which it was last proposed, and the version of that base; earlier tries are certainly aborted (C6). No
-        version: it was never proposed. ``None``: it is not running, or another node proposes it."""
+        """Return the ID and base version of the last proposal; earlier tries are certainly aborted (C6). The version is
+        ``None`` if it was never proposed. Return ``None`` if the transaction is not running, or is delegated."""
         running = self._running.get(submitted)
         return (running.last_try or (submitted, None)) if running and not running.delegated else None
 
     def end(self, submitted: TxnId, outcome: Outcome) -> TransactionRecord | None:
-        """The client gets ``outcome``: every record ends here, once. ``None`` if the transaction is not running any more: then
-        call ``end_again``."""
+        """Finish the record with the outcome that the client receives. Every record ends here, once. Return ``None`` if the
+        transaction is no longer running; the caller must then call ``end_again``."""
         running = self._running.pop(submitted, None)
         if running is None:
             return None
@@ -144,7 +144,7 @@ class Transactions:
         if times and len(times.heard) < outcome.voters and _awaits_a_vote(record):
             times.incomplete.append(record)
         if record.kind in _MAINTENANCE or (running.delegated and outcome.votes):
-            return record  # no client's write, or another node reports it
+            return record  # it is not a client's write, or another node reports it
         self._report.ended(record.repository, outcome, running.watch.phases_ms)
         if outcome.kind is OutcomeKind.COMMITTED:
             self.taken.append((record.txn, record.submitted_at_ms, record.phases_ms))
@@ -157,14 +157,14 @@ class Transactions:
     # ------------------------------------------------------------ afterwards
 
     async def end_again(self, submitted: TxnId, outcome: Outcome) -> None:
-        """The client got ``unknown``, and now the outcome is settled."""
+        """Record the settled outcome of a transaction whose client got ``unknown``."""
         if (record := await self._journal.transaction(submitted)) is not None:
             self._end(record, record.phases_ms, {v.node: v for v in record.votes if v.after_ms is not None}, outcome)
 
     def _end(
         self, record: TransactionRecord, phases_ms: Mapping[str, float], heard: Mapping[NodeId, VoterReport], outcome: Outcome
     ) -> TransactionRecord:
-        """Returns the record under the id that the client is told."""
+        """Store the finished record, and return it under the ID that the client receives."""
         submitted = record.txn
         was_unknown = record.outcome is OutcomeKind.UNKNOWN
         told = record = replace(
@@ -211,7 +211,7 @@ class Transactions:
                 self._keep(replace(told, txn=submitted, retry_of=None, reason=reason))
 
     def _keep(self, record: TransactionRecord) -> None:
-        """For people only: the client has its outcome, even if the disk refuses this."""
+        """Store a record, on a best-effort basis: it is only informational, and the client has its outcome regardless."""
         try:
             self._journal.keep_transaction(record)
         except StorageError as error:
@@ -249,12 +249,12 @@ def _record(repository: RepoId, kind: ChangeKind, request: Request) -> Transacti
 
 
 def first_try(txn: TxnId) -> TxnId:
-    """``20261123-ab12.3`` was tried again from ``20261123-ab12`` (docs/rules.md, C6)."""
+    """Return the original ID of a retry, such as ``20261123-ab12`` for ``20261123-ab12.3`` (docs/rules.md, C6)."""
     return TxnId(txn.partition(".")[0])
 
 
 def from_history(txn: TxnId, repository: RepoId, entry: HistoryEntry) -> TransactionRecord:
-    """The record of a committed transaction that any node can give."""
+    """Build a committed transaction's record from its history entry, which any node can do."""
     request = next(request for request in entry.change.requests if request.txn == txn)
     certificate = entry.certificate
     return TransactionRecord(

@@ -1,4 +1,4 @@
-"""What the parts of a node share about moving repositories: the copies that are arriving, their rate limit, and progress."""
+"""Shared state for moving repositories: the copies that are arriving at this node, their rate limit, and progress."""
 
 import asyncio
 from collections.abc import AsyncGenerator, Callable
@@ -14,7 +14,7 @@ from node.protocol.register import Register
 
 REMEMBERED_MAX = 16_384
 PAUSE_S_MIN = 0.01
-"""Shorter pauses are saved up, because timers are not that precise."""
+"""Shorter pauses are accumulated, because timers are not that precise."""
 
 
 @dataclass(slots=True)
@@ -27,22 +27,22 @@ class Incoming:
 
 
 class Transfers:
-    """Of one node."""
+    """Tracks and throttles the repository copies that this node receives."""
 
     def __init__(self, bytes_per_s: float, clock: Clock) -> None:
         self.incoming: dict[RepoId, Incoming] = {}
         self.needed_at = BoundedDict[RepoId, float](REMEMBERED_MAX)
         """When a copy last took part in a handover. It is not deleted right after that."""
         self.unfilled = BoundedDict[RepoId, None](REMEMBERED_MAX)
-        """Repositories whose skipped history no node gave at the last try."""
+        """Repositories whose skipped history no node supplied at the last attempt."""
         self.progress = Progress()
         self.followed_regions: frozenset[str] = frozenset()
-        """The homes of this node's read replicas."""
+        """The home regions of this node's read replicas."""
         self.changed = asyncio.Event()
         """Set when ``progress`` may be outdated."""
         self.clients_wait: Callable[[], bool] = lambda: False
         self.handovers = self.received_bytes = 0
-        """Since the start."""
+        """Totals since startup."""
         self._bytes_per_s = bytes_per_s
         self._clock = clock
         self._free_at = 0.0
@@ -54,7 +54,7 @@ class Transfers:
         return next((each for each in self.incoming.values() if file.sha256 in each.register().files), None)
 
     async def throttled(self, incoming: Incoming, chunks: AsyncGenerator[bytes, None]) -> AsyncGenerator[bytes, None]:
-        """All incoming copies share one rate, which is halved while clients wait."""
+        """Yield the chunks at the rate limit that all incoming copies share. The rate is halved while clients are writing."""
         async with aclosing(chunks):
             async for chunk in chunks:
                 incoming.received_bytes += len(chunk)

@@ -1,6 +1,6 @@
 """The clients that wait at this node for the outcome of a request to one repository.
 
-``protocol/clients.py`` decides what each of them is told. Here they wait for it. A client that hears "committed" can read its
+``protocol/clients.py`` decides each client's outcome, and this module delivers it. A client that gets "committed" can read its
 change on this node, unless the disk is slow.
 """
 
@@ -17,7 +17,7 @@ from node.replica.context import Context
 
 
 class WaitingClients:
-    """One replica's clients."""
+    """Delivers outcomes to the clients that are waiting on one replica."""
 
     def __init__(self, context: Context, applier: Applier, tasks: Tasks) -> None:
         self._context = context
@@ -40,12 +40,12 @@ class WaitingClients:
         return self._waiting[txn][0] if txn in self._waiting else None
 
     def forget(self, txn: TxnId) -> None:
-        """Nothing was submitted."""
+        """Drop the waiter of a request that was not submitted after all."""
         self._waiting.pop(txn, None)
 
     def tell(self, txn: TxnId, outcome: Outcome) -> None:
-        """Reads have a committed change before its client gets the answer. The wait for that is limited, because a disk in
-        trouble must not delay a decision."""
+        """Answer a client, once its committed change is visible to reads. The wait for that is limited, because a failing
+        disk must not delay a decision."""
         if outcome.position is not None and self._applier.applied < outcome.position.version:
             self._tasks.spawn(self._tell_later(txn, outcome, outcome.position.version))
         else:
@@ -65,7 +65,7 @@ class WaitingClients:
             self._tasks.spawn(self._context.transactions.end_again(txn, outcome))
 
     async def give_up(self, reason: str, voters: VoterSet) -> None:
-        """The machine may have lost the answers for those who wait now. When none can come any more, they get ``unknown``."""
+        """Answer the current waiters with ``unknown`` once their deadlines have passed. The machine may have lost them."""
         txns, config = list(self._waiting), self._context.config
         await asyncio.sleep(config.prepare_timeout_s + config.abort_timeout_s)
         for txn in txns:
@@ -80,8 +80,8 @@ class WaitingClients:
                 answer.set_result(outcome)
 
     def _with_base(self, submitted: TxnId, outcome: Outcome) -> Outcome:
-        """With these two, any node can tell the outcome (``settling.py``). A request is never proposed again after an
-        ``unknown``. So one that was never proposed is in no change, and any base tells that."""
+        """Add the last try's ID and base, from which any node can determine the outcome (``settling.py``). A request is never
+        proposed after an ``unknown``, so one that was never proposed is in no change, and any base shows that."""
         if (last_try := self._context.transactions.last_try(submitted)) is None:
             return outcome
         (txn, version), applied = last_try, self._applier.register

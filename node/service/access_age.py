@@ -1,7 +1,7 @@
-"""How old this node's copy of the access rights is, and whether it may still decide by it.
+"""How old this node's copy of the access rights is, and whether it may still be used to authorize requests.
 
 A region that must work while it is cut off has a long ``access_max_age_s``. Machines sleep and restart within that time, so a
-long age counts by two clocks (B2), and is kept on disk.
+long age is measured by two clocks (B2), and is stored on disk.
 """
 
 from node.config import LONG_ACCESS_AGE_S
@@ -11,11 +11,11 @@ from node.replica.context import Context
 
 
 class AccessAge:
-    """Of one node."""
+    """Tracks when a majority last confirmed this node's copy of the access rights."""
 
     def __init__(self, context: Context, file: StampFile | None) -> None:
         self.confirmed_at = float("-inf")
-        """By the event loop's clock."""
+        """The time of the last confirmation, by the event loop's clock."""
         self._context = context
         self._max_s = context.config.access_max_age_s
         self._long = self._max_s > LONG_ACCESS_AGE_S
@@ -30,7 +30,7 @@ class AccessAge:
         return clock.now() - self.confirmed_at <= self._max_s
 
     async def renew(self, asked_at: Instant, version: int) -> None:
-        """A majority that was asked at that moment has confirmed this version."""
+        """Record that a majority, queried at ``asked_at``, has confirmed ``version``."""
         clock = self._context.clock
         self._confirmation.renew(asked_at)
         self.confirmed_at = clock.now() - (clock.instant().boot_s - asked_at.boot_s)
@@ -38,12 +38,12 @@ class AccessAge:
             await self._file.save(Stamp(version, asked_at.wall_s))
 
     async def stored(self) -> Stamp | None:
-        """What an earlier process has saved, unless this one has had a confirmation of its own."""
+        """Return the stamp that an earlier process saved, unless this process already has a confirmation of its own."""
         return await self._file.load() if self._file and self._confirmation.asked_at is None else None
 
     def resume(self, stamp: Stamp) -> None:
-        """The node has the stamp's version. Only wall clocks outlast a restart, so those of its peers count too, and a stamp
-        from the future counts as too old."""
+        """Resume from a stamp whose version this node has. Only wall clocks survive a restart, so the peers' clocks are
+        consulted too, and a stamp from the future counts as too old."""
         clock = self._context.clock
         now, median_s = clock.instant(), self._context.peers.heartbeats.wall_ms() / 1000
         if self._confirmation.asked_at is None and stamp.wall_s <= now.wall_s:

@@ -1,5 +1,5 @@
-"""Changes of accounts, groups, tokens and rights: written to ``gitquorum/access`` as a push is, with old values. So two people
-never overwrite each other: the change that loses the race is validated again, against the new records."""
+"""Edits of accounts, groups, tokens and rights. Each is written to ``gitquorum/access`` like a push, with old values, so two
+users never overwrite each other's edits: the one that loses the race is validated again, against the new records."""
 
 import asyncio
 import secrets
@@ -44,21 +44,21 @@ from node.service.read import Reads
 from node.service.write import Writes
 
 TRIES = 20
-"""Changes on one node take turns, so only those on other nodes can come in between."""
+"""Edits on one node are serialized, so only an edit on another node can cause a retry."""
 WAITING_MAX = 16
-"""How many changes of one client may wait on this node. A lockout queues behind them."""
+"""How many of one client's edits may wait on this node. An edit that locks the client out must queue behind them."""
 FORGET_S = 2.0
 """How long the answer to a deletion waits for the removal of the repository's record."""
 
 Patch = Mapping[str, object]
 Needed = Mapping[Name, Right]
-"""The rights that a change takes. Never empty."""
+"""The rights that an edit requires. It is never empty."""
 
 log = structlog.get_logger()
 
 
 class AccessEdits:
-    """Takes the changes that come to one node."""
+    """Authorizes, validates and writes the access edits that arrive at this node."""
 
     def __init__(
         self,
@@ -81,7 +81,7 @@ class AccessEdits:
         self._waiting: Counter[str] = Counter()
 
     async def edit(self, by: Credential, patch: Patch) -> Outcome | None:
-        """See ``ports.Service``."""
+        """Implements ``ports.Service``: applies a patch to the access records."""
 
         def wished(access: Snapshot, who: Who) -> Changed:
             self._judge_all(by, dict.fromkeys(names, right_for(access, by, patch)))  # the token may have been replaced since
@@ -107,7 +107,7 @@ class AccessEdits:
         return await self.change(by, needed, wished)
 
     async def create_token(self, by: Credential, wish: TokenRequest) -> NewToken:
-        """See ``ports.Service``."""
+        """Implements ``ports.Service``: creates or rotates a token."""
         secret, holder = new_secret(secrets.token_bytes(RANDOM_BYTES)), check_name(await self.present_name(by, wish.holder))
         made: list[Token] = []
 
@@ -129,19 +129,19 @@ class AccessEdits:
     async def create(
         self, name: RepositoryName, *, by: Credential, head: RefName | None, key: str | None, parent: str = ""
     ) -> Outcome:
-        """Until the lists are enabled. A new repository inherits nothing from an earlier one of its name."""
+        """Create a repository, before the lists are enabled. It inherits nothing from an earlier one of the same name."""
         await self._access.require(by, Right.ADMIN, name.owner_id)
         create = partial(self._writes.create, name, by=by, head=head, key=key, parent=parent)
         if self._access.open:
             return await create()
-        if not await self._writes.deleted_at(name):  # most names are new, and the coordinator checks that: no need to ask first
+        if not await self._writes.deleted_at(name):  # most names are new and the coordinator checks, so skip the majority read
             outcome = await create(after=0)
             if outcome.kind is not OutcomeKind.REJECTED or not await self._writes.deleted_at(name):
                 return outcome
         return await create(after=await self._forget(by, name))
 
     async def delete(self, name: RepositoryName, *, by: Credential, key: str | None) -> Outcome:
-        """Until the lists are enabled. Its tokens and grants go afterwards; if that fails, ``create`` removes them."""
+        """Delete a repository, before the lists are enabled, then its tokens and grants. ``create`` removes any that remain."""
         outcome = await self._writes.delete(name, by=by, key=key)
         if outcome.kind is OutcomeKind.COMMITTED and not self._access.open:
             try:
@@ -152,10 +152,10 @@ class AccessEdits:
         return outcome
 
     async def _forget(self, by: Credential, name: RepositoryName) -> int:
-        """Remove what was set for a repository that does not exist. The record is read before that is checked, and exactly that
-        one is removed: the slower of two creators must not take the faster one's settings away.
+        """Remove the settings of a repository that does not exist. The record is read before existence is checked, and only
+        that exact record is removed, so that the slower of two creators cannot remove the faster one's settings.
 
-        Returns the version of the last deletion, 0 if there was none: what was deleted later may have a record."""
+        Return the version of the last deletion, or 0. A repository that is deleted later may leave a record again."""
         for _ in range(TRIES):
             exists, deleted_at = await self._last_deletion(name)
             if exists or not deleted_at:
@@ -172,7 +172,7 @@ class AccessEdits:
         raise Busy("others keep changing what was set for an earlier repository of this name")
 
     async def _last_deletion(self, name: RepositoryName) -> tuple[bool, int]:
-        """(whether the repository exists; the version of its last deletion)"""
+        """Return whether the repository exists, and the version of its last deletion."""
         try:
             return True, (await self._reads.read(name, Consistency.LINEARIZABLE)).deleted_at_version
         except RepositoryAbsent as absent:
@@ -185,11 +185,11 @@ class AccessEdits:
             return False
         return True
 
-    # ------------------------------------------------------------ how
+    # ------------------------------------------------------------ writing
 
     async def change(self, by: Credential, needed: Needed, wished: Callable[[Snapshot, Who], Changed]) -> Outcome | None:
-        """Changes of one record take turns, and only clients that may change it get one, a few each. So a client cannot keep a
-        record busy to avoid being locked out."""
+        """Authorize and write an edit. Edits of one record are serialized, and only authorized clients may queue, a few edits
+        each, so a client cannot keep a record busy to avoid being locked out."""
         client = ""
         for name, right in sorted(needed.items()):
             client = client_of((await self._access.require(by, right, self._target(name))).name)
@@ -216,7 +216,7 @@ class AccessEdits:
                 return None
             lists = self._access.snapshot.lists
             guards = {tag: blob for name in changed for tag, blob in touched(lists, name).items()}
-            if new_keys(self._access.snapshot, changed):  # S3: of two additions at once, one is validated again
+            if new_keys(self._access.snapshot, changed):  # serialize key additions, so that a key has only one owner (S3)
                 guards[KEYS_TAG] = secrets.token_hex().encode()
             for name, record in changed.items():
                 if "/" in name and name.endswith("."):
@@ -231,7 +231,7 @@ class AccessEdits:
                 ):
                     if tag_of(name) not in old:
                         raise RepositoryAbsent(f"repository {name} does not exist")
-                    self._judge(by, check_name(name.partition("/")[0]))  # what a deleted one granted counts no more
+                    self._judge(by, check_name(name.partition("/")[0]))  # a deleted repository's grants no longer count
             outcome = await self._write(by, needed, changed, old, guards)
             if outcome.kind is not OutcomeKind.REJECTED:
                 return outcome
@@ -248,18 +248,18 @@ class AccessEdits:
         return await self._writer.write(self._judge_all(by, needed).name, admit, tags | guards, old)
 
     def _target(self, name: Name) -> Target:
-        """Records go by name, and decisions by id."""
+        """Resolve a record's name to the target of an access check. Records are keyed by name, but checks use IDs."""
         return self._access.snapshot.lists.resolve(RepositoryName.parse(name)) if "/" in name else name
 
     async def present_name(self, by: Credential, name: str) -> str:
-        """The record that a client means: a former name stands for the present one, for those who may know that."""
+        """Map a repository's former name to its current one, if the client may fetch it. Other names are returned as given."""
         if "/" not in name or name.endswith("*") or not self._access.snapshot.lists.enabled:
             return name
         found = await self._access.resolve(RepositoryName.parse(check_name(name)), by)
         return str(found).lower() if self._access.judge(by, Right.FETCH, found).answer is Ruling.ALLOWED else name
 
     def _judge_all(self, by: Credential, needed: Needed) -> Who:
-        """Whether all of them may be changed. Raises ``AccessRefused``."""
+        """Check every right in ``needed``, and return the client's identity. Raises ``AccessRefused``."""
         who, *_ = [self._judge(by, name, right) for name, right in needed.items()]
         return who
 

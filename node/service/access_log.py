@@ -14,9 +14,9 @@ from node.replica.registry import Registry
 from node.service.read import Reads
 
 UPDATES_PER_PAGE = 100
-"""A page ends after the change that reaches this: each record may have 48 KiB, and two of them are read for each update."""
+"""A page ends with the change that reaches this many updates. Each update reads two records of up to 48 KiB."""
 INLINE_BYTES_MAX = 256 * 1024
-"""More are decoded in a thread."""
+"""A page with more bytes of records than this is decoded in a thread."""
 
 
 class AccessLogReader:
@@ -26,7 +26,7 @@ class AccessLogReader:
         self._reads = reads
 
     async def page(self, since: int, limit: int, consistency: ReadConsistency, at_least: int = 0) -> AccessLogPage:
-        """See ``ports.Service``."""
+        """Implements ``ports.Service``: returns a page of the access changes after version ``since``."""
         try:
             register = await self._reads.read(REGISTER, consistency, at_least)
         except RepositoryAbsent:

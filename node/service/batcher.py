@@ -1,8 +1,7 @@
-"""The writes of a crowd are submitted in batches, so that they share journal transactions, envelopes and signatures on all
-nodes.
+"""Submits concurrent writes in batches, so that they share journal transactions, envelopes and signatures on all nodes.
 
-A write goes at once if the last batch has its outcomes: a lone push never waits. Otherwise it joins the next batch. That leaves
-when the last one has ended, or ``WAIT_S`` after the last one left. This is Nagle's algorithm (RFC 896) with a time limit.
+A write is submitted at once if the last batch is complete, so a lone push never waits. Otherwise it joins the next batch, which
+starts when the last one completes, or ``WAIT_S`` after it started. This is Nagle's algorithm (RFC 896) with a time limit.
 """
 
 import asyncio
@@ -11,18 +10,16 @@ WAIT_S = 0.05
 
 
 class WriteBatch:
-    """Writes that are submitted in one turn of the loop."""
+    """Writes that are submitted in one iteration of the event loop."""
 
     def __init__(self) -> None:
         self.open = 0
-        """Writes that have no outcome yet."""
+        """The number of writes that have no outcome yet."""
         self.left_at = 0.0
         self.leaves: asyncio.Event | None = None
 
 
 class Batcher:
-    """The batches of one node."""
-
     def __init__(self) -> None:
         self._last = WriteBatch()
         self._next: WriteBatch | None = None

@@ -1,6 +1,6 @@
-"""``ports.Bundles``: a repository's default branch and tags as one file, named by its checksum.
+"""Implements ``ports.Bundles``: a repository's default branch and tags as one file, named by its checksum.
 
-Bundles are a cache in nameless files, so a restart drops them and nothing needs cleaning up. A node builds one at a time.
+Bundles are cached in anonymous files, so a restart drops them and nothing needs cleaning up. A node builds one at a time.
 A bundle is withdrawn when the branch is rewound, one of its tags changes, a sweep begins, or the repository is repaired or
 deleted.
 """
@@ -29,15 +29,15 @@ DEMAND_S = 3600.0
 WAIT_S = 20.0
 """How long a clone waits for a bundle that is being built."""
 GROWTH = 1.05
-"""A bundle is replaced when its repository's packs have grown by this factor …"""
+"""A bundle whose refs have moved is replaced when its repository's packs have grown by this factor."""
 AGE_S = 86_400.0
-"""… or at this age, if its refs have moved."""
+"""A bundle whose refs have moved is also replaced at this age."""
 AGAIN_S = 600.0
-"""The pause after a failure or a withdrawal: a tag may move with every build."""
+"""The pause before rebuilding after a failure or a withdrawal, since a tag may move with every build."""
 CHECK_S = 60.0
-"""How soon a withdrawn bundle leaves the disk if no client asks for it."""
+"""How soon a withdrawn bundle is removed from the disk if no client asks for it."""
 TAGS_MAX = 1000
-"""A client writes a file for each ref of a bundle."""
+"""The maximum number of tags in a bundle. A client writes a file for each of its refs."""
 BUNDLES_MAX, REMEMBERED_MAX = 64, 4096
 WRITE_BYTES, READ_BYTES = 1024**2, 256 * 1024
 
@@ -45,14 +45,14 @@ log = structlog.get_logger()
 
 
 class SpooledBundle:
-    """``ports.Bundle``. Its file is closed when it has been dropped and its last reader has left."""
+    """Implements ``ports.Bundle``. Its file is closed once it has been dropped and its last reader has finished."""
 
     def __init__(self, register: Register, refs: Mapping[RefName, Oid], spool: Spool, era: object, now: float) -> None:
         self.repository, self.head, self.refs = register.repository, register.head, refs
         self.pack_bytes = register.pack_bytes
         self.era = era
         self.checked_at = register.position
-        """Where the repository stood when its refs last reached the whole bundle."""
+        """The repository's position when the whole bundle was last found to be reachable from its refs."""
         self.checking = asyncio.Lock()
         self.size_bytes = 0
         self.made_at = self.asked_at = now
@@ -95,7 +95,7 @@ class SpooledBundle:
 
 
 class BundleCache:
-    """One node's bundles; ended by ``close``."""
+    """Builds, caches and withdraws this node's bundles. ``close`` drops them all."""
 
     def __init__(self, context: Context, registry: Registry, contents: Contents, read_repair: ReadRepair) -> None:
         self._context = context
@@ -105,7 +105,7 @@ class BundleCache:
         self._read_repair = read_repair
         self._tasks = Tasks()
         self._bundles: list[SpooledBundle] = []
-        """The oldest first. A replaced one stays until it expires, for clients and caches that have its address."""
+        """All bundles, oldest first. A replaced one stays until it expires, for clients and caches that have its URL."""
         self._building: tuple[RepoId, asyncio.Task[None]] | None = None
         self._expiring: asyncio.Task[None] | None = None
         self._cloned_at = BoundedDict[RepoId, float](REMEMBERED_MAX)
@@ -156,7 +156,7 @@ class BundleCache:
         return (await self._registry.get(repository)).applied_register
 
     async def _holds(self, bundle: SpooledBundle) -> bool:
-        """Drops the bundle if it has been withdrawn."""
+        """Whether the bundle is still valid. If it is not, it is withdrawn and dropped."""
         async with bundle.checking:
             register = await self._register(bundle.repository)
             if bundle not in self._bundles:
@@ -170,7 +170,7 @@ class BundleCache:
             return bundle in self._bundles
 
     def _era(self, register: Register) -> object:
-        """Changes with a deletion, a sweep or a repair."""
+        """Return a value that changes with every deletion, sweep or repair of the repository."""
         repairs = self._read_repair.repair_number(register.repository)
         return register.exists, register.deleted_at_version, register.marked, repairs
 
@@ -206,7 +206,7 @@ class BundleCache:
                 bundle.drop()
 
     async def _write(self, register: Register, bundle: SpooledBundle) -> None:
-        """The format is that of gitformat-bundle(5)."""
+        """Write the bundle in the format of gitformat-bundle(5)."""
         await self._contents.folder(register)
         lines = ["# v2 git bundle", *(f"{oid} {name}" for name, oid in bundle.refs.items()), "", ""]
         held = bytearray("\n".join(lines).encode())
@@ -220,7 +220,7 @@ class BundleCache:
         await self._read_repair.whole(register)  # git copies damaged bytes without noticing
 
     async def _append(self, bundle: SpooledBundle, held: bytearray) -> None:
-        """Makes room by dropping the bundles that were asked for least recently."""
+        """Append ``held`` to the bundle. To make room, drop the least recently requested bundles."""
         config, size_bytes = self._context.config, bundle.size_bytes + len(held)
         if size_bytes > config.bundles_bytes_max or self._disk_is_short():
             raise DiskFull("it exceeds bundles_bytes_max, or the disk is short of space")
@@ -233,7 +233,7 @@ class BundleCache:
         held.clear()
 
     def _disk_is_short(self) -> bool:
-        """Bundles give way before pushes are refused."""
+        """Whether space is too low for bundles. The margin ensures that bundles are dropped before pushes are refused."""
         config = self._context.config
         return self._context.store.free_bytes() < config.free_bytes_min + config.pack_bytes_max
 
@@ -258,6 +258,6 @@ def _tag(repository: RepoId, node: NodeId) -> str:
 
 
 def _refs_of(register: Register) -> dict[RefName, Oid]:
-    """Other branches are left out: they are deleted and rewound too often."""
+    """Return the default branch and the tags. Other branches are left out, because they are deleted and rewound too often."""
     tags = nlargest(TAGS_MAX, (name for name in register.refs if name.startswith("refs/tags/")))
     return {name: ref.oid for name in (register.head, *sorted(tags)) if (ref := register.refs.get(name))}

@@ -2,7 +2,7 @@
 rest.
 
 A bounded number of requests run, and a bounded number wait for a bounded time. The rest get ``Busy`` at once and may retry. One
-repository may take only its share of both limits, so a storm on it leaves room for the others: requests whose repository has
+repository may take only its share of both limits, so a burst on it leaves room for the others: requests whose repository has
 room overtake those whose repository is at its limit.
 
 The next turn goes to the client that holds the fewest; ties go to the longest wait. So a build farm gets all turns while it is
@@ -36,13 +36,13 @@ class _Waiter:
 
 
 class ConcurrencyLimiter:
-    """One kind of work; ``what`` names it in refusals: "pushes", "reads"."""
+    """Limits the concurrency of one kind of work. ``what`` names that work in refusals, such as "pushes" or "reads"."""
 
     def __init__(
         self, what: str, *, at_once: int, at_once_each: int, waiting: int, wait_s: float, each: str = "repository"
     ) -> None:
         """``at_once_each`` and half of ``waiting`` are one repository's share. One client may fill half of the node's queue,
-        and half of each repository's. ``each`` is what a key stands for, if it is no repository."""
+        and half of each repository's. ``each`` names what a key stands for, if that is not a repository."""
         self._each = each
         self._what = what
         self._at_once = at_once
@@ -78,10 +78,10 @@ class ConcurrencyLimiter:
 
     @asynccontextmanager
     async def turn(self, key: RepoId, client: str = "") -> AsyncIterator[None]:
-        """Work within the bounds.
+        """Wait for a turn, and hold it within the context.
 
         Raises:
-            Busy: at once if too many wait already, or after the stated time.
+            Busy: at once if the queue is full, or after waiting for ``wait_s``.
         """
         await self._take(key, client)
         try:
@@ -120,7 +120,7 @@ class ConcurrencyLimiter:
             raise
 
     def _abandon(self, waiter: _Waiter) -> None:
-        """The waiter gave up. If it got a turn at the same moment, that turn passes to the next waiter."""
+        """Remove a waiter that gave up. If it got a turn at the same moment, that turn passes to the next waiter."""
         if waiter.turn.done() and not waiter.turn.cancelled():
             self._give_back(waiter.key, waiter.client)
         else:
@@ -146,7 +146,7 @@ class ConcurrencyLimiter:
         found, least = None, math.inf
         for waiter in self._waiters:
             holds = self._by_client[waiter.client]
-            if holds < least and self._free(waiter.key) and not waiter.turn.done():  # done: it is just giving up
+            if holds < least and self._free(waiter.key) and not waiter.turn.done():  # a done waiter is being cancelled
                 found, least = waiter, holds
                 if holds == fewest:
                     break

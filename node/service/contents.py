@@ -1,4 +1,4 @@
-"""``ports.Contents``: folders for the processes that make pages, and files and archives for downloads."""
+"""Implements ``ports.Contents``: folders for the processes that render pages, and files and archives for downloads."""
 
 from collections.abc import AsyncGenerator
 from contextlib import aclosing
@@ -17,7 +17,7 @@ from node.service.shared_fetches import Fetches
 
 
 class RepositoryContents:
-    """Of one node."""
+    """Gives read access to the contents of this node's repositories."""
 
     def __init__(self, context: Context, registry: Registry, read_repair: ReadRepair, fetches: Fetches) -> None:
         self._context = context
@@ -66,6 +66,6 @@ class RepositoryContents:
                 async for piece in pieces:
                     yield piece
         except FetchBroke as broke:
-            if not (isinstance(export, RemoteArchive) and isinstance(broke, FetchRefused)):  # git looks up its names
+            if not (isinstance(export, RemoteArchive) and isinstance(broke, FetchRefused)):  # git may just reject a bad name
                 self.doubt(register, str(broke))
             raise

@@ -16,11 +16,11 @@ from node.service.disk import Disk
 
 REMEMBERED_MAX = 1024
 REMEMBERED_S = 2 * STAGE_S
-"""A sender repeats its message only right after a broken connection."""
+"""How long an answer is kept for a repeated message. A sender repeats one only right after a broken connection."""
 
 
 class DelegatedWrites:
-    """The sender has validated the request and checked the client's rights."""
+    """Submits delegated requests. The sender has already validated each one and checked the client's rights."""
 
     def __init__(self, context: Context, registry: Registry, disk: Disk, tasks: Tasks) -> None:
         self._context = context
@@ -30,7 +30,7 @@ class DelegatedWrites:
         self._taken = BoundedDict[tuple[NodeId, TxnId], asyncio.Task[Delegated]](REMEMBERED_MAX)
 
     async def take(self, sender: NodeId, message: Delegate) -> Delegated:
-        """A repeated message gets the first one's answer."""
+        """Coordinate a delegated request. A repeated message gets the same answer as the first."""
         key = sender, message.request.txn
         if key not in self._taken:
             self._taken[key] = self._tasks.spawn(self._take(sender, message))
@@ -68,7 +68,7 @@ class DelegatedWrites:
             return Delegated(None, str(error) or "could not get the objects in time")
 
     async def _prepare(self, sender: NodeId, message: Delegate) -> str:
-        """Reaches the version at which the request was validated, and gets its objects. Returns what went wrong."""
+        """Catch up to the version at which the request was validated, and fetch its objects. Return "" or an error message."""
         context, request, version = self._context, message.request, message.committed.version
         replica = await self._registry.get(message.repository)
         replica.catch_up(version, (sender,), message.committed)

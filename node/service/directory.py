@@ -1,4 +1,4 @@
-"""Lists all repositories of the cluster, and tells peers about those that this node stores.
+"""Lists all repositories of the cluster, and answers peers' queries about those that this node stores.
 
 Names come from the list of repositories. Versions and times come from the nodes that have a copy.
 """
@@ -22,12 +22,12 @@ from node.replica.registry import Registry
 
 ASK_TIMEOUT_S = 2.0
 ROWS = 64
-"""Read from a journal at first."""
+"""The number of rows in the first read from a journal."""
 
 
 @dataclass(slots=True)
 class _Feed:
-    """What is left of one node's most recently changed repositories."""
+    """A cursor over one node's most recently changed repositories."""
 
     node: NodeId
     question: Latest | None
@@ -35,7 +35,7 @@ class _Feed:
 
 
 class Directory:
-    """Of one node."""
+    """Lists and locates the cluster's repositories, for this node's clients and peers."""
 
     def __init__(self, context: Context, registry: Registry) -> None:
         self._context = context
@@ -44,7 +44,7 @@ class Directory:
         self._reader = Reader(context)
 
     async def repositories(self, after: str, limit: int, wanted: Callable[[RepoId], bool] = bool) -> Sequence[Register]:
-        """See ``ports.Service``."""
+        """Implements ``ports.Service``: returns a page of the cluster's repositories, by name."""
         self._registry.check()
         if not self._catalog.complete:
             return await self._context.journal.repositories(after, limit)
@@ -67,7 +67,7 @@ class Directory:
         return sorted(self._catalog.names(after, limit) + own)[:limit]
 
     async def where(self, name: RepositoryName) -> tuple[Location, Sequence[NodeId], Sequence[NodeId]]:
-        """See ``ports.Service``. Without a majority, one voter's word will do: that is when operators ask."""
+        """Implements ``ports.Service``. Without a majority it accepts one voter's answer, since operators need it most then."""
         catalog, locator = self._catalog, self._context.locator
         await catalog.confirm(name)
         try:
@@ -81,7 +81,7 @@ class Directory:
         return replace(found, name=catalog.lists.name_of(name.key, found.name)), sorted(target), catalog.read_replicas(name.key)
 
     async def latest(self) -> AsyncGenerator[Changed, None]:
-        """See ``ports.Contents``. Merges the journals of all live nodes."""
+        """Implements ``ports.Contents``: yields the most recently changed repositories, from the journals of all live nodes."""
         context, seen = self._context, set[RepoId]()
         others = context.peers.others - context.peers.silent if self._catalog.complete else ()
         feeds = [_Feed(node, Latest(None, ROWS)) for node in (context.config.me, *others)]
@@ -131,7 +131,7 @@ class Directory:
         return Locations(tuple(found))
 
     async def _rows(self, repositories: Sequence[RepoId]) -> dict[RepoId, Register]:
-        """A list must not load every replica with its refs. The IDs of one page are mostly adjacent."""
+        """Read journal rows by page, so that a listing loads no replicas or refs. The requested IDs are mostly adjacent."""
         rows: dict[RepoId, Register] = {}
         reached = ""
         for repository in sorted(repositories):

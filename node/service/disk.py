@@ -1,11 +1,11 @@
-"""How this node's disk is: good, short of room, or failed. What may be promised on it, and what people are told, follows.
+"""The state of this node's disk: good, short of space, or failed. It determines what the node may promise and what it reports.
 
-failed   a write or an fsync of the journal, or an fsync of what it names, brought an I/O error. The kernel says so once and
-         then calls the pages clean, so nothing that was written since the last good one can be trusted before the node has
-         been started again and has replayed. Until then: no promises, no votes, no writes. A journal that is gone is no such
-         failure: the node begins again by itself (``membership/membership.py``)
-short    less than ``free_bytes_min`` is free. No votes for what needs room, no pushes; reads go on, and what the others
-         commit is still learned as long as it fits. It ends by itself when there is room
+failed   A write or fsync of the journal, or an fsync of a file that it names, returned an I/O error. The kernel reports that
+         once and then marks the pages clean, so nothing written since the last good fsync can be trusted until the node has
+         restarted and replayed. Until then it refuses promises, votes and writes. A journal that has vanished is not such a
+         failure: the node starts over by itself (``membership/membership.py``).
+short    Less than ``free_bytes_min`` is free. The node refuses pushes, and votes no on changes that need space. It still serves
+         reads, and fetches what the others commit as long as that fits. This state ends by itself when there is space.
 """
 
 from node.access.records import REGISTER
@@ -19,24 +19,24 @@ MIB = 1024**2
 
 
 class Disk:
-    """Asked before every vote; never waits for the disk itself."""
+    """Reports the state of the disk. It is consulted before every vote, and never waits for the disk itself."""
 
     def __init__(self, config: Config, journal: Journal, store: ObjectStore) -> None:
         self._free_bytes_min = config.free_bytes_min
         self._journal = journal
         self._store = store
         self.free_bytes: int | None = None
-        """As ``short`` last found it, which is asked every few seconds."""
+        """The free space when ``short`` was last read, which happens every few seconds."""
 
     @property
     def failed(self) -> str:
-        """Why nothing can be written until the node is started again, or empty."""
+        """Why nothing can be written until the node is restarted, or "" if the disk has not failed."""
         failed = "" if self._journal.gone else self._journal.failed
         return f"disk failed: {failed}" if failed else ""
 
     @property
     def short(self) -> str:
-        """Why what needs room is refused, or empty."""
+        """Why changes that need space are refused, or "" if there is enough."""
         free = self.free_bytes = self._store.free_bytes()
         if free >= self._free_bytes_min:
             return ""
@@ -44,12 +44,12 @@ class Disk:
 
     @property
     def problem(self) -> str:
-        """The worse of both, or empty."""
+        """The more serious of ``failed`` and ``short``, or "" if the disk is good."""
         return self.failed or self.short
 
     def refuses(self, repository: RepoId, kind: ChangeKind) -> str:
-        """Why such a change is not taken, or empty. A disk that is short of room has room for a deletion, which makes some, and
-        for a change of access rights: locking a user out must always work."""
+        """Return why such a change is refused, or "". A disk that is short of space still takes a label, a deletion (which
+        frees space), and a change of access rights, since locking a user out must always work."""
         return self.failed or (
             "" if kind in (ChangeKind.DELETE, ChangeKind.LABEL) or repository == REGISTER.key else self.short
         )

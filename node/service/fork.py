@@ -1,11 +1,11 @@
-"""A fork: a new repository, and then ordinary changes whose packs and large files are on the disks already.
+"""Forks a repository: a creation, followed by ordinary changes whose packs and large files are already on the disks.
 
-    create   its first change names the parent, so that a second try knows it as its own
-    files    by name only
-    packs    each node links them; all come with the first refs, because they link to each other
-    refs     the default branch last: until then the fork is unfinished
+    create   the first change names the parent, so that a retry recognizes the fork as its own
+    files    large files are added by name only
+    packs    each node links them. They all come with the first refs, because their objects refer to each other
+    refs     the default branch comes last; until then, the fork is unfinished
 
-It takes ``WRITE`` on the parent: packs also hold commits that no ref reaches any more, and a fork's owner could name them.
+Forking requires ``WRITE`` on the parent, because packs also hold unreachable commits, which the fork's owner could then name.
 """
 
 from collections.abc import Awaitable, Callable, Iterator, Sequence
@@ -39,12 +39,12 @@ from node.service.read import Reads
 from node.service.write import Writes
 
 TRIES = 3
-"""The parent may replace a pack meanwhile (K4)."""
+"""A fork is retried because the parent may replace a pack meanwhile (K4)."""
 REFS_AT_ONCE = 20_000
 FORKS_MAX, FORKS_WAITING_MAX, FORK_WAIT_S = 4, 64, 30.0
 
 _ALONE = INLINE_TOTAL_BYTES_MAX + 1
-"""No other request shares a change with so many small packs."""
+"""An ``inline_bytes`` value so large that no other request shares the change."""
 
 
 class _NotCommitted(Exception):
@@ -53,7 +53,7 @@ class _NotCommitted(Exception):
 
 
 class Forks:
-    """Of one node."""
+    """Serves the fork requests that arrive at this node."""
 
     def __init__(
         self,
@@ -75,10 +75,10 @@ class Forks:
         )
 
     async def fork(self, source: RepositoryName, name: RepositoryName, *, by: Credential, key: str | None) -> Forked:
-        """See ``ports.Service``."""
+        """Implements ``ports.Service``: forks ``source`` as ``name``, or resumes an unfinished fork."""
 
         async def admit() -> Who:
-            archived = self._access.snapshot.repository(source.key).archived  # then nobody has WRITE
+            archived = self._access.snapshot.repository(source.key).archived  # if so, no client has WRITE
             await self._access.require(by, Right.ADMIN if archived else Right.WRITE, source)
             if self.context.catalog.enabled and not isinstance(name, Resolved):
                 return await self._names.admit_name(by, name)
@@ -103,7 +103,7 @@ class Forks:
                 return Forked(created, parent)  # a fork of this parent would be stored here
             for _ in range(TRIES):
                 fork, finished = await self._unfinished(name, parent)
-                if finished:  # a repeated Idempotency-Key gets its first answer; else it exists
+                if finished:  # a repeated Idempotency-Key gets its first answer; other requests learn that it exists
                     return Forked(created, parent)
                 if fork is None:
                     reason = "it exists, and others have written to it before it was a whole fork"
@@ -122,7 +122,7 @@ class Forks:
         return Forked(replace(failed, kind=kind, reason=reason), parent)
 
     async def _unfinished(self, name: RepositoryName, parent: Register) -> tuple[Register | None, bool]:
-        """(the fork, if nothing but forking has changed it; whether it has got the default branch that it was created for)"""
+        """Return the fork (``None`` if anything but forking has changed it), and whether it has its default branch yet."""
         try:
             fork = await self.reads.read(name, Consistency.LINEARIZABLE)
         except RepositoryAbsent:  # it was deleted meanwhile
@@ -139,7 +139,7 @@ class Forks:
 
 
 class _Filling:
-    """One try to give ``fork`` what it lacks of ``parent``. It never moves a ref."""
+    """One attempt to add to ``fork`` whatever it still lacks from ``parent``. It never moves an existing ref."""
 
     def __init__(self, forks: Forks, parent: Register, fork: Register, admit: Callable[[], Awaitable[Who]]) -> None:
         self.copied_bytes = 0
@@ -172,7 +172,7 @@ class _Filling:
         return last
 
     async def _check_bucket(self) -> None:
-        """No vote keeps a file in the bucket. It is still there if the parent has named it until the fork did."""
+        """Check that the parent still lists its files. No vote protects a file in the bucket, so only that proves it exists."""
         now = await self._forks.reads.read(RepositoryName.parse(self._parent.name), Consistency.LINEARIZABLE)
         if any(name not in now.files or now.files[name].file != each.file for name, each in self._parent.files.items()):
             self._fail(f"large files have left {self._parent.name} meanwhile")
@@ -214,7 +214,7 @@ class _Filling:
 
 
 def portions(refs: Sequence[RefName]) -> Iterator[Sequence[RefName]]:
-    """Each fits into one change."""
+    """Split ``refs`` into groups that each fit into one change."""
     first = size = 0
     for number, ref in enumerate(refs):
         size += len(ref.encode()) + UPDATE_BYTES

@@ -1,7 +1,7 @@
-"""The issuers of company logins and CI jobs: has their keys, and asks ``access/logins.py`` with them.
+"""Loads the keys of the issuers of company logins and CI jobs, and verifies logins with them (``access/logins.py``).
 
-Only addresses in ``node.toml`` are ever contacted, and those that an issuer there names for its keys. A node that has no keys
-says that it does not know: git forgets a login that was refused.
+The node contacts only the URLs in ``node.toml``, and those that such an issuer names for its keys. Without the keys, it reports
+that it cannot verify the login instead of refusing it, because git forgets a login that was refused.
 """
 
 import asyncio
@@ -21,11 +21,11 @@ from node.ports.system import Clock
 
 REFRESH_S = 600.0
 KEPT_S = 24 * 3600.0
-"""How long keys count while the issuer does not answer."""
+"""How long keys stay valid while the issuer does not answer."""
 AGAIN_S = 60.0
-"""Between two questions to an issuer, whatever clients show."""
+"""The minimum interval between two requests to an issuer, whatever credentials clients present."""
 ANSWER_S = 5.0
-"""For both documents."""
+"""The timeout for fetching both the discovery document and the key set."""
 ANSWER_BYTES_MAX = 64 * 1024
 
 DISCOVERY = "/.well-known/openid-configuration"
@@ -57,14 +57,14 @@ class _KeySet(msgspec.Struct):
 
 
 class Issuers:
-    """All of them."""
+    """Verifies logins from all configured issuers."""
 
     def __init__(self, issuers: Iterable[Issuer], clock: Clock, tasks: Tasks) -> None:
-        """``tasks`` ends what is being loaded."""
+        """``tasks`` owns the key downloads, and cancels them at shutdown."""
         self._by_url = {issuer.url: (issuer, IssuerKeys(issuer, clock, tasks)) for issuer in issuers}
 
     async def credential(self, secret: str, now_s: int) -> Credential:
-        """What a JWT stands for."""
+        """Verify a JWT, and return the credential that it represents."""
         claimed = logins.claimed(secret)
         if claimed is None:
             return Credential(flaw="this is neither a token nor a login: copy all of it")
@@ -92,7 +92,7 @@ class IssuerKeys:
         self._loading: asyncio.Task[None] | None = None
 
     async def find(self, key_id: str) -> PyJWK | None:
-        """``None``: the issuer has no such key, and was asked after this question. Raises ``KeysUnknown``."""
+        """Return the key, or ``None`` if a fetch that began after this call did not find it. Raises ``KeysUnknown``."""
         asked_at = self._clock.now()
         if key_id not in self._keys or asked_at - self._loaded_at > REFRESH_S:
             await self._load()
@@ -102,7 +102,7 @@ class IssuerKeys:
         return key
 
     async def _load(self) -> None:
-        """All who wait share one question."""
+        """Fetch the keys, at most once per ``AGAIN_S``. Concurrent callers share one request."""
         now = self._clock.now()
         if self._loading is None and now - self._tried_at >= AGAIN_S:
             self._tried_at = now
@@ -122,7 +122,7 @@ class IssuerKeys:
 
 
 async def _keys_of(url: str) -> logins.Keys:
-    # Nothing is unpacked: a small answer could become a large one.
+    # Disable decompression, because a small response could expand into a large one.
     async with aiohttp.ClientSession(auto_decompress=False, headers={"Accept-Encoding": "identity"}) as session:
         metadata = await _get(session, url.rstrip("/") + DISCOVERY, _Metadata)
         if metadata.issuer != url:

@@ -4,9 +4,9 @@ Enabling has no coordinator, so a crash only delays it:
 
 1. Any node writes the record ``ENABLED``. A member that has read it begins no creation without an entry.
 2. Each member waits for its earlier creations and deletions, and records that it is ``ready``.
-3. When all are, each lists the rows of its journal and records that it is ``done``. Any earlier, it could take a creation
-   that is still under way for an absent repository.
-4. When all are, any of them writes ``COMPLETE``.
+3. When all are ready, each lists the rows of its journal and records that it is ``done``. Any earlier, it could mistake a
+   creation that is still in progress for an absent repository.
+4. When all are done, any of them writes ``COMPLETE``.
 """
 
 import asyncio
@@ -61,7 +61,7 @@ class NotWritten(ReadUnavailable):
 
 
 class ListWriter:
-    """One node's writes."""
+    """Writes this node's updates to ``gitquorum/access``, and does its part in enabling the lists."""
 
     def __init__(self, context: Context, access: Access, reads: Reads, writes: Writes, pushes: Pushes) -> None:
         self._unlisted = 0
@@ -77,28 +77,28 @@ class ListWriter:
         context.catalog.listeners.append(lambda _: self._changed.set())
 
     async def write(self, actor: str, admit: Admit, tags: Tags, old: Mapping[RefName, Ref]) -> Outcome:
-        """REJECTED if one of the tags is no longer as in ``old``."""
+        """Write ``tags`` atomically. The outcome is REJECTED if any of them no longer has its value in ``old``."""
         pack, oids = packed([content for content in tags.values() if content is not None])
         commands = [
             Command(tag, old[tag].oid if tag in old else ZERO_OID, ZERO_OID if content is None else oids[content])
             for tag, content in tags.items()
             if content is not None or tag in old
         ]
-        if oids and all(self._is_stored(oid, old) for oid in oids.values()):  # no pack, so no git
+        if oids and all(self._is_stored(oid, old) for oid in oids.values()):  # no pack is needed, so git is not run
             context, updates = self._context, tuple(RefUpdate(RefName(each.ref), each.old, each.new) for each in commands)
             request = Request(context.entropy.txn_id(), actor, context.config.me, context.clock.wall_ms(), updates)
             return await self._writes.submit(ChangeKind.UPDATE, REGISTER, request, admit, atomic=True)
         if not old:
-            await self._writes.make(REGISTER, actor, admit)  # REJECTED: it exists
+            await self._writes.make(REGISTER, actor, admit)  # REJECTED only means that it already exists
         return await self._pushes.take(PushRequest(REGISTER, commands, whole(pack), atomic=True), InternalPusher(actor, admit))
 
     def _is_stored(self, oid: Oid, refs: Mapping[RefName, Ref]) -> bool:
-        """``gitquorum/access`` is never swept, so it keeps whatever a tag has pointed to."""
+        """Whether the blob is known to be stored. ``gitquorum/access`` is never swept, so it keeps every blob ever tagged."""
         known = self._access.shared.get(oid)
         return known is not None and refs.get(known[0]) == Ref(oid)
 
     async def change(self, actor: str, edit: Callable[[Snapshot], Tags], admit: Admit = always) -> Outcome | None:
-        """Writes what ``edit`` makes of the newest records, and reads it back. ``None``: there was nothing to write.
+        """Apply ``edit`` to the newest records, write the result, and read it back. Return ``None`` if nothing changes.
 
         Raises:
             NotWritten, ReadUnavailable, Busy, and whatever ``edit`` and ``admit`` raise.
@@ -120,7 +120,7 @@ class ListWriter:
         raise Busy("others keep changing the same records")
 
     async def update(self, actor: str, edit: Edit) -> None:
-        """See ``Catalog.update``."""
+        """Implements ``Catalog.update``: writes the cluster records that ``edit`` returns."""
         await self.change(actor, lambda access: {cluster_tag(key): blob for key, blob in edit(access.lists).items()})
 
     # ------------------------------------------------------------ enabling
@@ -135,7 +135,7 @@ class ListWriter:
         return bool(self._context.config.trash_days) and self._context.journal.levels.current.active >= LEVEL
 
     async def prepare(self) -> None:
-        """Before a creation or deletion: ``catalog.enabled`` is reliable afterwards. A new cluster that asks for the lists
+        """Make ``catalog.enabled`` reliable, before a creation or deletion. A new cluster that is configured to use the lists
         waits for them, so that its first repositories are placed and trashed like all others."""
         context = self._context
         if not self._catalog.loaded:
@@ -145,7 +145,7 @@ class ListWriter:
 
     @contextmanager
     def unlisted(self) -> Iterator[None]:
-        """Surrounds a creation or deletion without an entry."""
+        """Count a creation or deletion without a list entry as in progress, within the context."""
         self._unlisted += 1
         try:
             yield
@@ -163,7 +163,7 @@ class ListWriter:
                 raise
 
     async def enable(self, actor: str) -> None:
-        """See ``Catalog.enable``."""
+        """Implements ``Catalog.enable``: starts building the lists, and waits until they are complete."""
         if self._catalog.complete:
             return
         await self._begin(actor)
@@ -228,7 +228,7 @@ class ListWriter:
         return [node for node in self._catalog.founders.nodes if _record(step, node) not in self._catalog.lists.cluster]
 
     async def _list_page(self, after: str) -> str | None:
-        """Returns where the next page begins."""
+        """Add a page of journal rows to the list. Return where the next page begins, or ``None`` after the last."""
         journal, founders = self._context.journal, self._catalog.founders
         self._context.fence.check()
         rows, more = await journal.epochs.records(after, PAGE, founders)
@@ -251,7 +251,7 @@ class ListWriter:
         await self.change(SYSTEM, add)
 
     async def _name_of(self, repository: RepoId) -> str:
-        """Empty if a majority confirms that it does not exist."""
+        """Return the repository's name, or "" if a majority confirms that it does not exist."""
         with suppress(RepositoryAbsent):
             return (await self._reads.read(RepositoryName.parse(repository), Consistency.LINEARIZABLE)).name
         return ""

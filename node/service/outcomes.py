@@ -1,10 +1,10 @@
-"""What a client is told of a transaction: its record, or the outcome at the address that comes with an ``unknown``.
+"""Transaction lookups for clients: a transaction's record, or its outcome at the URL that comes with an ``unknown``.
 
-A transaction that is hidden from the client takes the steps of one that does not exist. So rights are applied in the lookup.
+Looking up a hidden transaction must take the same steps as looking up a missing one, so rights are checked within the lookup.
 
-The answer at an address has the outcome and the version, and nothing else of the transaction. So it may be given where the
-record is hidden: for a change of access rights, and for a repository that was deleted since. It is never stored: it is only as
-true as the base that the client names. ``replica/settling.py`` finds it.
+The answer at such a URL has only the outcome and the version. It may therefore be given even if the record is hidden, as for a
+change of access rights or a repository that was deleted since. It is never stored, because it is only as reliable as the base
+that the client names. ``replica/settling.py`` determines it.
 """
 
 from functools import partial
@@ -26,7 +26,7 @@ from node.service.concurrency_limiter import ConcurrencyLimiter
 
 
 class Outcomes:
-    """Serves one node's questions. They take turns with the reads."""
+    """Serves this node's transaction lookups. They share the concurrency limit of reads."""
 
     def __init__(
         self, context: Context, registry: Registry, records: Records, access: Access, limiter: ConcurrencyLimiter
@@ -39,15 +39,15 @@ class Outcomes:
         self._settling = Settling(context)
 
     async def transaction(self, txn: TxnId, *, by: Credential, earlier: bool = False) -> TransactionRecord | None:
-        """See ``ports.Service``."""
+        """Implements ``ports.Service``: returns a transaction's record, if the client may see it."""
         self._registry.check()
         record = await self._records.find(txn, partial(self._shown, by, earlier=earlier))
-        if record is not None:  # only a voter has its history, and knows whether it belongs to a deleted namesake
+        if record is not None:  # only a voter has the history, and knows if it belongs to a deleted repository of that name
             await require_local(record.repository)
         return record
 
     async def _shown(self, by: Credential, record: TransactionRecord, *, earlier: bool = False) -> bool:
-        """To its repository's readers, and its sender: it may have been a change of access rights. It asks no other node."""
+        """Whether the client may see the record: as a reader, or as its sender (it may be an access edit). Queries no peer."""
         if not self._access.open:
             decision = self._access.judge(by, Right.READ, record.repository)
             if decision.answer is not Ruling.ALLOWED and decision.who.name != record.actor:
@@ -57,12 +57,12 @@ class Outcomes:
         return await self._records.follows(record, (await self._registry.get(record.repository)).register.deleted_at_version)
 
     async def at(self, txn: TxnId, base: Base, *, by: Credential) -> TransactionRecord | None:
-        """See ``ports.Service``."""
+        """Implements ``ports.Service``: determines a transaction's outcome from its base."""
 
         async def counts(record: TransactionRecord) -> bool:
             return record.repository == base.repository or await self._shown(by, record)
 
-        on = SELF if base.repository == REGISTER.key else base.repository  # everybody changes their own tokens there
+        on = SELF if base.repository == REGISTER.key else base.repository  # every account changes its own tokens there
         decision = await self._access.decide(by, Right.READ, on)
         if decision.answer is Ruling.UNKNOWN:
             raise AccessRefused(decision)
@@ -78,12 +78,12 @@ class Outcomes:
         return _bare(txn, base, known.outcome, position=known.position) if known.repository == base.repository else None
 
     async def _may_write(self, by: Credential, on: Name) -> bool:
-        """An archived repository takes no pushes, but its admin may delete it."""
+        """Whether the client has WRITE or ADMIN. An archived repository takes no pushes, but its admin may delete it."""
         rulings = [(await self._access.decide(by, right, on)).answer for right in (Right.WRITE, Right.ADMIN)]
         return Ruling.ALLOWED in rulings
 
     async def _checked(self, txn: TxnId, base: Base, fate: Fate, counts: Shown) -> TransactionRecord | None:
-        """What history has is never called aborted, even if the client names a wrong base; unless it is hidden."""
+        """Build the answer. A visible transaction in history is never reported as aborted, even if the base is wrong."""
         if fate.kind is OutcomeKind.UNKNOWN:
             return _bare(txn, base, fate.kind, reason=fate.reason)
         found = await self._journal.find(txn) if fate.kind is OutcomeKind.ABORTED else None

@@ -1,4 +1,4 @@
-"""Answers a peer that is behind: with its status, summaries, pages of history (R2), or of a snapshot (K9)."""
+"""Answers a peer that is behind with this node's status, summaries, and pages of history (R2) or of a snapshot (K9)."""
 
 from collections.abc import Iterable
 from contextlib import suppress
@@ -35,13 +35,13 @@ from node.replica.registry import Registry
 CATCH_UP_S = 0.5
 """How long a query waits for a handover that this node has missed."""
 SNAPSHOTS_MAX = 64
-"""Snapshots of several pages that are being read. They share their tables with the replicas."""
+"""How many multi-page snapshots are kept while peers read them. They share their tables with the replicas."""
 
 log = structlog.get_logger()
 
 
 class PeerHistory:
-    """A replica that is set aside gives nothing: its history may be the damaged part."""
+    """Serves history and snapshots to peers. A replica that is set aside serves neither, since its history may be damaged."""
 
     def __init__(self, context: Context, registry: Registry) -> None:
         self._context = context
@@ -56,7 +56,7 @@ class PeerHistory:
         return replica.status()
 
     async def summaries(self, sender: NodeId, since: int, limit: int) -> SummaryPage:
-        """Of the repositories that the sender should have. Every node follows ``gitquorum/access``."""
+        """Return summaries of the repositories that the sender should have. Every node follows ``gitquorum/access``."""
         self._registry.check()
         journal = self._context.journal
         sequence, page = await journal.changed(since, limit)
@@ -89,7 +89,7 @@ class PeerHistory:
         return HistoryPage(repository, entries, register.position, register.deleted_at_version, packs, far)
 
     async def _has_proof(self, register: Register) -> bool:
-        """Changes of release c5eb477 have no ``value``, so they prove no snapshot."""
+        """Whether the last change can prove a snapshot. Changes from release c5eb477 cannot, because they have no ``value``."""
         entries = await self._context.journal.history(register.repository, register.position.version - 1, 1)
         return bool(entries and entries[0].change.value)
 
@@ -115,7 +115,7 @@ class PeerHistory:
         return Snapshot(register, entries[0]) if entries and entries[0].change.value else None
 
     async def _inline_packs(self, register: Register, packs: Iterable[PackRef]) -> tuple[InlinePack, ...]:
-        """The small ones, sent inline to save two requests each. The peer downloads any pack that is left out."""
+        """Return the small packs, which are sent inline to save two requests each. The peer downloads any that are left out."""
         chosen: list[PackRef] = []
         left = INLINE_TOTAL_BYTES_MAX
         for pack in packs:
@@ -132,7 +132,7 @@ class PeerHistory:
 
 
 def _are_gone(register: Register, wanted: Iterable[PackRef], along: Iterable[InlinePack]) -> bool:
-    """K9: whether small packs were replaced, and are deleted. The peer would ask every node for each of them, in vain."""
+    """Whether wanted small packs were replaced and deleted. The peer needs a snapshot, or would ask every node in vain (K9)."""
     here = {pack.sha256 for pack in along}
     replaced = (pack for pack in wanted if pack.name not in register.packs and size_of(pack) <= INLINE_PACK_BYTES_MAX)
     return len(register.packs) <= PACKS_MAX and any(pack.sha256 not in here for pack in replaced)

@@ -1,4 +1,4 @@
-"""Serves this node's peers: protocol requests, questions by direct HTTP, and pack downloads."""
+"""Serves this node's peers: protocol requests, direct HTTP queries, and pack downloads."""
 
 import asyncio
 from collections.abc import AsyncIterator
@@ -72,13 +72,13 @@ from node.service.peer_history import PeerHistory
 from node.service.status import NodeStatus
 
 CHANGES_MAX, CHANGES_WAIT_S = 64, 0.05
-"""For the summaries in the answer to a heartbeat, which a slow disk must not delay. The peer asks for the rest."""
+"""Limits on the summaries in a heartbeat reply, which a slow disk must not delay. The peer requests the rest."""
 
 log = structlog.get_logger()
 
 
 class PeerService:
-    """Reads the messages (``peers/outbox.py``), and is the ``ports.Respondent`` of one node."""
+    """Handles incoming protocol messages (``peers/outbox.py``), and implements ``ports.Respondent`` for this node."""
 
     def __init__(
         self,
@@ -127,7 +127,7 @@ class PeerService:
         """Peers whose summaries are being read for a heartbeat."""
 
     def on_request(self, sender: NodeId, number: str, message: TransportRequest) -> None:
-        """Claim, prepare, abort, commit. A repository that is in memory needs no task."""
+        """Handle a claim, prepare, abort or commit. No task is needed if the repository is in memory."""
         if (replica := self._registry.at_hand(message.repository)) is not None:
             self._pass_on(replica, sender, number, message)
         elif self._context.fence.unrestored(message.repository):
@@ -147,17 +147,17 @@ class PeerService:
             self._pass_on(replica, sender, number, message)
 
     def _pass_on(self, replica: ReplicaHost, sender: NodeId, number: str, message: TransportRequest) -> None:
-        """A commit begins a read replica only with the repository's creation. Any later copy is subject to limits."""
+        """Pass a request to its replica. Only a creation's commit starts a read replica; later copies are subject to limits."""
         if not (type(message) is Commit and message.position.version > 1 and self._read_replicas.defers(replica)):
             replica.request(sender, number, message, self._obstacle(message))
 
     def on_reply(self, sender: NodeId, message: TransportReply) -> None:
-        """The replica that sent the request is in memory as long as it needs the reply."""
+        """Pass a reply to the replica that sent the request, which stays in memory as long as it needs the reply."""
         if (replica := self._registry.peek(message.repository)) is not None:
             replica.reply(sender, message)
 
     def _obstacle(self, message: TransportRequest) -> str:
-        """Why the disk cannot take this request, or empty. It is short because every client of the coordinator sees it."""
+        """Return why the disk cannot take this request, or "". The text is brief, as all the coordinator's clients see it."""
         refuses = isinstance(message, Prepare) and self._disk.refuses(message.repository, message.change.kind)
         return self._disk.failed or ("disk full" if refuses else "")
 
@@ -219,7 +219,7 @@ class PeerService:
         return Staged(message.repository, not problem, problem, sum(map(size_of, wanted)) if message.parent else 0)
 
     async def _pong(self, sender: NodeId, message: Ping) -> Pong:
-        """The node answers a heartbeat in any state. The answer reports that state."""
+        """Build the reply to a heartbeat. The node answers in any state, and the reply reports that state."""
         if await self._peers.observe(sender, message):
             return self._pong_to_stranger(sender)
         if message.unreached:
@@ -255,7 +255,7 @@ class PeerService:
         )
 
     def _pong_to_stranger(self, sender: NodeId) -> Pong:
-        """Names this node's cluster, and says nothing that a node of another cluster could act on (I1)."""
+        """Build a reply for a node of another cluster. It identifies this cluster, and has nothing else to act on (I1)."""
         mine, identity = self._peers.heartbeats.ping(sender), self._journal.identity
         return Pong(identity.journal, identity.incarnation, 0, False, mine.life, member_record=mine.member_record)
 
@@ -263,7 +263,7 @@ class PeerService:
         return await self._membership.vouchers.check(voucher)
 
     async def _with_changes(self, pong: Pong, sender: NodeId, since: int | Unset) -> Pong:
-        """Not beside a list of nodes: both may be too large for one message."""
+        """Add summaries to a heartbeat reply, unless it has a node list: together they may be too large for one message."""
         if since is UNSET or since >= pong.sequence or pong.nodes or sender in self._reading:
             return pong
 
@@ -281,7 +281,7 @@ class PeerService:
         return pong
 
     async def on_download(self, sender: NodeId, message: AnyDownload) -> AsyncIterator[bytes] | None:
-        """Bytes of a large file; or of a pack, from memory, journal, stage or repository."""
+        """Stream a large file, or a pack from memory, the journal, the stage or the repository."""
         if isinstance(message, DownloadFile):
             pieces = await self._relays.serve(sender, message)
             return pieces and as_far_as_it_goes(pieces)
@@ -295,8 +295,8 @@ class PeerService:
     async def _watched(
         self, stream: AsyncIterator[bytes], sender: NodeId, message: Download, register: Register
     ) -> AsyncIterator[bytes]:
-        """O3: a transfer that moves counts as progress for the push that waits for it. Other packs are old and may be corrupt.
-        The peer detects that and asks another node. This node hashes what it sends, so it detects the damage too."""
+        """Stream a pack, and report progress to any push that is waiting for it (O3). Other packs are old and may be corrupt.
+        The peer would detect that and try another node. This node hashes what it sends, so it detects the damage too."""
         pack, sent, old = message.pack, sha256(), message.offset == 0
         try:
             async for chunk in stream:

@@ -1,6 +1,6 @@
-"""What may refuse the refs of a push whose objects are good: the rules of its repository, then a program of the operator's.
+"""Checks the refs of a push whose objects are valid, against the repository's rules and then the operator's program.
 
-``access/protect.py`` knows the rules. Git is asked only about branches that this client may not rewind.
+``access/protect.py`` evaluates the rules. git checks ancestry only for branches that this client may not rewind.
 """
 
 from collections.abc import Callable, Sequence
@@ -23,7 +23,7 @@ from node.service.concurrency_limiter import ConcurrencyLimiter
 from node.service.revalidation import Revalidation
 
 REWINDS_MAX = 64
-"""Git is asked about so many refs of one push."""
+"""The maximum number of refs in one push whose ancestry git checks."""
 
 JUDGED_S = 30.0
 """How long a push waits for its turn with the program."""
@@ -33,7 +33,7 @@ Refusals = dict[RefName, str]
 
 
 class ProtectionVerdict(NamedTuple):
-    """What is refused of a push, and what that depends on."""
+    """The refs of a push that are refused, and the state on which that decision was based."""
 
     refusals: Refusals
     grounds: object
@@ -43,7 +43,7 @@ class ProtectionVerdict(NamedTuple):
 
 
 class Protector:
-    """Validates one node's pushes."""
+    """Applies branch protection and ``pre_receive`` to this node's pushes."""
 
     def __init__(self, context: Context, registry: Registry, access: Access) -> None:
         self._open = context.config.access == "open"
@@ -56,7 +56,7 @@ class Protector:
             waiting=config.writes_waiting_max,
             wait_s=JUDGED_S,
         )
-        """Apart from the turns for packs: a program may be slow, and changes of access rights are packs too."""
+        """This is separate from the limit on packs, because the program may be slow, and access edits are packs too."""
         self._registry = registry
         self._access = access
 
@@ -76,7 +76,7 @@ class Protector:
         quarantine: Quarantine,
         revalidation: Revalidation,
     ) -> ProtectionVerdict:
-        """A right or a rule may have changed just now, so only new records say no. ``say`` gets what the program prints."""
+        """Check a push. The rules refuse only on fresh records, as they may just have changed. ``say`` gets program output."""
         judged = (
             ProtectionVerdict({}, None, None)
             if self._open
@@ -134,7 +134,7 @@ class Protector:
             return f"repository does not exist{revalidation.excuse}"
         assert self._program is not None
         replica = await self._registry.get(name.key)
-        await replica.place()  # F2: the program reads refs
+        await replica.place()  # the program reads refs from disk, so they must be placed first (F2)
         account = who.name if who.holder == CLUSTER else who.holder
         environment = {
             "GITQUORUM_ACCOUNT": account,

@@ -4,7 +4,7 @@ Usage is the size of one copy of the packs, their indexes and the large files th
 write checks it, and counts its own writes in progress. It sees those of other nodes only after they are committed and it has
 counted again, so writes through several nodes at once can exceed a quota. A refusal always rests on a new count.
 
-Methods take the id of a repository, or the name of an owner. Quotas go by present names, and the trash counts for its owner.
+Methods take a repository's ID or an owner's name. Quotas apply to current names, and the trash counts toward its owner's quota.
 """
 
 import asyncio
@@ -26,7 +26,7 @@ from node.text.sizes import size_text
 
 COUNT_AGE_S_MAX = 1.0
 REST_TIMES = 10
-"""A slow count is also good for so many times as long as it took."""
+"""A slow count is reused for this many times as long as it took."""
 PAGE = 500
 
 
@@ -38,9 +38,9 @@ class _Tally:
     counted_at: float = -inf
     took_s: float = 0.0
     reserved_bytes: int = 0
-    """Of writes in progress."""
+    """The bytes of writes that are in progress."""
     written_bytes: int = 0
-    """Of writes that have ended, with any outcome, since the last count began."""
+    """The bytes of writes that have ended, with any outcome, since the last count began."""
     counting: asyncio.Lock = field(default_factory=asyncio.Lock)
 
     @property
@@ -49,13 +49,13 @@ class _Tally:
 
 
 class QuotaService:
-    """``ports.Quotas``, and the check of this node's writes."""
+    """Implements ``ports.Quotas``, and enforces quotas on this node's writes."""
 
     def __init__(self, context: Context, access: Access) -> None:
         self._context = context
         self._access = access
         self._tallies = defaultdict[str, _Tally](_Tally)
-        """Only for names that a cluster admin has given a quota."""
+        """The usage under each name for which a cluster admin has set a quota."""
 
     def limits(self, repository: str) -> Mapping[str, int]:
         """The quotas that apply to a repository, by name: its own and its owner's."""
@@ -65,12 +65,12 @@ class QuotaService:
         return {name: limit for name in names if (limit := quota_of(records.get(name))) is not None}
 
     async def reserve(self, repository: str, size_bytes: int) -> AbstractContextManager[None]:
-        """Enter the result at once, and leave it when the write has its outcome. Raises as ``check``."""
+        """Reserve space for a write. Enter the result at once, and exit it when the write ends. Raises as ``check`` does."""
         await self.check(repository, size_bytes)
         return _reserved([self._tallies[name] for name in self.limits(repository)], size_bytes)
 
     async def check(self, repository: str, size_bytes: int) -> None:
-        """Raises ``QuotaExceeded`` if so many more bytes do not fit, or another ``NodeError`` if the usage is unknown."""
+        """Raises ``QuotaExceeded`` if ``size_bytes`` more do not fit, or another ``NodeError`` if the usage is unknown."""
         if size_bytes and await self._refusal(repository, size_bytes, fresh=False):
             await self._access.ask()  # the quota may just have been raised
             if refusal := await self._refusal(repository, size_bytes, fresh=True):
@@ -103,7 +103,7 @@ class QuotaService:
         return await self._sum(sorted(ids), exact=exact)
 
     async def _sum(self, ids: list[RepoId], *, exact: bool) -> int:
-        """A repository counts as much as the largest of its home and its outposts, as far as they answer."""
+        """Sum the repositories' sizes. Each counts as the largest of its home and its outposts, among those that answer."""
         catalog = self._context.catalog
         outposts = [outpost.id for each in map(catalog.get, ids) if each for outpost in each.outposts]
         found = await self._context.locator.find_all([*ids, *outposts], sizes=True)
@@ -116,7 +116,7 @@ class QuotaService:
         return sum(sizes.values())
 
     async def _count_here(self, name: str) -> int:
-        """Until the list of repositories is complete, every node stores all of them."""
+        """Count from this node's journal. Until the list of repositories is complete, every node stores all of them."""
         journal, total, after = self._context.journal, 0, f"{name}/"
         if "/" in name:
             return sum((await journal.sizes([RepoId(name)])).values())
@@ -130,7 +130,7 @@ class QuotaService:
         limits = self.limits(repository)
         for name in limits:
             await self._recount(name, fresh=fresh)
-        for name, limit in limits.items():  # no wait from here to the reservation
+        for name, limit in limits.items():  # there must be no await between this check and the reservation
             if (used := self._tallies[name].used_bytes) + size_bytes > limit:
                 return (
                     f"quota exceeded: {name} uses {size_text(used)} of {size_text(limit)}, and this needs "
@@ -150,7 +150,7 @@ class QuotaService:
 
 
 def stored_bytes(register: Register) -> int:
-    """What a repository counts for."""
+    """Return the number of bytes that a repository counts toward quotas."""
     return sum(size_of(each.pack) for each in register.packs.values()) + register.files.size_bytes
 
 

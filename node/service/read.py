@@ -41,17 +41,17 @@ class Reads:
     async def read(
         self, name: RepositoryName, consistency: ReadConsistency, at_least: int = 0, *, client: str = ""
     ) -> Register:
-        """See ``ports.Service``."""
+        """Implements ``ports.Service``: returns the repository's value at the requested consistency."""
         return await self._confirmed(name, consistency, lambda: self._read(name, consistency, at_least, client), at_least)
 
     async def look(self, name: RepositoryName, consistency: ReadConsistency, *, client: str = "") -> Register:
-        """See ``ports.Service``."""
+        """Implements ``ports.Service``: checks that the repository exists, asking peers only if this node cannot confirm it."""
         return await self._confirmed(name, consistency, lambda: self._look(name, consistency, client))
 
     async def _confirmed(
         self, name: RepositoryName, consistency: ReadConsistency, read: Callable[[], Awaitable[Register]], at_least: int = 0
     ) -> Register:
-        """N5: a client's name must still lead to this repository. A read by id also reaches the trash."""
+        """Read, and check that the client's name still refers to this repository (N5). A read by ID also reaches the trash."""
         if not isinstance(name, Resolved):
             return await self._patiently(name, read)
         self._registry.check()
@@ -69,7 +69,7 @@ class Reads:
         return register
 
     async def _confirm(self, name: Resolved, label: int = 0) -> None:
-        """Like every refusal of a read, this one tells the version that this node has."""
+        """Confirm the name. Like every refusal of a read, a failure reports the version that this node has."""
         try:
             await self._catalog.confirm(name, label)
         except ReadRefused as error:
@@ -125,7 +125,7 @@ class Reads:
             register = await self._reader.local(replica)
             if linearizable and not register.exists:
                 async with self.limiter.turn(name.key, client):
-                    replica = await self._registry.get(name.key)  # again
+                    replica = await self._registry.get(name.key)  # again: it may have been closed meanwhile
                     register = await self._reader.linearizable(replica)
         except ReadUnavailable as error:
             error.position = replica.applied_register.position

@@ -28,7 +28,7 @@ class Revalidation:
     """Brings this node up to date for one push, within ``CATCH_UP_S`` in total."""
 
     def __init__(self, reads: Reads, read_repair: ReadRepair, name: RepositoryName, register: Register) -> None:
-        """``register``: what this node knew when the push began."""
+        """``register`` is the value that this node knew when the push began."""
         self._placed = True
         self._reads = reads
         self._read_repair = read_repair
@@ -41,7 +41,7 @@ class Revalidation:
 
     @property
     def excuse(self) -> str:
-        """For a refusal: why this node may lack what is committed. Empty if it lacks nothing."""
+        """A suffix for a refusal that says why this node may lack committed data, or "" if it lacks nothing."""
         if self._uncompared:
             return f" (this node could not compare itself with the others: {self._uncompared}; try again)"
         return "" if self._placed else " (this node has not written the latest pushes to its disk yet; try again)"
@@ -51,7 +51,7 @@ class Revalidation:
         self._placed = await replica.place_objects()
 
     async def helped(self, refusal: str) -> bool:
-        """Whether this node has got something that it lacked when git said ``refusal``.
+        """Try to repair or catch up after git reported ``refusal``. Return whether this node gained anything that it lacked.
 
         Raises:
             ReadUnavailable: this node's copy is damaged, and not repaired yet.
@@ -61,7 +61,7 @@ class Revalidation:
         return damaged or await self.moved()
 
     async def moved(self) -> bool:
-        """Whether this node knows a newer version than at the last call, or at the beginning of the push."""
+        """Catch up, and return whether this node has a newer version than at the last call or the start of the push."""
         before, began_at = self._position, asyncio.get_running_loop().time()
         with suppress(RepositoryAbsent):  # deleted meanwhile: the first refusal stands
             await self._catch_up()

@@ -25,12 +25,12 @@ from node.ports.service import Waiting
 from node.ports.system import Clock
 
 MEMORY_BYTES = 1024**2
-"""How much of an answer is in memory while git makes it …"""
+"""How much of an answer is kept in memory while git produces it."""
 LEFT_BYTES = 64 * 1024
-"""… and afterwards, for slow readers."""
+"""How much of a finished answer is kept in memory for slow readers."""
 
 READ_BYTES = 256 * 1024
-"""One read from the spool. A reader may take 8 s for it before it is behind ``PACE_BYTES_PER_S``."""
+"""The size of one read from the spool. A reader may take 8 s for it before it is behind ``PACE_BYTES_PER_S``."""
 
 GRACE_S = 2.0
 PACE_BYTES_PER_S = 32 * 1024
@@ -46,16 +46,16 @@ POLL_S = 0.25
 """How often an answer checks for slow readers while git waits for them."""
 
 WORD_S = 5.0
-"""How often a reader is told that it still waits for its turn."""
+"""How often a reader is notified that it is still waiting for its turn."""
 
 log = structlog.get_logger(__name__)
 
 
 class SharedAnswer:
-    """Made once, by ``make``; read by any number of ``AnswerReader``s."""
+    """The output of one git process. ``make`` produces it once, and any number of ``AnswerReader``s read it."""
 
     def __init__(self, key: Hashable, spool: Spool, clock: Clock, before: Callable[["SharedAnswer"], int | None]) -> None:
-        """``key``: what was asked for. ``before``: how many wait for a turn before this one; ``None`` if it has its turn."""
+        """``key`` identifies the request. ``before`` returns how many answers are queued ahead, or ``None`` during its turn."""
         self.key = key
         self.open = True
         """Whether a new reader can still read the whole answer."""
@@ -73,7 +73,7 @@ class SharedAnswer:
         self._failure: Exception | None = None
         self._first = b""
         self._pieces: list[tuple[int, bytes]] = []
-        """In memory: (where it begins, piece), without gaps, up to ``_end``."""
+        """The (offset, piece) pairs in memory, contiguous up to ``_end``."""
         self._end = 0
         self._moved = asyncio.Event()
         self._read_on = asyncio.Event()
@@ -103,7 +103,7 @@ class SharedAnswer:
         await self._keep_in_memory(LEFT_BYTES, may_store, held_up)
 
     def fail(self, failure: Exception) -> None:
-        """The answer broke off. It is closed to new readers, and its readers raise ``failure``."""
+        """Mark the answer as failed. It is closed to new readers, and its readers raise ``failure``."""
         self.open, self._failure = False, failure
         self._tell()
 
@@ -172,7 +172,7 @@ class SharedAnswer:
     # ------------------------------------------------------------ reading it
 
     async def read(self, at: int) -> bytes | Stored | Waiting:
-        """What follows the first ``at`` bytes; empty at the end."""
+        """Return the data that follows the first ``at`` bytes, or an empty piece at the end."""
         while True:
             if self._failure is not None:
                 raise self._failure.with_traceback(None)
@@ -193,7 +193,7 @@ class SharedAnswer:
                     return Waiting(before)
 
     def went_on(self) -> None:
-        """A reader has taken something, or has gone."""
+        """Signal that a reader has consumed data, or has left."""
         self._read_on.set()
 
     def close(self) -> None:
@@ -219,7 +219,7 @@ class AnswerReader:
         self._left = left
         self._hung_up = hung_up
         self._under_way = False
-        """Whether it has some of the answer and not all."""
+        """Whether the reader has received part of the answer, but not all of it."""
         self._behind_s = 0.0
         """How far it was behind the pace when it asked for the last piece."""
         self._piece_bytes = 0
@@ -276,7 +276,7 @@ class AnswerReader:
         self._leave()
 
     async def aclose(self) -> None:
-        """May be called again."""
+        """End the reader. This may be called more than once."""
         if self._under_way and not self._gave_way:
             self._under_way = False
             self._hung_up()

@@ -30,7 +30,7 @@ KEEP_S = 60.0
 """How long an answer that was requested twice is kept, and how long a request is remembered."""
 
 KEPT_MAX = 256
-"""Each kept answer has its first piece and its last part in memory."""
+"""The maximum number of kept answers. Each has its first piece and its last part in memory."""
 
 STORED_BYTES_MAX = 1024**3
 """The limit for all answers in the spool together."""
@@ -64,9 +64,9 @@ class Turns:
         self._refused = 0
         self._clock = clock
         self._held: Counter[str] = Counter()
-        """By client."""
+        """The number of turns that each client holds."""
         self._waiting: list[_WaitingAnswer] = []
-        """In order of arrival."""
+        """The answers that are waiting for a turn, in order of arrival."""
         self._dropped_at = 0.0
         """When a slow reader was last dropped."""
         self._places: dict[SharedAnswer, int] = {}

@@ -1,4 +1,4 @@
-"""``ports.LargeFiles``. An upload is a change, like a push: its bytes go to a quorum or a bucket, and then it is voted on."""
+"""Implements ``ports.LargeFiles``. An upload is a change, like a push: its bytes go to a quorum or a bucket before the vote."""
 
 import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator, Collection, Mapping, Sequence
@@ -26,15 +26,15 @@ from node.service.write import Writes
 
 UPLOADS_MAX, UPLOADS_EACH_MAX, UPLOADS_WAITING_MAX = 32, 16, 128
 UPLOAD_WAIT_S = 20.0
-"""git-lfs gives up after 30 s of silence."""
+"""How long an upload waits for its turn. git-lfs gives up after 30 s of silence."""
 CHECK_S, RECHECK_S = 30.0, 5.0
 """Intervals between checks of the bucket: while it works, and while it does not."""
 FILES_MAX = 500_000
-"""Of one repository: their list is in memory while it is used."""
+"""The maximum number of large files in one repository. Their list is held in memory while the repository is in use."""
 
 
 class LargeFileService:
-    """Of one node."""
+    """Serves this node's uploads and downloads of large files."""
 
     def __init__(
         self,
@@ -63,7 +63,7 @@ class LargeFileService:
         )
 
     async def offer(self, register: Register, files: Collection[LargeFile]) -> Mapping[LargeFile, NodeError | None]:
-        """L3: the answer does not depend on other repositories. A file that no node gives may be sent again."""
+        """Map each file to upload, including lost ones, to its refusal or ``None``. Other repositories have no effect (L3)."""
         refusals: dict[LargeFile, NodeError | None] = {}
         lost = await self._lost({register.files[file.sha256].file for file in files if file.sha256 in register.files})
         coming = 0
@@ -101,11 +101,11 @@ class LargeFileService:
         return None
 
     async def upload(self, register: Register, file: LargeFile, pieces: AsyncIterator[bytes], *, by: Credential) -> Outcome:
-        """The right is asked again when the last byte has come."""
+        """Store a file and commit it. The client's write access is checked again after the last byte has arrived."""
         context, name = self._context, RepositoryName.parse(register.name)
         admit = partial(self._access.require, by, Right.WRITE, name.key)
         who, txn = await admit(), context.entropy.txn_id()
-        # A turn lasts as long as its client likes. An account can make any number of repositories and tokens.
+        # Limit uploads by account: a client can hold a turn indefinitely, and can create any number of repositories and tokens.
         account = RepoId(name.key if self._access.open else who.holder.partition("/")[0])
         if refusal := self._refusal(register, file):
             raise refusal

@@ -1,4 +1,4 @@
-"""Large files in a bucket. The node streams, so clients need no way to the bucket, and it hashes all that passes."""
+"""Large files in a bucket. The node proxies and hashes the bytes, so clients need no access to the bucket."""
 
 import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator, Collection
@@ -18,19 +18,19 @@ from node.replica.context import Context
 from node.replica.file_copies import gathered
 
 UNNAMED_MS = 86_400_000
-"""A younger file may belong to an upload whose change is still to come."""
+"""The minimum age for pruning. A younger file may belong to an upload whose change is still to come."""
 ASK_S = 10.0
 ROUNDS_MAX = 5
 LOOKUPS_MAX = 16
 """Concurrent requests to the bucket for one batch."""
 LOOKUP_S = 20.0
-"""For the whole batch: git-lfs gives up after 30 s."""
+"""The timeout for a whole batch of lookups. git-lfs gives up after 30 s."""
 
 log = structlog.get_logger()
 
 
 async def put(bucket: Bucket, file: LargeFile, pieces: AsyncIterator[bytes], config: Config) -> None:
-    """Gives up if the bucket takes nothing for as long as a client may be silent."""
+    """Upload a file to the bucket. Give up if the bucket accepts no data for ``body_timeout_s``."""
     clock = asyncio.get_running_loop().time
 
     async def paced() -> AsyncIterator[bytes]:
@@ -49,7 +49,7 @@ async def put(bucket: Bucket, file: LargeFile, pieces: AsyncIterator[bytes], con
 
 
 async def _read_back(bucket: Bucket, file: LargeFile) -> None:
-    """Some stores, such as SeaweedFS, ignore checksums. No change names a damaged copy, so pruning removes it."""
+    """Verify a stored file, as some stores (SeaweedFS) ignore checksums. No change lists a bad copy, so pruning removes it."""
     try:
         async with aclosing(bucket.read(file, 0)) as pieces:
             async for _ in _checked(file, pieces):
@@ -93,7 +93,7 @@ async def read(bucket: Bucket | None, file: LargeFile, offset: int) -> AsyncGene
 
 
 async def _checked(file: LargeFile, pieces: AsyncIterator[bytes]) -> AsyncIterator[bytes]:
-    """Raises ``FileRefused`` instead of giving the last piece of other bytes."""
+    """Pass the chunks through. If the size or checksum is wrong, raise ``FileRefused`` instead of yielding the last one."""
     seen, size = sha256(), 0
     async for piece in gathered(pieces):
         await asyncio.to_thread(seen.update, piece)
@@ -123,9 +123,10 @@ def _generation(context: Context, prefix: str) -> str:
 
 
 async def unneeded(context: Context, bucket: Bucket, prefix: str) -> list[LargeFile]:
-    """Every node is asked twice, because a fork or a move can take a file to a node that has answered already.
+    """Return the old bucket files that no node lists. All nodes are queried twice, because a fork or a move can take a file to
+    a node that has already answered.
 
-    Between the two rounds, some node names each needed file. It still does in the second round, or its generation has changed.
+    Between the two rounds, some node lists each needed file. It still does in the second round, or its generation has changed.
     """
     now_ms = await ClockQuorum(context.peers, context.clock).now_ms()
     old = [file async for file in bucket.older(prefix, now_ms - UNNAMED_MS)]

@@ -1,4 +1,4 @@
-"""``ports.Locks``. A lock is part of the repository's value, so of two people who ask at once, one gets it."""
+"""Implements ``ports.Locks``. A lock is part of the repository's value, so only one of two concurrent requests gets it."""
 
 from functools import partial
 
@@ -16,8 +16,6 @@ from node.service.write import Writes
 
 
 class LockService:
-    """Of one node."""
-
     def __init__(self, context: Context, reads: Reads, writes: Writes, access: Access) -> None:
         self._context = context
         self._reads = reads

@@ -1,4 +1,4 @@
-"""L4: a repository that has had a large file refuses a push whose pointers name files that it lacks."""
+"""Refuses a push whose pointers name missing files, once the repository has had a large file (L4)."""
 
 from node.ports.objects import Quarantine
 from node.protocol.names import RepositoryName
@@ -10,7 +10,7 @@ OPTION = b"missing-files"
 
 
 async def lacking_files(registry: Registry, name: RepositoryName, quarantine: Quarantine, revalidation: Revalidation) -> str:
-    """Why the push is refused, or empty. A pointer that the repository has already is no news: git adds the sources of deltas
+    """Return why the push is refused, or "". Pointers that the repository already has are ignored, because git adds delta bases
     to a pack."""
     pointers = await quarantine.pointers()
     register = (await registry.get(name.key)).register
