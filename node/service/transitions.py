@@ -1,7 +1,7 @@
 """Finishes changes of a repository's name or state (N5, N6), and empties the trash.
 
-The list has decided such a change already. What remains is idempotent, so any node may do it: write the label into the
-repository, delete the repository if it is being erased, and clear ``pending``. Normally the node that took the request does.
+The change is already committed in the list of repositories. The rest is idempotent, so any node may do it: write the label,
+delete the repository if it is being erased, and clear ``pending``. Normally the node that received the request does it.
 """
 
 import asyncio
@@ -28,7 +28,7 @@ from node.service.lists import TRIES, ListWriter
 from node.service.write import Admit, Writes, always
 
 ROUND_S = 5.0
-"""A transition that is pending in two rounds has been abandoned."""
+"""Interval between checks. A transition that is pending in two consecutive rounds counts as abandoned."""
 EXPIRY_ROUNDS = 12
 """The trash is checked once in this many rounds."""
 
@@ -36,7 +36,7 @@ log = structlog.get_logger()
 
 
 class Transitions:
-    """One node's part."""
+    """Finishes the transitions that this node starts, and those that other nodes have abandoned."""
 
     def __init__(self, context: Context, writes: Writes, writer: ListWriter) -> None:
         self._context = context
@@ -45,11 +45,11 @@ class Transitions:
         self._writer = writer
 
     def step(self, action: Action, before: Listing, actor: str, key: str | None = None) -> Transition:
-        """A transition from the present version of the list."""
+        """Returns a transition that is based on the current version of the list."""
         return Transition(action, before.name, actor, self._context.peers.heartbeats.wall_ms(), self._catalog.version, key)
 
     async def change(self, actor: str, edit: Callable[[Snapshot], Tags], admit: Admit = always) -> Outcome | None:
-        """``ListWriter.change``, after finishing any earlier transition that is in the way."""
+        """Calls ``ListWriter.change``, after finishing any earlier transition that blocks it."""
         for _ in range(TRIES):
             try:
                 return await self._writer.change(actor, edit, admit)
@@ -58,7 +58,7 @@ class Transitions:
         raise Busy("others keep renaming or deleting this repository")
 
     async def finish(self, repository: RepoId) -> Outcome | None:
-        """The outcome of the label, or of the deletion. ``None``: another node has written it. Raises ``NodeError``."""
+        """Returns the outcome of the label or deletion, or ``None`` if another node has written it. Raises ``NodeError``."""
         listing = self._catalog.get(repository)
         if listing is None or not listing.pending or (step := listing.last) is None:
             return None
@@ -76,8 +76,8 @@ class Transitions:
         return outcome
 
     async def _erase(self, repository: RepoId, listing: Listing, step: Transition) -> Outcome | None:
-        """N6: the id may be used again once it is erased. So the deletion names the one before it, which is read while the
-        list still says ``erasing``. A late copy is then rejected."""
+        """Deletes the repository. Its ID may be reused afterwards, so the deletion names the previous deletion, which is read
+        while the list still says ``erasing``. A delayed duplicate is then rejected (N6)."""
         found = await self._context.locator.find(repository, fresh=True)
         await self._catalog.refresh()
         if not found.exists or self._catalog.get(repository) != listing:

@@ -1,7 +1,7 @@
 """Undo: the former values of a repository's refs, and the write that restores one.
 
 The reflog is a view of the repository's history. A restore is a push without objects, so rights, protection, ``pre_receive``
-and webhooks apply as usual, and K3 keeps a concurrent sweep from removing what it restores.
+and webhooks apply as usual, and a concurrent sweep cannot remove the restored objects (K3).
 """
 
 import asyncio
@@ -20,7 +20,7 @@ from node.service.push import whole
 
 VERSIONS_PER_READ = 128
 VERSIONS_MAX, UPDATES_MAX = 4096, 50_000
-"""A page ends after searching this many, even if it is empty."""
+"""A page ends after this many versions or updates have been searched, even if it is empty."""
 HOOK_OUTPUT_MAX = 500
 
 GONE = "its objects are not in the repository, or garbage collection has removed them; push it from a clone or a backup"

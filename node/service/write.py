@@ -40,7 +40,7 @@ STALE_POLL_S = 1.0
 
 
 async def always() -> None:
-    """Admits what the node writes in its own name, whatever the repository's name or state."""
+    """Admits every write. Used for the node's own writes, whatever the repository's name or state."""
 
 
 class Writes:
@@ -83,7 +83,7 @@ class Writes:
         after: int | None = None,
         parent: str = "",
     ) -> Outcome:
-        """See ``ports.Service``, and ``Submitted`` for ``after``."""
+        """Implements ``ports.Service.create``. ``Submitted`` documents ``after``."""
 
         async def admit() -> Who:
             await self._access.require(by, Right.ADMIN, name.owner_id)
@@ -92,17 +92,15 @@ class Writes:
         return await self._alone(ChangeKind.CREATE, name, (await admit()).name, admit, key, head, after, parent)
 
     async def delete(self, name: RepositoryName, *, by: Credential, key: str | None) -> Outcome:
-        """See ``ports.Service``."""
         admit = partial(self._access.require, by, Right.ADMIN, name.key)
         return await self._alone(ChangeKind.DELETE, name, (await admit()).name, admit, key)
 
     async def set_head(self, name: RepositoryName, head: RefName, *, by: Credential) -> Outcome:
-        """See ``ports.Service``."""
         admit = partial(self._access.require, by, Right.ADMIN, name.key)
         return await self._alone(ChangeKind.UPDATE, name, (await admit()).name, admit, head=head)
 
     async def mark(self, name: RepositoryName, *, by: Credential, now: bool) -> Outcome:
-        """See ``ports.Service``."""
+        """Submits the mark that starts a garbage collection (K3)."""
         context, admit = self._context, partial(self._access.require, by, Right.ADMIN, name.key)
         actor = (await admit()).name
         register = await self._reads.read(name, Consistency.LINEARIZABLE)
@@ -122,11 +120,11 @@ class Writes:
             return Outcome(OutcomeKind.ABORTED, txn, context.config.write_quorum, reason=str(error), sent=False)
 
     async def deleted_at(self, name: RepositoryName) -> int:
-        """The version of the last deletion that this node knows; 0 if it knows none."""
+        """Returns the version of the last deletion known to this node, or 0."""
         return (await self._registry.get(name.key)).register.deleted_at_version
 
     async def make(self, name: RepositoryName, actor: str, admit: Admit) -> Outcome:
-        """Create a repository of the program itself."""
+        """Creates a repository for gitquorum's own use."""
         return await self._alone(ChangeKind.CREATE, name, actor, admit)
 
     async def _alone(
@@ -158,7 +156,7 @@ class Writes:
         return outcome
 
     async def done_before(self, kind: ChangeKind, name: RepositoryName, key: str) -> Outcome | None:
-        """The original outcome of a repeated ``Idempotency-Key``, whichever node decided it."""
+        """Returns the original outcome for a repeated ``Idempotency-Key``, whichever node decided it."""
         entry = await self._context.journal.find_key(name.key, key)
         if entry is None:
             return None
@@ -180,10 +178,10 @@ class Writes:
             certificate=certificate,
         )
 
-    # ------------------------------------------------------------ for pushes too
+    # ------------------------------------------------------------ shared with pushes
 
     async def pushed_with(self, name: RepositoryName, key: str, version: int) -> Outcome | None:
-        """See ``ports.Service``."""
+        """Returns the outcome of the push with this idempotency key, if any. Raises ``HistorySkipped``."""
         journal = self._context.journal
         written, skipped = await journal.history(name.key, version - 1, 1), await journal.skipped(name.key)
         done = await self.done_before(ChangeKind.UPDATE, name, key)
@@ -192,7 +190,7 @@ class Writes:
         return done
 
     def check(self, name: RepositoryName) -> None:
-        """Raises ``Busy`` if there is no room for another write to wait."""
+        """Raises ``Busy`` if the queue of writes is full."""
         self.limiter.check(name.key)
 
     async def submit(
@@ -209,8 +207,8 @@ class Writes:
         watch: Stopwatch | None = None,
         listed: int | None = None,
     ) -> Outcome:
-        """``admit`` is called when the turn has come: the client may have lost the right while waiting. ``watch`` has the
-        phases of a push, and is in ``queue``. A ``NodeError`` means that nothing was submitted."""
+        """Waits for a slot, then calls ``admit``, since the client may have lost the right while waiting. ``watch`` times the
+        phases of a push, and is in the phase ``queue``. A ``NodeError`` means that nothing was submitted."""
         config, catalog = self._context.config, self._context.catalog
         watch = watch or Stopwatch("queue", self._context.clock.now())
         await self._read_repair.back(name.key)
@@ -226,7 +224,7 @@ class Writes:
         async with self.limiter.turn(name.key, client_of(request.actor)):
             batch = await self._batcher.join()
             try:
-                for stale in (False, True):  # N5: a request that was judged by an older list is judged again
+                for stale in (False, True):  # a request authorized against an outdated list is checked again (N5)
                     if stale:
                         await catalog.refresh()
                         if not ((routed := current()) and routed.via):  # a forwarding node may name the first id
@@ -234,9 +232,9 @@ class Writes:
                     if admit is not always:
                         listed = await catalog.confirm(name, register.labeled) if catalog.enabled else catalog.version
                     await admit()
-                    # The deadline starts here: a request that waits for its turn has not been sent to any voter.
+                    # The deadline starts here: a queued request has not been sent to any voter.
                     deadline_at = self._context.clock.now() + config.timing.of(request).prepare_s
-                    # Not for longer: meanwhile it keeps a place that others wait for, and what it may do was asked before.
+                    # No longer than this: the request holds a slot that others need, and its authorization grows stale.
                     patient_until = deadline_at + config.prepare_timeout_s
                     replica = await self._registry.get(name.key)  # again: it may have been closed while the request waited
                     details = atomic, created, inline_bytes, patient_until, after, judged_head
@@ -250,8 +248,8 @@ class Writes:
         return replace(outcome, reason=self._context.peers.explain(outcome.reason)) if outcome.reason else outcome
 
     async def stale(self, name: RepositoryName, request: Request, atomic: bool, watch: Stopwatch) -> Outcome | None:
-        """The outcome of a large push that cannot succeed on what is committed already; else ``None``. Its pack is then not
-        copied to any node. This node may be behind, so a majority has to confirm it."""
+        """Returns the rejection of a large push that conflicts with the committed state, or ``None``. A rejected pack is not
+        copied to any node. This node may be behind, so a majority has to confirm the conflict."""
         context = self._context
         pending = Pending.of(Submitted(ChangeKind.UPDATE, request, context.clock.now(), atomic))
         if form((await self._registry.get(name.key)).register, [pending]).taken:

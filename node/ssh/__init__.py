@@ -1,1 +1,1 @@
-"""Speaks SSH, in a process for each connection: encryption must not stop the node that votes. It decides nothing."""
+"""The SSH transport. Each connection has its own process, so that encryption cannot stall voting. It makes no decisions."""

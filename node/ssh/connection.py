@@ -1,6 +1,6 @@
-"""One client's connection, in its own process: key exchange, the proof of a key, and a relay for each command.
+"""Serves one client's connection in its own process: key exchange, authentication, and a relay for each command.
 
-The node says which keys it knows, and does all that a command asks for. There is no shell, terminal, SFTP or forwarding.
+The node decides which keys are known, and executes the commands. There is no shell, terminal, SFTP or forwarding.
 """
 
 import asyncio
@@ -29,10 +29,10 @@ KEY_EXCHANGES = (
     "ecdh-sha2-nistp384",
     "ecdh-sha2-nistp521",
 )
-"""No finite-field Diffie-Hellman: each try costs the server much."""
+"""Finite-field Diffie-Hellman is omitted because each attempt is expensive for the server."""
 CIPHERS = ("aes128-gcm@openssh.com", "aes256-gcm@openssh.com", "aes128-ctr", "aes192-ctr", "aes256-ctr")
 MACS = ("hmac-sha2-256", "hmac-sha2-512")
-"""S11: neither ChaCha20-Poly1305 nor encrypt-then-MAC."""
+"""ChaCha20-Poly1305 and encrypt-then-MAC are omitted, to protect unpatched clients from Terrapin (S11)."""
 SIGNATURES = (
     "ssh-ed25519",
     "ecdsa-sha2-nistp256",
@@ -43,15 +43,15 @@ SIGNATURES = (
     "sk-ssh-ed25519@openssh.com",
     "sk-ecdsa-sha2-nistp256@openssh.com",
 )
-"""None with SHA-1."""
+"""Algorithms that use SHA-1 are omitted."""
 
 KEEPALIVE_S = 30
 WINDOW_BYTES = 1024**2
-"""What a client may send ahead in one command. A process holds four times as much for each."""
+"""How far a client may send ahead in one command. The process buffers four times as much for each command."""
 UNSENT_BYTES_MAX = 256 * 1024
-"""In the kernel. With megabytes there, a slow client would seem to read nothing for a minute."""
+"""Limits unsent data in the kernel. With megabytes buffered there, a slow client would seem idle for a minute."""
 LAST_WORDS_S = 2.0
-"""When the node has gone, what it has answered may still reach the client for so long."""
+"""How long the connection stays open after the node has stopped, so that its last output can reach the client."""
 
 
 def options_of(host_keys: Sequence[str]) -> Options:
@@ -71,7 +71,7 @@ def options_of(host_keys: Sequence[str]) -> Options:
         host_based_auth=False,
         kbdint_auth=False,
         password_auth=False,
-        login_timeout=0,  # the node's
+        login_timeout=0,  # the node enforces the timeout
         max_auth_tries=ipc.KEYS_MAX + 1,
         max_sessions=ipc.COMMANDS_MAX,
         keepalive_interval=KEEPALIVE_S,
@@ -84,7 +84,7 @@ def options_of(host_keys: Sequence[str]) -> Options:
 
 
 async def serve(options: Options, client: socket.socket, line: socket.socket) -> None:
-    """Returns when the client or the node has gone. ``options`` is this process's own."""
+    """Serves the connection until the client or the node disconnects. Modifies ``options``, this process's own copy."""
     loop, server = asyncio.get_running_loop(), Server(line)
     loop.set_exception_handler(lambda _, context: server.broke(context.get("exception") or context["message"]))
     client.setsockopt(socket.IPPROTO_TCP, TCP_NOTSENT_LOWAT, UNSENT_BYTES_MAX)
@@ -96,7 +96,7 @@ async def serve(options: Options, client: socket.socket, line: socket.socket) ->
 
 
 class _Connection(asyncssh.SSHServerConnection):
-    """asyncssh sends as much as the client's window allows, however full the socket is. PuTTY's window is 2 GB."""
+    """Adds back-pressure: asyncssh fills the client's window however full the socket is, and PuTTY's window is 2 GB."""
 
     def __init__(self, loop: asyncio.AbstractEventLoop, options: Options, has_room: asyncio.Event) -> None:
         super().__init__(loop, options)
@@ -109,18 +109,18 @@ class _Connection(asyncssh.SSHServerConnection):
         self._has_room.set()
 
     async def reload_config(self) -> None:
-        """No setting depends on the user's name. asyncssh would start a thread to read all again."""
+        """Does nothing, since no setting depends on the user name. asyncssh would start a thread to reload them all."""
 
 
 class Server(asyncssh.SSHServer):
-    """What asyncssh asks."""
+    """Implements asyncssh's server callbacks."""
 
     def __init__(self, line: socket.socket) -> None:
         self.ended, self.has_room = asyncio.Event(), asyncio.Event()
         self.has_room.set()
         self._line = line
         self._answers: list[asyncio.Future[Known]] = []
-        """For the keys that were offered, in their order."""
+        """The node's pending answers for the offered keys, in order."""
         self._proved = ""
         self._signed_in = False
 
@@ -142,7 +142,7 @@ class Server(asyncssh.SSHServer):
         return True
 
     async def validate_public_key(self, username: str, key: asyncssh.SSHKey) -> bool:
-        """S1: asyncssh asks this for keys that are only offered, too. So the key itself notes when its signature is good."""
+        """Also called for keys that are only offered, so ``verify`` is wrapped to record which key really signed (S1)."""
         fingerprint, verify = fingerprint_of(key.public_data), key.verify
 
         def noting(data: bytes, sig: bytes) -> bool:
@@ -164,7 +164,7 @@ class Server(asyncssh.SSHServer):
             self._signed_in = ipc.say(self._line, Proved(self._proved))
             signal.alarm(0)
 
-    # ------------------------------------------------------------ afterwards
+    # ------------------------------------------------------------ after signing in
 
     def session_requested(self) -> asyncssh.SSHServerProcess[bytes] | bool:
         return self._signed_in and asyncssh.SSHServerProcess(partial(relay, self._line, self.has_room), None, 0, False)

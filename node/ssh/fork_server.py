@@ -1,6 +1,6 @@
-"""The process that forks, as the node sees it: started by the first connection, and ended when none has come for a while.
+"""The node's handle on the fork server, a process that starts with the first connection and exits after an idle period.
 
-No process has to be killed. Each one ends when its socket to the node closes, so also when the node dies.
+No process has to be killed. Each one exits when its socket to the node closes, which also happens when the node dies.
 """
 
 import asyncio
@@ -15,26 +15,26 @@ from node.common.tasks import Tasks
 from node.ssh import ipc
 
 ENVIRONMENT = {"HOME": "/nonexistent"}
-"""Nothing of the node's. asyncssh needs a home, and a container's user has none."""
+"""Nothing is inherited from the node. asyncssh needs a home directory, and a container's user has none."""
 IDLE_S = 600.0
 STARTED_S = 10.0
-"""A process that has run so long has started."""
+"""A process that has run this long counts as successfully started."""
 
 log = structlog.get_logger(__name__)
 
 
 class ForkServer:
-    """Ended by ``close``."""
+    """Starts the fork server on demand and passes connections to it. ``close`` stops it."""
 
     def __init__(self) -> None:
         self.problem = ""
-        """For /health."""
+        """Why the fork server cannot start, or an empty string. Shown by /health."""
         self._line: socket.socket | None = None
         self._idle: asyncio.TimerHandle | None = None
         self._processes = Tasks()
 
     def fork(self, client: socket.socket, host_keys: Sequence[str]) -> socket.socket:
-        """Gives the connection a process, and returns the socket to that. The caller closes both.
+        """Forks a process for the connection, and returns a socket to that process. The caller closes both sockets.
 
         Raises:
             OSError: there are no descriptors left, or hundreds of connections wait for their process.
@@ -54,7 +54,7 @@ class ForkServer:
         return ours
 
     def retire(self) -> None:
-        """The next connection starts another one. Those that are open go on."""
+        """Lets the fork server exit. Open connections continue, and the next one starts a new fork server."""
         if self._line is not None:
             self._line.close()
         if self._idle is not None:

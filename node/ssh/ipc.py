@@ -1,4 +1,4 @@
-"""What a connection's process and its node say to each other: one message a packet, on a pair of sockets of their own."""
+"""The messages between a connection's process and its node. Each is one packet on their private socket pair."""
 
 import socket
 from collections.abc import Sequence
@@ -7,18 +7,18 @@ import msgspec
 
 BYTES_MAX = 16 * 1024
 TEXT_MAX = 1000
-"""Characters of a text that a client has sent, or is sent."""
+"""The maximum length, in characters, of a text from or to a client."""
 
 SIGN_IN_S = 120
-"""As sshd: a person may have to compare the host key, and type a passphrase."""
+"""The same as in sshd: the user may have to compare the host key and type a passphrase."""
 KEYS_MAX = 20
-"""That a client may offer. Agents have a dozen."""
+"""How many keys a client may offer. An agent may hold a dozen."""
 COMMANDS_MAX = 10
-"""Of one connection, at once."""
+"""The maximum number of concurrent commands on one connection."""
 
 
 class Offered(msgspec.Struct, frozen=True, tag=True):
-    """The client has shown a public key. Anybody can. ``Known`` answers."""
+    """The client has offered a public key, which proves nothing yet. The node replies with ``Known``."""
 
     fingerprint: str
 
@@ -26,22 +26,22 @@ class Offered(msgspec.Struct, frozen=True, tag=True):
 class Known(msgspec.Struct, frozen=True, tag=True):
     yes: bool
     remark: str = ""
-    """For the person."""
+    """A message to show to the user."""
 
 
 class Proved(msgspec.Struct, frozen=True, tag=True):
-    """S1: the client has signed with this key."""
+    """The client has proved that it holds this key by signing with it (S1)."""
 
     fingerprint: str
 
 
 class Command(msgspec.Struct, frozen=True, tag=True):
-    """It comes with two sockets. One carries the command's input and output. The other brings the ``Exit`` back, and closes
-    when the client has gone."""
+    """A command to run, sent with two sockets. One carries the command's input and output. The other returns the ``Exit``, and
+    closes when the client disconnects."""
 
     line: str
     protocol: str
-    """S4: ``GIT_PROTOCOL``. The node hears nothing else of the client's environment."""
+    """The value of ``GIT_PROTOCOL``, the only variable of the client's environment that reaches the node (S4)."""
 
 
 class Exit(msgspec.Struct, frozen=True, tag=True):
@@ -50,7 +50,7 @@ class Exit(msgspec.Struct, frozen=True, tag=True):
 
 
 class Goodbye(msgspec.Struct, frozen=True, tag=True):
-    """The node ends the connection, and the client hears why."""
+    """The node closes the connection. The reason is sent to the client."""
 
     reason: str
 
@@ -71,7 +71,7 @@ def pair() -> tuple[socket.socket, socket.socket]:
 
 
 def say(line: socket.socket, word: Word, sockets: Sequence[socket.socket] = ()) -> bool:
-    """False: the other side has gone, or does not read."""
+    """Sends a message. Returns false if the other side has closed its socket or is not reading."""
     try:
         socket.send_fds(line, [msgspec.msgpack.encode(word)], [each.fileno() for each in sockets])
     except OSError:
@@ -80,7 +80,7 @@ def say(line: socket.socket, word: Word, sockets: Sequence[socket.socket] = ()) 
 
 
 def hear(line: socket.socket) -> tuple[Word | None, list[socket.socket]]:
-    """``None``: the other side has gone. Raises ``BlockingIOError``."""
+    """Receives a message, or ``None`` if the other side has closed its socket. Raises ``BlockingIOError``."""
     try:
         packet, descriptors, _, _ = socket.recv_fds(line, BYTES_MAX, 2)
     except ConnectionResetError:

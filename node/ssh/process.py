@@ -1,7 +1,7 @@
-"""The process that forks: it loads asyncssh once, and gives each connection a child, as sshd does.
+"""The fork server: it loads asyncssh once and forks a child for each connection, as sshd does.
 
-Its input is a socket. The first packet has the host keys; each further one a client's connection and a socket to the node. A
-client can slow down, fill or crash only its own child.
+Its stdin is a socket. The first packet holds the host keys, and each later one a client's connection and a socket to the node.
+A client can slow down, exhaust or crash only its own child.
 """
 
 import asyncio
@@ -31,7 +31,7 @@ def main() -> None:
     node = socket.socket(fileno=0)
     options = options_of(node.recv(ipc.BYTES_MAX).decode().split("\0"))
     memory_bytes = psutil.Process().memory_info().data + MEMORY_BYTES
-    gc.freeze()  # a child that looked for garbage here would copy every page
+    gc.freeze()  # otherwise garbage collection in a child would copy every page
     while True:
         packet, descriptors, _, _ = socket.recv_fds(node, 1, 2)
         if not packet:
@@ -44,7 +44,7 @@ def main() -> None:
 
 
 def _fork() -> bool:
-    """Whether this is the child. If the machine has no room for one, only this connection closes."""
+    """Forks, and returns true in the child. If the fork fails for lack of resources, only this connection is closed."""
     try:
         return os.fork() == 0
     except (BlockingIOError, MemoryError):

@@ -1,4 +1,4 @@
-"""Carries one command's bytes between the client and the node. Each side reads only as fast as the other takes."""
+"""Relays one command's bytes between the client and the node, with back-pressure in both directions."""
 
 import asyncio
 import socket
@@ -11,7 +11,7 @@ from node.ssh.ipc import TEXT_MAX, Command, Exit
 
 READ_BYTES = 256 * 1024
 ALL_BYTES = 2**30
-"""Each read takes all that has come. asyncssh opens the client's whole window again at any read, however much still waits."""
+"""Each read drains the buffer, because asyncssh reopens the client's whole window on any read, however much is left."""
 
 NODE_GONE = Exit(1, "ERROR: this node has ended the command, or has stopped: a push may or may not have been taken")
 
@@ -19,7 +19,7 @@ Process = asyncssh.SSHServerProcess[bytes]
 
 
 async def relay(line: socket.socket, has_room: asyncio.Event, process: Process) -> None:
-    """``has_room``: the client's connection takes more."""
+    """Relays one command until it ends. ``has_room`` is set while the client's connection can accept more data."""
     (data, their_data), (exits, their_exits) = socket.socketpair(), ipc.pair()
     with data, exits:
         with their_data, their_exits:
@@ -37,7 +37,7 @@ async def relay(line: socket.socket, has_room: asyncio.Event, process: Process) 
         for task in (up, down):
             task.cancel()
         for task in (up, down):
-            # Either side may go at any moment. A client may also send a signal, which ends its input here.
+            # Either side may disconnect at any moment. A client may also send a signal, which ends its input here.
             with suppress(asyncio.CancelledError, OSError, asyncssh.Error, asyncssh.SignalReceived, asyncssh.BreakReceived):
                 await task
 
@@ -46,7 +46,7 @@ async def _up(process: Process, data: socket.socket) -> None:
     loop = asyncio.get_running_loop()
     try:
         while piece := await process.stdin.read(ALL_BYTES):
-            with suppress(ConnectionError):  # the node has refused; the client may look for that only when it has sent all
+            with suppress(ConnectionError):  # the node has refused, but the client may notice only after sending everything
                 await loop.sock_sendall(data, piece)
     finally:
         data.shutdown(socket.SHUT_WR)
@@ -59,7 +59,7 @@ async def _down(process: Process, data: socket.socket, exits: socket.socket, has
             process.stdout.write(piece)
             await process.stdout.drain()
             await has_room.wait()
-            await asyncio.sleep(0)  # none of these waits while both sides are quick
+            await asyncio.sleep(0)  # yield to the loop: none of the calls above blocks while both sides are fast
     said = ipc.read(await loop.sock_recv(exits, ipc.BYTES_MAX))
     ended = said if isinstance(said, Exit) else NODE_GONE
     if ended.errors:

@@ -1,1 +1,1 @@
-"""The disk: the journal, and repositories as git reads them. Neither imports the other."""
+"""On-disk storage: the journal, and repositories in git's format. Neither imports the other."""

@@ -1,4 +1,4 @@
-"""``ports.StampFile``: when a majority last confirmed the access rights, for a node that restarts while it is cut off.
+"""Stores when a majority last confirmed the access rights, for a node that restarts while it is partitioned.
 
 Nothing is synced. An older, torn or missing file only makes the node refuse clients sooner.
 """
@@ -16,7 +16,7 @@ FILE = "access-confirmed.json"
 
 
 class AccessStampFile:
-    """In the data directory."""
+    """Implements ``ports.StampFile`` with a file in the data directory."""
 
     def __init__(self, data_dir: Path) -> None:
         self._path = data_dir / FILE

@@ -27,12 +27,12 @@ def refusal(error: OSError) -> DiskRefused:
 
 
 def is_environmental(error: OSError) -> bool:
-    """Whether a failed read says nothing about the file's content."""
+    """Returns whether a read failed because of permissions or resources rather than the file's content."""
     return isinstance(error, PermissionError) or error.errno in _EXHAUSTED
 
 
 def mentions_environment(stderr: str) -> bool:
-    """``is_environmental`` for git's messages."""
+    """Like ``is_environmental``, but for git's error output."""
     return any(os.strerror(code) in stderr for code in (errno.EACCES, *_EXHAUSTED)) or "out of memory" in stderr.lower()
 
 
@@ -54,7 +54,7 @@ def permission_denied(path: Path, data_dir: Path | None = None) -> PermissionDen
 
 
 def _relative(path: Path) -> str:
-    """From the repository's owner on; outside of a repository, only the last name."""
+    """Returns the path starting at the repository's owner, or only the file name if it is outside a repository."""
     repository = next((each for each in (path, *path.parents) if each.suffix == ".git"), None)
     return str(path.relative_to(repository.parent.parent)) if repository else path.name
 

@@ -1,7 +1,7 @@
-"""Writes whole files, under another name first: a reader sees the old content or the new one.
+"""Writes files atomically through a temporary file, so that a reader sees either the old content or the new.
 
 A disk that is nearly full accepts a part of a write and returns its size; only the next write fails. So everything is written
-by ``write_all``, and a file that could not be written completely never gets its name.
+by ``write_all``, and an incomplete file is never renamed into place.
 """
 
 import os
@@ -37,7 +37,7 @@ def rewrite_all(path: str | Path, temporary: str | Path, content: bytes, mode: i
 
 
 def fsync(path: str | Path) -> None:
-    """Syncs a file or directory. One that is gone needs no sync (its directory is synced too)."""
+    """Syncs a file or directory. A missing one is skipped, since its parent directory is synced too."""
     try:
         descriptor = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
     except (FileNotFoundError, NotADirectoryError):

@@ -1,4 +1,4 @@
-"""``data_dir/.hooks.sqlite``: how far each webhook has got with each repository.
+"""Stores each webhook's delivery progress for each repository in ``data_dir/.hooks.sqlite``.
 
 It is never synced, so it takes no time from the journal. A damaged file is removed, and a damaged row is ignored: a mark that
 is too high would hold back events. The other nodes have the marks too.
@@ -24,7 +24,7 @@ _T = TypeVar("_T")
 
 
 class SqliteMarks:
-    """``ports.MarkFile``. The file is open only during a call, and is made by the first one."""
+    """Implements ``ports.MarkFile``. The file is open only during a call, and is created by the first one."""
 
     def __init__(self, data_dir: Path) -> None:
         self._path = data_dir / FILE
@@ -50,7 +50,7 @@ class SqliteMarks:
                 return work(db)
         except (sqlite3.Error, UnicodeError) as error:
             if not getattr(error, "sqlite_errorname", "").startswith(_NO_DAMAGE):
-                with suppress(OSError):  # the next call fails again, and says so
+                with suppress(OSError):  # the next call fails again and reports it
                     self._path.unlink()
             raise StorageError(f"{self._path}: {error}") from error
 

@@ -51,7 +51,7 @@ class DataDirectoryLock:
         return cls(descriptor, path)
 
     def release(self) -> None:
-        """May be called again."""
+        """Releases the lock. Idempotent."""
         if self._descriptor is not None:
             os.close(self._descriptor)
             self._descriptor = None

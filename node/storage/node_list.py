@@ -22,7 +22,7 @@ from node.protocol.founding import foreign
 from node.storage.files import fsync, write_all
 
 _writing = threading.Lock()
-"""A write goes on in its thread when its caller is cancelled."""
+"""Serializes writes, because a write continues in its thread after its caller is cancelled."""
 
 
 def load_nodes(data_dir: Path, private_key: Path | None = None) -> NodeList | None:
@@ -35,7 +35,7 @@ def load_nodes(data_dir: Path, private_key: Path | None = None) -> NodeList | No
 
 
 class DiskFolder:
-    """One pair of the files."""
+    """The two files in one location: the data directory, or beside the key."""
 
     def __init__(self, folder: Path, prefix: str) -> None:
         self.nodes_file = folder / f"{prefix}nodes.json"

@@ -27,7 +27,7 @@ class Job(asyncio.Future[T]):
     """The result of work that cannot be cancelled. A task that awaits it gets its cancellation when the work has ended."""
 
     hurry: Callable[[], None] | None = None
-    """Called instead of a cancellation."""
+    """Called when a cancellation is attempted, to make the work end sooner."""
 
     def cancel(self, msg: object = None) -> bool:
         if self.hurry is not None:

@@ -1,1 +1,1 @@
-"""What a node tells about itself: metrics on a port of their own, and transactions as spans. No push waits for it (W4)."""
+"""A node's telemetry: metrics on a separate port, and transactions as spans. No push waits for it (W4)."""

@@ -1,6 +1,6 @@
-"""What the kernel knows of the node's disk and of the whole machine. It may block, so it runs in a thread.
+"""Reads the kernel's statistics for the node's disk and the whole machine. It may block, so it runs in a thread.
 
-A figure that cannot be had is left out: the data directory may be gone, and a container may hide the machine's disks.
+Unavailable figures are omitted: the data directory may be gone, and a container may hide the machine's disks.
 """
 
 import shutil

@@ -20,7 +20,7 @@ FOUND = ()
 
 @dataclass(frozen=True, slots=True)
 class Metric:
-    """``optional``: the node has no such series while it has no value. 0 would be a wrong one."""
+    """Describes a metric. An ``optional`` one has no series until it has a value, because 0 would be misleading."""
 
     name: str
     kind: Literal["counter", "gauge", "histogram"]

@@ -1,7 +1,7 @@
 """The metrics port: ``/metrics``, ``/livez`` and ``/readyz``, without a credential.
 
-It shares nothing with the clients' port, so it answers while that one is crowded or not open yet (W2). Nothing here is secret
-(W3), and it asks for no token: a node without a majority does not know whose token is good.
+It shares nothing with the client port, so it answers while that is overloaded or not open yet (W2). Nothing here is secret
+(W3), and no token is required, because a node without a majority cannot validate tokens.
 """
 
 import asyncio
@@ -12,7 +12,7 @@ from http import HTTPStatus
 from node.telemetry.text import CONTENT_TYPE
 
 CONNECTIONS_MAX = 8
-"""One more ends the oldest, so that silent clients cannot keep Prometheus out."""
+"""A further connection closes the oldest, so that idle clients cannot lock Prometheus out."""
 CONNECTION_S = 5.0
 REQUEST_BYTES_MAX = 16 * 1024
 
@@ -20,13 +20,13 @@ Answer = tuple[HTTPStatus, bytes]
 
 
 class MetricsPort:
-    """One request for each connection. ``ready`` gets the role: ``read`` or ``write``."""
+    """Serves one request per connection. ``ready`` is called with the role, ``read`` or ``write``."""
 
     def __init__(self, text: Callable[[], Awaitable[bytes]], ready: Callable[[str], bool]) -> None:
         self._text = text
         self._ready = ready
         self._served: dict[asyncio.Task[None], asyncio.StreamWriter] = {}
-        """The oldest first."""
+        """The open connections, oldest first."""
 
     @asynccontextmanager
     async def open(self, host: str, port: int) -> AsyncIterator[None]:

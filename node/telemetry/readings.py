@@ -32,7 +32,7 @@ Labels = TypeVar("Labels", str, tuple[str, str])
 
 @dataclass(frozen=True, slots=True)
 class Readings:
-    """The parts that are read."""
+    """Collects readings from the components of a node."""
 
     context: Context
     status: NodeStatus
@@ -123,7 +123,7 @@ class Readings:
         if (sizes := self.usage.sizes()) is not None:
             yield Reading("repositories", sizes.repositories)
             yield Reading("repositories_bytes", sizes.bytes)
-            if self.context.config.metrics_names:  # W3
+            if self.context.config.metrics_names:  # client-chosen names appear in labels only on request (W3)
                 yield from each("repository_bytes", sizes.largest)
 
     def _moves(self) -> Iterator[Reading]:

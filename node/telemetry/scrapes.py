@@ -1,7 +1,7 @@
 """Answers Prometheus: reads the node's parts on the event loop, and makes the text in a thread.
 
-A scrape asks no other node, and waits for the disk only a moment (W2). What costs time is measured only while somebody scrapes:
-a node that nobody watches stays idle.
+A scrape contacts no other node, and waits only briefly for the disk (W2). Costly measurements run only while the node is being
+scraped, so an unmonitored node stays idle.
 """
 
 import asyncio
@@ -18,17 +18,17 @@ Source = Callable[[], Iterable[Reading]]
 """Called on the event loop. It never waits."""
 
 KEEP_S = 1.0
-"""One text serves all scrapes of this time."""
+"""How long a rendered response is reused for further scrapes."""
 DISK_WAIT_S = 1.0
-"""If the disk takes longer to tell its size, the scrape has the figures of the last one."""
+"""If the disk takes longer than this to report its size, the scrape reuses the previous figures."""
 
 SLEEP_S = 0.25
 WATCHED_S = 600.0
-"""The event loop's delay is measured for so long after a scrape."""
+"""How long the event loop's delay is measured after a scrape."""
 
 
 class Scrapes:
-    """``close`` ends its timer and its threads."""
+    """Renders and caches the metrics text. ``close`` ends its timer and its threads."""
 
     def __init__(self, config: Config, sources: Sequence[Source], nodes: Nodes | None = None) -> None:
         self._nodes = nodes or Nodes(config)
@@ -37,7 +37,7 @@ class Scrapes:
         self._delay = LoopDelay(self._loop)
         self._sources = (*sources, self._delay.read)
         self._threads = ThreadPoolExecutor(2, "scrape")
-        """Its own, because all others may wait for a disk."""
+        """A separate pool, because all other threads may be blocked on the disk."""
         self._making = asyncio.Lock()
         self._text, self._made_at = b"", -KEEP_S
         self._looking: asyncio.Future[list[Reading]] | None = None
@@ -96,5 +96,5 @@ class LoopDelay:
 
 
 def _frozen(reading: Reading) -> Reading:
-    """The node counts on while the thread writes."""
+    """Copies a histogram, because the node keeps updating it while a thread renders the text."""
     return reading._replace(value=reading.value.copy()) if isinstance(reading.value, Histogram) else reading

@@ -42,7 +42,7 @@ def export(cluster: str, node: str, spans: Iterable[Json]) -> Json:
 
 
 def spans_of(record: TransactionRecord, link: Link | None = None) -> Iterator[Json]:
-    """Of a record that has ended. It was submitted when it had been validated, so ``judge`` lies before that time."""
+    """Yields the spans of a finished transaction. Submission follows validation, so ``judge`` has a negative offset."""
     assert record.outcome is not None
     at_ms = -record.phases_ms.get("judge", 0.0)
     about = {
@@ -67,7 +67,7 @@ def spans_of(record: TransactionRecord, link: Link | None = None) -> Iterator[Js
 
 
 def _voters(record: TransactionRecord, at_ms: float, prepare_ms: float) -> Iterator[Json]:
-    """The coordinator writes the change before it asks its peers. A voter that never answered lasts as long as the phase."""
+    """Yields a span per voter. Peers start after the coordinator's own write; a silent one lasts until the phase ends."""
     own_ms = next((vote.after_ms or 0.0 for vote in record.votes if vote.node == record.node), 0.0)
     for vote in record.votes:
         before_ms = 0.0 if vote.node == record.node else own_ms

@@ -1,7 +1,7 @@
 """Sends transactions to ``otlp_url`` as spans: all that went wrong or were slow, and ``trace_share`` of the others.
 
 No push waits for it (W4). A transaction that ends is only put into a queue. One task sends from there, one request at a time.
-What finds no room, or is not taken by the receiver, is dropped and counted: the record is still there for ``tx show``.
+Traces that overflow the queue or that the receiver refuses are dropped and counted. ``tx show`` still has their records.
 """
 
 import asyncio
@@ -20,7 +20,7 @@ from node.telemetry.spans import Json, Link, export, link_of, spans_of
 WAITING_MAX = 256
 BATCH_MAX = 10
 PAUSE_S = 1.0
-"""Before each request, so 10 transactions a second at most. Meanwhile a late vote and the client's link arrive."""
+"""The pause before each request. It limits the rate to 10 transactions a second, and lets late votes and links arrive."""
 TIMEOUT_S = 10.0
 SLOW_MS = 1000.0
 
@@ -45,7 +45,7 @@ class Traces:
         self._failing = False
 
     def add(self, record: TransactionRecord) -> None:
-        """A transaction has ended."""
+        """Queues a finished transaction, if it failed, was slow, or is sampled."""
         notable = record.outcome in (OutcomeKind.ABORTED, OutcomeKind.UNKNOWN) or sum(record.phases_ms.values()) > SLOW_MS
         if not notable and self._context.entropy.uniform(1.0) >= self._context.config.trace_share:
             return
@@ -56,12 +56,12 @@ class Traces:
         self._any.set()
 
     def link(self, txn: str, traceparent: str) -> None:
-        """The client of that transaction has sent this header. It never decides whether the transaction is sent."""
+        """Links a queued transaction to its client's ``traceparent`` header. This never affects whether it is sent."""
         if (trace := self._waiting.get(txn)) is not None:
             trace.link = link_of(traceparent)
 
     async def run(self) -> None:
-        """Send until cancelled. No redirects, no cookies, no proxy from the environment."""
+        """Sends traces until cancelled, without redirects, cookies or a proxy from the environment."""
         timeout = aiohttp.ClientTimeout(total=TIMEOUT_S)
         async with aiohttp.ClientSession(timeout=timeout, cookie_jar=aiohttp.DummyCookieJar()) as session:
             while await self._any.wait():
@@ -74,7 +74,7 @@ class Traces:
                 self._note(await self._post(session, spans), len(traces))
 
     async def _latest(self, record: TransactionRecord) -> TransactionRecord:
-        """With the votes that came after the answer. The outcome stays what the client was told."""
+        """Returns the record with the votes that arrived after the response. The outcome stays what the client was told."""
         if record.outcome is not OutcomeKind.COMMITTED:
             return record
         try:
@@ -84,7 +84,7 @@ class Traces:
         return kept if kept is not None and kept.outcome is record.outcome else record
 
     async def _post(self, session: aiohttp.ClientSession, spans: list[Json]) -> str:
-        """Why the receiver has not taken them, or empty. Of its answer only the status is read."""
+        """Sends the spans. Returns why the receiver did not accept them, or an empty string. Only the status is read."""
         config = self._context.config
         assert config.otlp_url
         try:
@@ -97,7 +97,7 @@ class Traces:
             return str(error) or type(error).__name__
 
     def _note(self, problem: str, count: int) -> None:
-        """Logs only when it changes."""
+        """Counts dropped traces, and logs when sending starts or stops failing."""
         if problem:
             self.dropped += count
         if problem and not self._failing:

@@ -2,7 +2,7 @@
 
 
 def size_text(size_bytes: int) -> str:
-    """``512 bytes``, ``1.5 MiB``."""
+    """Formats a size, for example as ``512 bytes`` or ``1.5 MiB``."""
     for power, unit in ((4, "TiB"), (3, "GiB"), (2, "MiB"), (1, "KiB")):
         if size_bytes >= 1024**power:
             return f"{round(size_bytes / 1024**power, 2):g} {unit}"

@@ -1,4 +1,4 @@
-"""Whether a push rewinds a branch: the old commit is looked for in the history of the new one."""
+"""Detects whether a push rewinds a branch, by searching the new commit's history for the old one."""
 
 from pathlib import Path
 
@@ -9,7 +9,7 @@ from node.storage.git.process import Git, Spawned
 
 
 def leads_to(parents: Parents, old: Oid, new: Oid) -> bool:
-    """Whether the commits of a push prove that ``new`` stands on ``old``, as they usually do. If not, git has to be asked."""
+    """Returns whether the pushed commits prove that ``new`` descends from ``old``, as is usual. If not, use ``descends``."""
     seen, left = {new}, [new]
     while left:
         found = set(parents.get(left.pop(), ())) - seen
@@ -21,7 +21,7 @@ def leads_to(parents: Parents, old: Oid, new: Oid) -> bool:
 
 
 async def descends(git: Git, repository: Path, quarantine: str | None, old: Oid, new: Oid) -> bool | None:
-    """``None``: git could not say, normally because one of them is not here."""
+    """Runs git to check whether ``new`` descends from ``old``. Returns ``None`` if git fails, usually for a missing commit."""
 
     def spawn() -> Spawned:
         environment = git.environment({}, {"GIT_DIR": str(git.home), **objects_of(repository, quarantine)})

@@ -1,8 +1,8 @@
-"""K5: a bitmap beside the index over all packs. It tells git what each commit reaches, so a clone walks no history.
+"""Builds the reachability bitmap for the multi-pack index, so that a clone need not walk the history (K5).
 
 git makes both in a scratch repository, from the packs and refs of one version. The bitmap is named by the checksum of its
-index, so git never takes one that belongs to another. Only ``upload-pack`` reads it, and its client checks what it gets.
-Blocking.
+index, so git never pairs it with another index. Only ``upload-pack`` reads it, and the client verifies what it receives. All
+functions block.
 """
 
 import os
@@ -21,11 +21,11 @@ from node.storage.git.scratch_repository import ScratchRepository
 
 
 def make_bitmap(scratch: ScratchRepository, repository: Path, packs: Sequence[PackRef], tips: Collection[Oid]) -> list[Path]:
-    """Returns the new files in the scratch repository, synced, the index last. ``packs`` have all that ``tips`` reach."""
+    """Returns the new files in the scratch repository, synced, the index last. ``packs`` must hold all that ``tips`` reach."""
     source, linked = repository / "objects" / "pack", scratch.folder / "pack"
     names = {pack.name for pack in packs}
     _link(source, linked, names)
-    with suppress(FileNotFoundError):  # git takes over what the last bitmap says, and need not walk that history again
+    with suppress(FileNotFoundError):  # git reuses the previous bitmap, and need not walk that history again
         if (old := bitmap_of(repository)) and trailed(old) and trailed(repository / INDEX_OVER_PACKS):
             _link(source, linked, named_in_index(repository) - names)
             for file in (*beside_index(source), source / PART_INDEX):

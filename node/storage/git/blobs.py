@@ -1,4 +1,4 @@
-"""Small files by their object names, from the packs of a repository."""
+"""Reads small blobs by object ID from the packs of a repository."""
 
 from collections.abc import Collection, Mapping
 from contextlib import suppress
@@ -12,9 +12,9 @@ from node.storage.git.process import Git
 
 
 def read_blobs(git: Git, folder: Path, oids: Collection[Oid], newest: str = "") -> Mapping[Oid, bytes]:
-    """Those that exist, and are what their names say. Runs in a worker thread, and keeps all of them in memory.
+    """Returns the blobs that exist and match their IDs. Runs in a worker thread, and keeps all of them in memory.
 
-    No git is started if all are in the pack at ``newest``: a revoked token works until its record is read."""
+    For speed, git is not started if all are in the pack at ``newest``: a revoked token works until its record is read."""
     if newest:
         with suppress(MalformedPack, OSError), Pack(newest) as pack:
             found = {oid: pack.content(oid) for oid in oids}

@@ -1,4 +1,4 @@
-"""Removes or sets aside the files and folders that the journal does not name. All work on files runs in threads."""
+"""Removes or sets aside files and folders that the journal does not reference. All file I/O runs in threads."""
 
 import time
 from collections.abc import AsyncGenerator, Collection, Mapping, Sequence

@@ -1,7 +1,7 @@
-"""K3: makes a push independent of the objects that a sweep takes away.
+"""Makes a push independent of the objects that a sweep removes (K3).
 
-``index-pack`` is content if the repository has what a pack links to. During a sweep that is not enough: only what refs reach is
-sure to stay. So git packs the push again, as a client would that knows nothing but these refs.
+``index-pack`` only checks that the repository has the objects that a pack links to. During a sweep that is not enough: only
+objects reachable from refs are sure to stay. So git repacks the push, as would a client that knows only these refs.
 """
 
 import os
@@ -26,7 +26,7 @@ def completed(
     folder: str,
     scratch: ScratchRepository,
 ) -> Indexed | None:
-    """Blocking. ``source`` is the pack of the push, or its path without a suffix. The result is in the new ``folder``."""
+    """Repacks the push into the new ``folder``. ``source`` is its pack, or the pack's path without a suffix. Blocking."""
     if source is not None:
         scratch.take(source)
     scratch.borrow(repository)

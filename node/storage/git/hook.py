@@ -1,4 +1,4 @@
-"""An operator's own program validates a push, by git's contract for the hook ``pre-receive``.
+"""Runs the operator's program to validate a push, with the interface of git's ``pre-receive`` hook.
 
 It gets a line of old, new and ref for each update, and finds the pushed objects through its environment. What it prints goes to
 the client. Any exit code but 0 refuses the push.
@@ -16,10 +16,10 @@ from node.storage.git.process import Git, GitProcess, Spawned
 
 HOOK_S = 10.0
 SAID_BYTES_MAX = 64 * 1024
-"""The client sees so much of what it prints."""
+"""How much of the hook's output is sent to the client."""
 
 _SHELL = '"$0" 2>&1; exit $?'
-"""The shell waits for the program, so the output ends with it, and errors are a part of it."""
+"""The shell merges stderr into stdout and waits for the program, so the output ends when the program does."""
 
 
 async def run_pre_receive(
@@ -31,7 +31,7 @@ async def run_pre_receive(
     environment: Mapping[str, str],
     say: Callable[[str], None],
 ) -> str:
-    """Why it refuses, or empty. Its errors are among what it prints. Raises ``PreReceiveBroke``."""
+    """Returns why the hook refused the push, or an empty string. ``say`` gets stdout and stderr. Raises ``PreReceiveBroke``."""
 
     def spawn() -> Spawned:
         objects = objects_of(repository, quarantine)
@@ -54,7 +54,7 @@ async def run_pre_receive(
 
 
 async def _answer(process: GitProcess, lines: bytes) -> bytes:
-    """What it prints. It need not read what it gets."""
+    """Feeds ``lines`` to the hook, which need not read them, and returns its output."""
     feeding = asyncio.create_task(_feed(process, lines), name="pre-receive hook's input")
     said = b""
     try:

@@ -1,14 +1,14 @@
 """``git index-pack`` in a quarantine: the process that validates a client's pack. Everything here blocks, and runs in threads.
 
-One process, one quarantine folder, which is its object directory; the repository's objects are its alternates. It runs
-in a git directory of its own (``.git-home``), so that nothing in the repository but its objects can influence it.
+Each process has its own quarantine folder as its object directory, with the repository's objects as alternates. It runs in a
+separate git directory (``.git-home``), so that only the repository's objects can influence it.
 
 ``--strict`` does three things (git 2.39, ``builtin/index-pack.c``): fsck of every object, with the severities below; every
 object that an object of the pack links to must be in the pack or in the repository, with the right type
-(``did not receive expected object``); SHA-1 collision detection. Why that is a whole connectivity check here is in
-docs/design.md.
+(``did not receive expected object``); SHA-1 collision detection. docs/design.md explains why this amounts to a full
+connectivity check here.
 
-What a client hears is git's own words, ``error:`` and ``fatal:`` lines without the folders of this machine.
+The client receives git's own ``error:`` and ``fatal:`` lines, with local paths removed.
 """
 
 import os
@@ -40,20 +40,20 @@ IGNORED = (
     "multipleAuthors",
     "zeroPaddedFilemode",
 )
-"""fsck messages about who and when, and about how a mode is written; all others stay what git makes of them. The whole table is
-in docs/git.md. git 2.31 knows all of these: it dies of a name that it does not know."""
+"""The ignored fsck checks, which concern authors, dates and the spelling of modes. All others keep git's severity; docs/git.md
+has the full table. git fails on an unknown name, but 2.31 knows all of these."""
 
 _STRICT = "--strict=" + ",".join(f"{name}=ignore" for name in IGNORED)
 
 OUTPUT_BYTES_MAX = 64 * 1024
 POLL_MS = 100
-"""How often a thread that waits for git looks at the clock, and whether its push was interrupted."""
+"""How often a thread that waits for git checks for a timeout or an interruption."""
 
 WHOLE_FILES = "if a large file was changed, send it whole: git -c core.bigFileThreshold=16m push"
-"""A change of a file costs git twice the file's size in memory, a whole one next to nothing."""
+"""A delta costs git twice the file's size in memory, while a whole file costs almost nothing."""
 
 _STAND_IN = "base"
-"""The alternate of a process that waits: an empty repository, until ``point`` links the packs of the real one into it."""
+"""The alternate of a prestarted process: an empty repository, until ``point`` links the real one's packs into it."""
 
 _RESULT = re.compile(rb"^pack\t([0-9a-f]{40})$", re.MULTILINE)
 
@@ -75,15 +75,15 @@ _SETTINGS = {
 
 @dataclass(frozen=True, slots=True)
 class Indexed:
-    """A pack that is good."""
+    """A pack that git has validated and indexed."""
 
     folder: str
-    """Where git has put it."""
+    """The object directory that holds the pack."""
     ref: PackRef
     inline: InlinePack | None
     """Its content, if it is small."""
     parents: Parents = field(default_factory=dict)
-    """Of those of its commits that were read on the way."""
+    """The parents of the commits that were parsed during validation."""
 
 
 class OutOfMemory(PackRefused):
@@ -91,10 +91,10 @@ class OutOfMemory(PackRefused):
 
 
 class IndexPack:
-    """One process and the folder that it writes to. G1: it validates one pack, for one repository."""
+    """One process and its output folder. It validates exactly one pack, for one repository (G1)."""
 
     def __init__(self, git: Git, folder: str, threads: int = 1) -> None:
-        """Each of its ``threads`` holds a file, what that is a delta of, and the delta."""
+        """Each of the ``threads`` holds a file, its delta base and the delta in memory."""
         self.folder = folder
         self._threads = threads
         self._interrupted = False
@@ -108,13 +108,13 @@ class IndexPack:
 
     @property
     def ready(self) -> bool:
-        """Whether it runs, and its folder is still there."""
+        """Whether the process is running and its folder still exists."""
         return (
             self._spawned is not None and self._spawned.process.poll() is None and os.path.isdir(f"{self.folder}/{_STAND_IN}")
         )
 
     def start(self, repository: Path | None) -> Spawned:
-        """Without a repository it waits for ``point``."""
+        """Starts git. If ``repository`` is ``None``, the process waits for ``point``."""
         git = self._git
         os.mkdir(self.folder)
         os.mkdir(f"{self.folder}/info")
@@ -135,7 +135,7 @@ class IndexPack:
         return self._spawned
 
     def point(self, repository: Path) -> None:
-        """Tells a git that has waited whose push it is, before the first byte."""
+        """Assigns a repository to a prestarted process. Must be called before the first byte is sent."""
         assert self._spawned is not None
         os.symlink(f"{repository}/objects/pack", f"{self.folder}/{_STAND_IN}/objects/pack")
         self._spawned.reads_in(repository)
@@ -143,7 +143,7 @@ class IndexPack:
         self._git.memory.add(self._spawned)
 
     def index(self, pack: bytes) -> Indexed:
-        """Gives git a whole pack, and waits for ``verdict``. ``Popen.communicate`` would sleep while it waits for the exit."""
+        """Feeds git a whole pack and returns its ``verdict``. Avoids ``Popen.communicate``, which sleeps until the exit."""
         assert self._spawned is not None
         stdin, stdout = self._spawned.process.stdin, self._spawned.process.stdout
         assert stdin is not None
@@ -179,11 +179,11 @@ class IndexPack:
             raise self._refusal(code, errors)
         try:
             return written(self.folder, f"pack-{found[1].decode('ascii')}")
-        except (ValueError, MalformedPack) as error:  # another folder was put in the place of this one
+        except (ValueError, MalformedPack) as error:  # the folder has been replaced
             raise DiskRefused("what git wrote is not on this node's disk any more") from error
 
     def received(self, size_bytes: int) -> IO[bytes] | None:
-        """The file of a git that has failed, if it had written so much of the pack. It outlasts ``discard``."""
+        """Opens a failed git's temporary pack, if it has at least ``size_bytes``. It stays readable after ``discard``."""
         found = next(Path(self.folder, "pack").glob("tmp_pack_*"), None)
         return None if found is None or found.stat().st_size < size_bytes else found.open("rb", buffering=0)
 
@@ -206,7 +206,7 @@ class IndexPack:
 
 
 def written(folder: str, name: str) -> Indexed:
-    """The pack that git has put into this object directory. Raises ``ValueError`` or ``MalformedPack`` if it is not there."""
+    """Describes the pack that git wrote to this object directory. Raises ``ValueError`` or ``MalformedPack`` if it is gone."""
     base = f"{folder}/pack/{name}"
     pack, index = f"{base}.pack", f"{base}.idx"
     Pack(base).close()  # raises unless it has an index
@@ -219,7 +219,7 @@ def written(folder: str, name: str) -> Indexed:
 
 
 def _unwritten(pipe: int, data: bytes) -> bytes:
-    """What is left of ``data`` after one write. Nothing if git has stopped reading: its verdict says why."""
+    """Writes once and returns the rest of ``data``, or nothing if git has stopped reading (its verdict says why)."""
     try:
         return data[os.write(pipe, data) :]
     except BrokenPipeError:
@@ -227,7 +227,7 @@ def _unwritten(pipe: int, data: bytes) -> bytes:
 
 
 def make_home(home: Path) -> None:
-    """The git directory that index-pack runs in, also the empty HOME of every git process."""
+    """Creates the git directory that index-pack runs in, which is also the empty HOME of every git process."""
     for folder in (home, home / "refs", home / "objects"):
         folder.mkdir(exist_ok=True)
     for name, content in _SKELETON.items():
@@ -244,7 +244,7 @@ def name_alternate(folder: str, repository: Path) -> None:
 
 
 def objects_of(repository: Path, quarantine: str | None) -> dict[str, str]:
-    """The part of git's environment that says where objects are: those of a push, if it brought any, and the repository's."""
+    """Returns the environment variables that let git see the repository's objects, and those of a push if it has any."""
     objects = repository / "objects"
     if quarantine is None:
         return {"GIT_OBJECT_DIRECTORY": str(objects)}
@@ -255,7 +255,7 @@ def objects_of(repository: Path, quarantine: str | None) -> dict[str, str]:
 
 
 def remove(folder: str | Path) -> None:
-    """A quarantine folder with all that is in it; it may be gone."""
+    """Removes a quarantine folder and its contents, if it exists."""
     try:
         shutil.rmtree(folder)
     except FileNotFoundError:
@@ -263,6 +263,6 @@ def remove(folder: str | Path) -> None:
 
 
 def _quoted(path: str | Path) -> str:
-    """One entry of a list of alternates, in C quoting."""
+    """Quotes a path in C style, for a list of alternates."""
     escaped = str(path).replace("\\", "\\\\").replace('"', '\\"')
     return f'"{escaped}"'

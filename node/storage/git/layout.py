@@ -1,4 +1,4 @@
-"""The folders and the configuration of a bare repository: all that is the same in each. Blocking."""
+"""The folders and configuration that all bare repositories have in common. All functions block."""
 
 import os
 import shutil
@@ -25,7 +25,7 @@ CONFIG = b"""\
 \tallowAnySHA1InWant = false
 \tallowReachableSHA1InWant = true
 """
-"""The order of the last two matters: to git, "not any" is "not the reachable ones" too."""
+"""The order of the last two settings matters: turning off ``allowAnySHA1InWant`` also turns off the other."""
 
 
 def is_whole(folder: Path) -> bool:
@@ -43,7 +43,7 @@ def complete(folder: Path) -> None:
 
 
 def usable(folder: Path) -> bool:
-    """Whether it is a folder that its owner may read and write. Also checked for root, who could use it anyway."""
+    """Returns whether it is a folder that its owner may read and write. Checks the mode, so that root gets the same result."""
     try:
         mode = folder.lstat().st_mode
     except (FileNotFoundError, NotADirectoryError):
@@ -72,7 +72,7 @@ def remove_foreign(folder: Path, touched: Touched) -> None:
 
 
 def touch_all(path: Path, touched: Touched) -> None:
-    """Call it after ``complete``, which writes the configuration."""
+    """Marks all of the repository's files for syncing. Call it after ``complete``, which writes the configuration."""
     touched.written.add(f"{path}/config")
     for folder, _, files in os.walk(path):
         touched.paths |= {folder, *(f"{folder}/{file}" for file in files)}

@@ -1,8 +1,8 @@
 """Removes what a crash left behind. ``remove_leftovers`` runs at start, under the data directory's lock, before all else.
 
-It keeps everything that the journal names (O4). In repositories only files go whose names say that they are unfinished:
-``*.lock`` (git and this program make them; no ref may have such a name) and ``tmp_*``. The caller says in which repositories to
-look: the start in those that were being written, the scrub in all.
+Everything that the journal references is kept (O4). In repositories, only files whose names mark them as unfinished are
+removed: ``*.lock`` (created by git and this program; not a valid ref name) and ``tmp_*``. The caller chooses the repositories:
+at startup those that were being written, in a scrub all of them.
 """
 
 import os
@@ -19,7 +19,7 @@ from node.storage.git.repositories import Repositories
 
 
 def remove_leftovers(data_dir: Path, repositories: Repositories, packs_in_use: set[str]) -> Mapping[str, int]:
-    """This program's own folders. Returns how many of each kind were removed."""
+    """Cleans the quarantine, stage and trash folders. Returns how many entries were removed from each."""
     quarantines = _children(data_dir / QUARANTINE)
     for folder in quarantines:
         shutil.rmtree(folder, ignore_errors=True)  # a git that has outlived a killed node may be writing there just now
@@ -41,7 +41,7 @@ def tidy(repositories: Repositories, name: str, before_ns: int | None) -> Mappin
 
 
 def staged(data_dir: Path) -> set[str]:
-    """The sha256 of every pack that has at least one file on the stage."""
+    """Returns the SHA-256 of every pack that has at least one staged file."""
     return {path.name.partition(".")[0] for path in _children(data_dir / STAGE)}
 
 

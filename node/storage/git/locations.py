@@ -18,12 +18,12 @@ QUARANTINE = ".quarantine"
 STAGE = ".stage"
 TRASH = ".trash"
 RESCUED = ".rescued"
-"""Repositories of this node whose history was not the cluster's: out of service, for an operator."""
+"""Holds replicas whose history diverged from the cluster's. They are out of service, and kept for an operator."""
 HOME = ".git-home"
 """Private folders: an owner's name never begins with a dot."""
 
 REMEMBERED_MAX = 4096
-"""Repositories of which counts and names are kept in memory. One that is forgotten is as after a start."""
+"""How many repositories' counters and names are cached. An evicted repository is treated as after a restart."""
 
 
 class Locations:
@@ -32,7 +32,7 @@ class Locations:
     def __init__(self, data_dir: Path) -> None:
         self.data_dir = data_dir
         self.spelling = BoundedDict[RepoId, str](REMEMBERED_MAX)
-        """Known names on disk, which save ``spelled`` a search."""
+        """Cached on-disk names, which save ``spelled`` a search."""
 
     def path(self, name: str) -> Path:
         """The path of ``owner/name``. Raises ``BadRepositoryName``."""
@@ -59,7 +59,7 @@ class Locations:
         return path
 
     def spelled(self, key: RepoId) -> str | None:
-        """The name on disk of the register ``key`` (which is in lower case), if the repository exists."""
+        """Returns the on-disk spelling of the lower-case ``key``, or ``None`` if the repository does not exist."""
         known = self.spelling.get(key, key)
         if self.find(known) is not None:
             return known
@@ -68,7 +68,7 @@ class Locations:
         return found
 
     def namesakes(self, key: RepoId) -> list[str]:
-        """The names on disk that are ``key`` with any capitals. Lists all owners, and all repositories of this one."""
+        """Returns the on-disk names that equal ``key``, ignoring case. Scans all owners, and this owner's repositories."""
         owner, _, repo = str(key).partition("/")
         return [
             f"{folder}/{repository.removesuffix('.git')}"
@@ -82,7 +82,7 @@ class Locations:
         return folder is not None and holds(pack_base(folder, pack), pack)
 
     def read_packs(self, name: str, packs: Iterable[PackRef]) -> tuple[InlinePack, ...]:
-        """The packs that the repository contains, completely in memory: for small packs only. The receiver verifies them."""
+        """Reads into memory those of the packs that the repository has. Only for small packs. The receiver verifies them."""
         folder = self.find(name)
         if folder is None:
             return ()
@@ -102,7 +102,7 @@ class Locations:
 
 @lru_cache(maxsize=1024)
 def _path(data_dir: Path, name: str) -> Path:
-    """Each push asks for it several times."""
+    """Cached, because each push needs the path several times."""
     parsed = RepositoryName.parse(name)
     return data_dir / parsed.owner / f"{parsed.name}.git"
 

@@ -1,7 +1,7 @@
-"""Bounds the memory that the git processes of pushes and fetches take together.
+"""Limits the total memory of the git processes that serve pushes and fetches.
 
 The kernel limits each process (``process.py``). A limit on their sum needs a cgroup, which a node may not be allowed to make.
-So a thread adds them up while any of them runs, and ends the largest if the sum is too much. Its client is told to try again.
+So a thread sums their usage while any of them runs, and kills the largest if it is too high. Its client is told to retry.
 Between two checks the sum can exceed the limit by what git allocates in that time.
 """
 
@@ -29,13 +29,13 @@ class Watched(Protocol):
 
     @property
     def group(self) -> int | None:
-        """``None`` once it has ended."""
+        """The ID of the process group, or ``None`` once the process has ended."""
 
     def kill(self) -> None: ...
 
 
 class MemoryWatch:
-    """Safe in any thread. Its own thread ends with the last process."""
+    """Kills the largest processes when their total memory exceeds the limit. Thread-safe; its thread ends with the last one."""
 
     def __init__(self, bytes_max: int) -> None:
         self._bytes_max = bytes_max
@@ -67,14 +67,14 @@ class MemoryWatch:
 
 
 def _bytes_of(groups: Collection[int]) -> Counter[int]:
-    """Resident memory by process group. Mapped files do not count: the kernel takes them back when it needs room."""
+    """Returns resident memory by process group. Mapped files are excluded, since the kernel can reclaim them."""
     held: Counter[int] = Counter()
     try:
         pids = psutil.pids()
     except OSError:  # no descriptor is free; the next check tries again
         return held
     for pid in pids:
-        with suppress(OSError, psutil.Error):  # it has ended, or is somebody else's
+        with suppress(OSError, psutil.Error):  # it has ended, or belongs to another user
             if (group := os.getpgid(pid)) in groups:
                 memory = psutil.Process(pid).memory_info()
                 held[group] += memory.rss - memory.shared

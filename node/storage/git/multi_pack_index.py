@@ -19,7 +19,7 @@ from node.storage.git.process import Git
 
 SAID_CHARS_MAX = 500
 NEW_PACKS = 32
-"""New packs before the file is written again."""
+"""The number of new packs after which the index is rewritten."""
 NAMES_BYTES_MAX = 64 * 1024**2
 READ_BYTES = 1024**2
 TRAILER_BYTES = 20
@@ -28,8 +28,8 @@ _PACK = re.compile(rb"pack-[0-9a-f]{40}")
 
 
 def write_index(git: Git, folder: Path, left_out: AbstractSet[str] = frozenset()) -> str:
-    """In a worker thread. Returns why git failed, or an empty string. Without the file the repository is only slower; but git
-    may have failed because it could not read a pack. K4: it does not name the packs that are ``left_out``."""
+    """Writes the index, without the packs in ``left_out`` (K4). Returns git's error, or an empty string. A missing index only
+    slows the repository down, but the error may indicate an unreadable pack. Runs in a worker thread."""
     if bitmap_of(folder):
         return ""
     environment = git.environment({}, {"GIT_DIR": str(folder)})
@@ -46,7 +46,7 @@ def write_index(git: Git, folder: Path, left_out: AbstractSet[str] = frozenset()
 
 
 def rewrite_index(git: Git, folder: Path, left_out: AbstractSet[str] = frozenset()) -> str:
-    """Writes the file again if there is one, without reading the damaged one. In a worker thread."""
+    """Rewrites the index, if there is one, without reading the old file, which may be damaged. Runs in a worker thread."""
     return write_index(git, folder, left_out) if drop_index(folder) else ""
 
 
@@ -60,12 +60,12 @@ def drop_index(folder: Path) -> bool:
 
 
 def beside_index(packs: Path) -> list[Path]:
-    """Bitmaps in a folder of packs. git before 2.36 writes one more file for each."""
+    """Returns the bitmaps in a folder of packs, and the extra file that git before 2.36 writes for each."""
     return list(packs.glob(f"{PART_INDEX}-*"))
 
 
 def bitmap_of(folder: Path) -> Path | None:
-    """The bitmap of the present file, if it has one."""
+    """Returns the path of the current index's bitmap, if it has one."""
     try:
         with (folder / INDEX_OVER_PACKS).open("rb") as file:
             file.seek(max(os.fstat(file.fileno()).st_size - TRAILER_BYTES, 0))
@@ -87,7 +87,7 @@ def trailed(path: Path) -> bool:
 
 
 def named_in_index(folder: Path) -> set[str]:
-    """The packs that the file names. git writes them first, so the rest is not read."""
+    """Returns the names of the packs in the index. They are at the start of the file, so the rest is not read."""
     try:
         with (folder / INDEX_OVER_PACKS).open("rb") as file:
             (count,) = struct.unpack(">8xL", file.read(12))
@@ -97,7 +97,7 @@ def named_in_index(folder: Path) -> set[str]:
 
 
 def drop_index_naming(folder: Path, pack_name: str) -> None:
-    """Removes the file if it names this pack. The next ``NEW_PACKS`` bring a new one."""
+    """Removes the index if it lists this pack. It is rebuilt after ``NEW_PACKS`` more packs."""
     path = folder / INDEX_OVER_PACKS
     if path.is_file() and pack_name.encode() in path.read_bytes():
         drop_index(folder)

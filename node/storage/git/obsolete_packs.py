@@ -1,14 +1,14 @@
-"""``ports.ObsoletePacks``: takes packs out of a repository while git processes read it (K4).
+"""Removes packs from a repository while git processes are reading it, in three steps (K4).
 
-    left out   no index over all packs names it any more. A git that has an older one checks nowhere else
-    hidden     its ``.idx`` is renamed. A git that has listed it fails to open it, and takes another pack. Peers still get it
-    deleted    its files are gone. A git that has opened the index would open the pack only when it needs it
+    left out   the multi-pack index no longer lists the pack. A git that has an older index would search nowhere else
+    hidden     its ``.idx`` is renamed. A git that has listed it fails to open it and uses another pack. Peers can fetch it
+    deleted    its files are removed. A git that has opened the index would open the pack only when it needs it
 
-Between two steps all git processes end that began before the first. The files are the only state.
+Each step waits for all git processes that started before the previous step. The files are the only state.
 
-A change may find a stray "in the repository", and stage nothing. So the choice is made in one step of the event loop. A change
-that has looked before holds the pack, and it stays. One that looks later is told that it is absent, and stages it. The pack is
-then spared, or placed again under the lock that the removal has given up.
+A change may find an obsolete pack in the repository and therefore not stage it. So the packs to remove are chosen in one step
+of the event loop. A change that checked earlier holds the pack, which then stays. One that checks later finds the pack absent
+and stages it. The pack is then spared, or written again once the removal has released the lock.
 """
 
 import asyncio
@@ -35,14 +35,14 @@ from node.storage.git.repositories import Repositories
 from node.storage.git.stage import DiskStage, Leaving
 
 POLL_S = 0.1
-"""How often it looks whether git processes have ended."""
+"""How often to check whether git processes have ended."""
 
 _SUFFIXES = (".idx", ".rev", ".bitmap", ".keep", ".promisor", ".mtimes", ".pack", HIDDEN)
-"""In the order in which they go. Most are written only by another program's git."""
+"""A pack's files, in order of deletion. Most exist only if another program has run git in the repository."""
 
 
 class DiskObsoletePacks:
-    """For all repositories of a node. The caller takes the steps of one repository one after another."""
+    """Implements ``ports.ObsoletePacks`` for all repositories. The caller runs one repository's steps in sequence."""
 
     def __init__(self, git: Git, repositories: Repositories, stage: DiskStage) -> None:
         self._git = git
@@ -54,7 +54,7 @@ class DiskObsoletePacks:
 
     @asynccontextmanager
     async def kept(self, name: str) -> AsyncIterator[None]:
-        """No pack goes within. ``git fsck`` needs that: it calls a pack damaged that it has listed and cannot open."""
+        """Blocks the removal of packs, for ``git fsck``, which reports damage if it cannot open a pack that it has listed."""
         async with self._locks.setdefault(name, asyncio.Lock()):
             yield
 
@@ -87,7 +87,7 @@ class DiskObsoletePacks:
                 self._repositories.indexes.left_out.pop(name, None)
 
     def _remove(self, leaving: Leaving, hide: AbstractSet[str]) -> tuple[int, int]:
-        """The lock is taken for each pack, so that no push waits long (K8)."""
+        """Takes the lock separately for each pack, so that no push waits long (K8)."""
         name, count, freed = leaving.repository, 0, 0
         folder = self._repositories.locations.need(name)
         for pack in sorted(leaving.names - named_in_index(folder)):
@@ -98,7 +98,7 @@ class DiskObsoletePacks:
                 if pack in hide:
                     gone.add(f"{base}.idx")
                     _hide(base)
-                elif not os.path.lexists(f"{base}.idx"):  # else a push has brought it back, and it begins again
+                elif not os.path.lexists(f"{base}.idx"):  # otherwise a push has restored the pack, and its removal starts over
                     count, freed = count + 1, freed + _delete(base, gone)
         fsync(folder / "objects" / "pack")
         return count, freed
@@ -140,7 +140,7 @@ def _hide(base: str) -> None:
         os.unlink(base + HIDDEN)  # between two links to one file, rename(2) does nothing
     with suppress(FileNotFoundError):
         os.rename(f"{base}.idx", base + HIDDEN)
-        _touch(base + HIDDEN)  # its age. The change time would move again when a link on the stage is removed
+        _touch(base + HIDDEN)  # record when it was hidden; the ctime would change again when a staged link is removed
 
 
 def _touch(path: str) -> None:
@@ -152,7 +152,7 @@ def _touch(path: str) -> None:
 
 
 def _delete(base: str, gone: set[str]) -> int:
-    """Returns the bytes."""
+    """Deletes the pack's files and returns the bytes freed."""
     freed = 0
     for path in (base + suffix for suffix in _SUFFIXES):
         with suppress(FileNotFoundError):
@@ -163,7 +163,7 @@ def _delete(base: str, gone: set[str]) -> int:
 
 
 def _torn(packs: Path, name: str) -> bool:
-    """A large pack was synced before it got its name. A small one has its own checksums."""
+    """Returns whether the pack is incomplete. Small packs are verified; large ones were synced before their rename."""
     files = [packs / f"{name}{suffix}" for suffix in (".pack", ".idx")]
     try:
         if sum(file.stat().st_size for file in files) <= INLINE_PACK_BYTES_MAX:

@@ -29,10 +29,10 @@ class PackIndexes:
         self._writes = writes
         self._indexing = [threading.Lock() for _ in range(LOCKS)]
         self.left_out: dict[str, frozenset[str]] = {}
-        """K4: packs that are about to go, and that the index over all packs must not name again."""
+        """Packs that are about to be removed, which the multi-pack index must not list again (K4)."""
 
     def index_packs(self, git: Git, name: str, *, anew: bool = False) -> str:
-        """Lets git write the index over all packs; ``anew``: without reading the old one. Returns why git failed; or empty."""
+        """Runs git to write the index, without reading the old one if ``anew``. Returns git's error, or an empty string."""
         folder = self._locations.find(name)
         if folder is None:
             return ""  # deleted meanwhile
@@ -40,7 +40,7 @@ class PackIndexes:
             return (rewrite_index if anew else write_index)(git, folder, self.left_out.get(name, frozenset()))
 
     def adopt_index(self, name: str, files: Sequence[Path], packs: Sequence[PackRef]) -> None:
-        """K5: moves in a bitmap and, last, its index over these packs. Not if one of them has gone meanwhile."""
+        """Moves a bitmap and then its index into the repository, unless one of their packs is gone by now (K5)."""
         folder = self._locations.need(name)
         target = folder / "objects" / "pack"
         with self._index_of(name, folder), self._writes.lock(name):
@@ -50,8 +50,8 @@ class PackIndexes:
                     older.unlink()
 
     def leave_out(self, name: str, packs: frozenset[str]) -> None:
-        """K4: afterwards no index over all packs names these, durably. One that does is removed; the next ``NEW_PACKS``
-        bring a new one. git does not write one now: a start looks for git's locks only in repositories that are unsynced."""
+        """Durably removes the index if it lists one of these packs, and keeps them out of later ones (K4). It is rebuilt after
+        ``NEW_PACKS`` more packs, not now, because startup removes git's lock files only from unsynced repositories."""
         folder = self._locations.need(name)
         with self._index_of(name, folder):
             self.left_out[name] = packs
@@ -62,7 +62,7 @@ class PackIndexes:
 
     @contextmanager
     def _index_of(self, name: str, folder: Path) -> Iterator[None]:
-        """One writer of the index over all packs at a time. Changes are placed meanwhile."""
+        """Allows one writer of the multi-pack index at a time. Changes can still be written to the repository."""
         with self._indexing[stripe(name)]:
             self._writes.stat_cache.writes(name, INDEX_OVER_PACKS)
             try:

@@ -1,4 +1,4 @@
-"""Validates a small pack in one job of one thread, by a ``git index-pack`` that already waits for it.
+"""Validates a small pack in a single thread job, using a prestarted ``git index-pack``.
 
 git opens packs only when it needs an object, and it needs none before it has read a pack's header. So a process can start
 before there is a push, and get its repository's packs with it (G1). Its list of alternates does not change meanwhile: git 2.56
@@ -21,7 +21,7 @@ from node.storage.git.packfile import scan
 from node.storage.git.process import Git
 
 PREPARE_AFTER_S = 0.02
-"""Time for the answer to reach the client."""
+"""The delay before the next process is prestarted, so that the response reaches the client first."""
 
 _LACKS = re.compile("did not receive expected object|unresolved delta")
 
@@ -35,17 +35,17 @@ class PackValidator:
         self._quarantine = quarantine
         self._git = git
         self._warm: dict[IndexPack, asyncio.TimerHandle] = {}
-        """The processes that wait, each with its end."""
+        """The prestarted processes, each with its expiry timer."""
         self._coming = 0
-        """How many more are about to."""
+        """The number of processes that are being started."""
         self._tasks = Tasks()
         self._closed = False
 
     async def validate(self, pack: bytes, repository: Path, txn: TxnId) -> Indexed:
-        """The caller removes the folder of the result. Raises what ``IndexPack.verdict`` does, and leaves nothing then."""
+        """Validates the pack. The caller removes the result's folder. Raises like ``IndexPack.verdict``, leaving no files."""
         indexed = None
         if self._warm:
-            waiting, timer = self._warm.popitem()  # the newest, so that surplus ones come to their end
+            waiting, timer = self._warm.popitem()  # use the newest, so that surplus ones expire
             timer.cancel()
             indexed = await self._by(waiting, pack, repository)
         indexed = indexed or await self._by(IndexPack(self._git, f"{self._quarantine}/{txn}"), pack, repository)
@@ -53,13 +53,13 @@ class PackValidator:
         return indexed
 
     def replenish(self) -> None:
-        """Starts a process for the next push. Call it when a push has ended: during its vote, that would delay it."""
+        """Prestarts a process for the next push. Call it after a push has ended, so that it does not delay the vote."""
         if not self._closed and len(self._warm) + self._coming < self._git.limits.warm_max:
             self._coming += 1
             self._tasks.spawn(self._warm_up())
 
     async def close(self) -> None:
-        """The waiting processes have ended once the threads have."""
+        """Discards the prestarted processes. They are gone once the worker threads have finished."""
         self._closed = True
         await self._tasks.finished()
         for waiting in list(self._warm):
@@ -77,7 +77,7 @@ class PackValidator:
         return indexed
 
     def _job(self, process: IndexPack, pack: bytes, repository: Path) -> Indexed | None:
-        """In a thread. ``None``: this process has waited, and a new one has to validate (G2)."""
+        """Runs in a thread. Returns ``None`` if a prestarted process cannot decide, and a new one has to validate (G2)."""
         parents = scan(pack, self._git.limits.inflated_bytes_max)
         waited = process.started
         if waited and not process.ready:
@@ -106,7 +106,7 @@ class PackValidator:
                 await self._git.threads.finish(process.start, None)
                 idle_s = self._git.limits.warm_idle_s
                 self._warm[process] = asyncio.get_running_loop().call_later(idle_s, self._expire, process)
-        except DiskRefused as error:  # the next push starts its own, and its client hears the reason
+        except DiskRefused as error:  # the next push starts its own process, and reports the error to its client
             log.debug("no git waits for the next push", reason=str(error))
         finally:
             self._coming -= 1
@@ -114,6 +114,6 @@ class PackValidator:
                 self._git.threads.submit(process.discard)
 
     def _expire(self, process: IndexPack) -> None:
-        """What the disk refuses to remove now is swept at the next start."""
+        """Discards a prestarted process. Files that cannot be removed now are removed at the next start."""
         self._warm.pop(process).cancel()
         self._git.threads.submit(process.discard)

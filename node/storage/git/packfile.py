@@ -7,7 +7,7 @@ cheap (no process), or must be known *before* git gets the pack:
   500 MiB out of 64 KiB: git itself never makes a delta whose source is less than about half its target
   (``try_delta``), so ``EXPANSION_MAX`` is generous. It inflates at most 1,032 times the small pack, and keeps only the
   parents of its commits.
-- ``verify_*`` is O2 for voters: SHA-256 of both files, the pack's own trailer, the index's two.
+- ``verify_*`` are a voter's checks of a pack: SHA-256 of both files, the pack's trailer, and the index's two (O2).
 - ``Pack`` says whether an object is in it, and of which type, from headers alone, so a huge blob is never loaded.
 """
 
@@ -30,15 +30,15 @@ from node.protocol.ids import Digest, Oid
 from node.protocol.messages import InlinePack
 
 EXPANSION_MAX = 16
-"""How many times larger than its source a delta's target may be, …"""
+"""How many times larger than its source a delta's target may be."""
 EXPANSION_FREE_BYTES = 32 * 1024**2
-"""… if the target is larger than this."""
+"""Targets up to this size are exempt from ``EXPANSION_MAX``."""
 TAG_BYTES_MAX = 1024**2
 COMMITS_MAX = 64
-"""``scan`` tells the parents of so many commits."""
+"""The maximum number of commits whose parents ``scan`` returns."""
 
 Parents = Mapping[Oid, tuple[Oid, ...]]
-"""Commits, each with its first parents: eight at most."""
+"""Maps commits to their parents, at most the first eight."""
 _PARENTS = re.compile(rb"tree [0-9a-f]{40}\n((?:parent [0-9a-f]{40}\n){0,8})")
 
 _HEADER = struct.Struct(">4sLL")
@@ -137,8 +137,8 @@ def delta_sizes(head: bytes) -> tuple[int, int]:
 
 
 def scan(pack: bytes, inflated_bytes_max: int) -> Parents | None:
-    """Walks a small, complete pack. ``None`` if it cannot be read to its end: git will report why. Else the commits in it that
-    are no deltas; they count only once git has found the pack good.
+    """Walks a small, complete pack. Returns the parents of its undeltified commits, which are valid only once git has accepted
+    the pack. Returns ``None`` if the pack cannot be read to its end; git will report why.
 
     Raises:
         PackRefused: it is readable so far, but too large when inflated.
@@ -174,7 +174,7 @@ def _scan(pack: bytes, inflated_bytes_max: int) -> tuple[int, Parents]:
 
 
 def _parents(commit: bytes) -> Parents:
-    """As git reads them: the lines that follow the tree, and no others."""
+    """Parses a commit's parents as git does: only the lines that directly follow the tree count."""
     oid, found = Oid(sha1(b"commit %d\0%b" % (len(commit), commit)).hexdigest()), _PARENTS.match(commit)
     return {oid: tuple(map(Oid, found[1].decode().split()[1::2]))} if found else {}
 
@@ -185,7 +185,7 @@ def _bound(total: int, most: int) -> None:
 
 
 def _inflate(pack: bytes, entry: PackEntry) -> tuple[bytes, int]:
-    """(the first bytes inflated, offset of the next entry). Keeps no more than a window in memory."""
+    """Returns the entry's first inflated bytes and the next entry's offset. Keeps only one chunk in memory."""
     stream = zlib.decompressobj()
     rest, head, size = pack[entry.data_at :], b"", 0
     while not stream.eof:
@@ -204,7 +204,7 @@ def _inflate(pack: bytes, entry: PackEntry) -> tuple[bytes, int]:
 
 
 def describe(name: str, pack: Path, index: Path) -> PackRef:
-    """The claim check for files that git has just made and checked."""
+    """Returns the ``PackRef`` for files that git has just written and checked."""
     return PackRef(name, *_sha256(pack), *_sha256(index))
 
 
@@ -234,7 +234,7 @@ def verify_files(ref: PackRef, pack: Path, index: Path) -> None:
 
 @dataclass(frozen=True, slots=True)
 class _Sums:
-    """What is compared of a pack or an index. Both end in a SHA-1 of everything before it."""
+    """The values by which a pack or an index is verified. Both files end in a SHA-1 of everything before it."""
 
     size: int
     sha256: str
@@ -302,7 +302,7 @@ class Pack:
             self.close()
             raise
         self._before = (0, *struct.unpack_from(">256L", head, 8))
-        """How many names begin with a lower byte than this index."""
+        """For each byte value, the number of object names that begin with a lower byte."""
 
     def __len__(self) -> int:
         return int(self._before[-1])
@@ -320,7 +320,7 @@ class Pack:
         return None
 
     def names(self, first: int, end: int) -> bytes:
-        """The names of its objects whose first byte is in ``range(first, end)``, one after another."""
+        """Returns the concatenated object names whose first byte is in ``range(first, end)``."""
         low, high = self._before[first], self._before[min(end, 256)]
         return _exactly(self._index, _NAMES_AT + low * _HASH_BYTES, (high - low) * _HASH_BYTES)
 
@@ -350,11 +350,11 @@ class Pack:
         return Oid(line[7:].decode("ascii"))
 
     def content(self, oid: Oid) -> bytes:
-        """Of an object that is no larger than a tag may be."""
+        """Returns the content of an object of at most ``TAG_BYTES_MAX``."""
         return self._text(self.offset(oid))
 
     def _text(self, at: int | None) -> bytes:
-        """A small object, its deltas applied."""
+        """Returns the content of a small object, with its deltas applied."""
         deltas, left = list[bytes](), TAG_BYTES_MAX
         while at is not None:
             entry = self._entry(at)
@@ -424,7 +424,7 @@ def _exactly(descriptor: int, at: int, size: int) -> bytes:
 
 
 def _patched(text: bytes, deltas: list[bytes]) -> bytes:
-    """``deltas``: the last one first."""
+    """Applies ``deltas`` to ``text`` in reverse order."""
     for delta in reversed(deltas):
         if delta_sizes(delta)[1] > TAG_BYTES_MAX:
             raise MalformedPack("tag too large")

@@ -1,4 +1,4 @@
-"""The two files of a pack in a repository: written, linked from the stage, and read. Blocking; the caller has the lock."""
+"""Writes, links and reads a pack's two files in a repository. All functions block, and the caller holds the lock."""
 
 import os
 import secrets
@@ -15,7 +15,7 @@ from node.storage.files import rewrite_all
 from node.storage.git.refs import Touched
 
 HIDDEN = ".replaced"
-"""K4: the suffix of a replaced pack's index. Without ``.idx`` git does not see the pack."""
+"""The suffix of an obsolete pack's index. Without an ``.idx`` file, git does not see the pack (K4)."""
 
 
 class Sources:
@@ -37,7 +37,7 @@ def holds(base: str | Path, pack: PackRef) -> bool:
 
 
 def read_whole(pack: PackRef, base: str) -> InlinePack | None:
-    """Also a hidden one."""
+    """Reads a pack and its index, even if the pack is hidden. Returns ``None`` if a file is missing or has the wrong size."""
     for suffix in (".idx", HIDDEN):
         if _size(base, ".pack") == pack.size_bytes and _size(base, suffix) == pack.index_size_bytes:
             with suppress(FileNotFoundError):
@@ -51,7 +51,7 @@ def read_pack(pack: PackRef, base: str, suffix: str = ".idx") -> InlinePack:
 
 
 def _size(base: str | Path, suffix: str) -> int:
-    """-1: the file does not exist, or its mode forbids reading (which root would not notice)."""
+    """Returns the file's size, or -1 if it is missing or its mode forbids reading (which root would not notice)."""
     try:
         found = os.lstat(f"{base}{suffix}")
     except FileNotFoundError:
@@ -60,7 +60,7 @@ def _size(base: str | Path, suffix: str) -> int:
 
 
 def add_pack(folder: Path, pack: PackRef, sources: Sources, touched: Touched, *, written: bool = False) -> None:
-    """``written``: this process has written it a moment ago."""
+    """Adds the pack to the repository. ``written`` means that this process has just written its files."""
     base = pack_base(folder, pack)
     small = sources.small.get(pack.sha256)
     here = (written or small is None) and holds(base, pack)
@@ -70,7 +70,7 @@ def add_pack(folder: Path, pack: PackRef, sources: Sources, touched: Touched, *,
         link_staged(base, pack, sources.stage)
     for suffix in (".pack", ".idx"):
         touched.file(base + suffix, written=not here)
-    if os.access(base + HIDDEN, os.F_OK):  # K4: the pack was replaced, and has been pushed again
+    if os.access(base + HIDDEN, os.F_OK):  # the pack was obsolete, and has been pushed again (K4)
         touched.written.add(base + HIDDEN)
         os.unlink(base + HIDDEN)
 

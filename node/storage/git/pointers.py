@@ -14,7 +14,7 @@ BLOBS_AT_ONCE = 10_000
 
 
 def in_tiny(pack: bytes) -> dict[Oid, Digest] | None:
-    """Without a git process. ``None``: the pack is too large for that."""
+    """Finds the pointers without starting git. Returns ``None`` if the pack is too large for that."""
     try:
         objects = SmallPack(pack).objects
     except MalformedPack:
@@ -24,7 +24,7 @@ def in_tiny(pack: bytes) -> dict[Oid, Digest] | None:
 
 
 def at_hand(scratch: ScratchRepository) -> dict[Oid, Digest]:
-    """In all packs that the scratch repository has, reachable or not."""
+    """Finds the pointers in all packs of the scratch repository, reachable or not."""
     listing = ["cat-file", "--batch-all-objects", "--unordered", "--buffer", "--batch-check"]
     small, found = scratch.read(listing, _small_blobs), dict[Oid, Digest]()
     for first in range(0, len(small), BLOBS_AT_ONCE):

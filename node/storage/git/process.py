@@ -6,7 +6,7 @@ the spawn, before it gets input: ``preexec_fn`` would rule out vfork (2.5 ms per
 threads. The spawn runs in a worker thread; the pipes belong to the loop.
 
 The limit on memory is ``RLIMIT_DATA``: everything that a process allocates (since Linux 4.7 also with ``mmap``), but no files
-that it maps. git maps whole packs, whose pages the kernel takes back when it needs them. ``memory.py`` bounds the sum.
+that it maps. git maps whole packs, whose pages the kernel can reclaim. ``memory.py`` limits the total.
 
 The code that starts a process also ends it. ``GitProcess`` is an async context manager: it terminates the whole process group
 (``upload-pack`` has a child), kills it after ``END_GRACE_S``, and reaps it, even if it is cancelled.
@@ -69,7 +69,7 @@ class GitLimits:
     pushes_max: int = 8
     fetches_max: int = 16
     warm_max: int = 4
-    """Processes of ``git index-pack`` that wait for the next small push; 0 turns this off."""
+    """The number of prestarted ``git index-pack`` processes for small pushes; 0 turns them off."""
     warm_idle_s: float = 20.0
     """How long such a process waits before it is ended."""
 
@@ -80,7 +80,7 @@ class Git:
     def __init__(self, home: Path, limits: GitLimits, threads: Threads) -> None:
         found, self.version = find_git()
         self.seconds: defaultdict[str, Histogram] = defaultdict(Histogram)
-        """How long its processes ran, by command."""
+        """The run times of git processes, by command."""
         self.home = home
         """The empty HOME of every git process, and a git directory without refs for processes that need only objects."""
         self._running: dict[object, Path] = {}
@@ -110,9 +110,9 @@ class Git:
         settings = {
             # The folder belongs to this node, whichever user created it (a volume mounted into a container).
             "safe.directory": "*",
-            # This program writes no commit graph, and git believes what a wrong one says about parents.
+            # This program writes no commit graph, and git would trust the parents in a wrong one.
             "core.commitGraph": "false",
-            "pack.useBitmaps": "false",  # K5: only a git that answers a client reads them
+            "pack.useBitmaps": "false",  # only processes that serve clients read bitmaps (K5)
             # Larger files are streamed, and git looks for no deltas between them. Only a file that a client sent as a delta is
             # completely in memory, together with its source.
             "core.bigFileThreshold": "16m",
@@ -157,7 +157,7 @@ class Git:
         return spawned
 
     def reading(self, repository: Path) -> set[object]:
-        """K4: the processes that may be reading it now. Those that run in ``home`` may read any repository."""
+        """Returns the processes that may be reading the repository (K4). Those that run in ``home`` may read any."""
         return {key for key, folder in self._running.copy().items() if folder in (repository, self.home)}
 
     async def start(self, spawn: Callable[P, "Spawned"], *args: P.args, **kwargs: P.kwargs) -> "GitProcess":
@@ -199,7 +199,7 @@ class Spawned:
         self.killed = False
         self._seconds = seconds
         self.began_at: float | None = time.monotonic()
-        """``None``: its time does not count. It waits for its work, or is counted already."""
+        """The start time, or ``None`` if the process is not timed: it is waiting for work, or was recorded already."""
 
     @property
     def group(self) -> int | None:
@@ -207,11 +207,11 @@ class Spawned:
         return self.process.pid if self.process.returncode is None else None
 
     def reads_in(self, folder: Path) -> None:
-        """For ``Git.reading``, if that is not where it runs."""
+        """Records for ``Git.reading`` which folder the process reads, if that is not its working directory."""
         self._running[self._errors] = folder
 
     def kill(self) -> None:
-        """For ``MemoryWatch``, from its thread. Whoever started the process still ends it."""
+        """Kills the process group. ``MemoryWatch`` calls this from its thread; the owner must still call ``end``."""
         if (group := self.group) is not None:
             self.killed = True
             with suppress(ProcessLookupError):
@@ -239,7 +239,7 @@ class Spawned:
                 pipe.close()
 
     def wait(self) -> tuple[int, str]:
-        """(return code, stderr). Call it when the process has closed its output and is about to exit.
+        """Returns the exit code and stderr. Call it when the process has closed its output and is about to exit.
 
         Raises:
             ShortOfMemory: ``kill`` has ended it.
@@ -333,14 +333,14 @@ class GitProcess:
 
 
 def git_words(errors: str) -> str:
-    """The lines with which git gave its reason, in one line, without paths of this machine."""
+    """Returns git's error messages as one line, with local paths removed."""
     lines = [line.removeprefix("remote: ") for line in errors.splitlines()]
     wanted = [line.partition(": ")[2] for line in lines if line.startswith(("error: ", "fatal: "))] or lines[-1:]
     return _PATH.sub(r"\1", "; ".join(dict.fromkeys(line.strip() for line in wanted)))[:REASON_LENGTH_MAX]
 
 
 def _await_exit(pid: int, timeout_s: float) -> None:
-    """Without reaping it."""
+    """Waits for the process to exit, without reaping it."""
     give_up_at = time.monotonic() + timeout_s
     while os.waitid(os.P_PID, pid, os.WEXITED | os.WNOHANG | os.WNOWAIT) is None and time.monotonic() < give_up_at:
         time.sleep(EXIT_POLL_S)

@@ -1,8 +1,8 @@
-"""Receiving one push: git validates the pack in an isolated folder; then it is promoted, or gone.
+"""Receives one push: git validates the pack in an isolated folder, and the pack is then promoted or discarded.
 
-A small pack comes whole (``pack_validator.py``) and ends up in memory, to ride in messages and in the journal. A larger one
-is fed to git while it streams, with the loop's back-pressure, bounded in size and by free disk; ``promote`` makes it durable in
-the stage. Small and large packs take turns (``pushes_max``) apart from each other: large ones keep a pace while others wait.
+A small pack is received whole (``pack_validator.py``) and kept in memory, to be included in messages and in the journal. A
+larger one is streamed to git with back-pressure, limited by size and free space; ``promote`` makes it durable in the stage.
+Small and large packs each have ``pushes_max`` slots. While others wait, a large pack must keep a minimum rate.
 """
 
 import asyncio
@@ -40,21 +40,21 @@ from node.storage.git.stage import DiskStage
 from node.storage.threads import Threads
 
 TURN_WAIT_S = 15.0
-"""How long a push waits for its turn before it is told to come back."""
+"""How long a push waits for a slot before the client is told to retry."""
 
 PACE_BYTES_PER_S = 32 * 1024
 PACE_GRACE_S = 5.0
-"""While others wait, a large pack must come this fast, from this long after its turn began."""
+"""While others wait, a large pack must arrive at this rate, once it has held its slot for the grace period."""
 
 INDEX_THREADS = min(os.cpu_count() or 1, 4)
-"""For the deltas of a large pack."""
+"""The number of threads that resolve the deltas of a large pack."""
 
 DISK_CHECK_BYTES = 16 * 1024**2
-"""Free disk is looked at again after so many bytes."""
+"""Free space is checked again after this many bytes."""
 
 
 class IntakeTurns:
-    """What all intakes share: their turns, and what they work with."""
+    """The slots and resources that all intakes share."""
 
     def __init__(self, quarantine: Path, git: Git, stage: DiskStage, spare_bytes: Callable[[], int]) -> None:
         self.quarantine = quarantine
@@ -67,12 +67,12 @@ class IntakeTurns:
         self._small = asyncio.Semaphore(limits.pushes_max)
         self._large = asyncio.Semaphore(limits.pushes_max)
         self._waiting = {True: 0, False: 0}
-        """By whether the pack is small."""
+        """The number of waiting packs, keyed by whether they are small."""
         self._running = self._refused = 0
 
     @property
     def load(self) -> Load:
-        """Small and large packs together."""
+        """The combined load of small and large packs."""
         return Load(self._running, sum(self._waiting.values()), 2 * self.limits.pushes_max, self._refused)
 
     @property
@@ -82,7 +82,7 @@ class IntakeTurns:
 
     @asynccontextmanager
     async def turn(self, *, small: bool) -> AsyncIterator[None]:
-        """Raises ``Busy``. Small packs are whole before they need git, and never wait for a client that types."""
+        """Holds a slot, or raises ``Busy``. Small packs have their own slots, so they never wait for a slow upload."""
         turns = self._small if small else self._large
         self._waiting[small] += 1
         try:
@@ -109,14 +109,14 @@ class Intake:
         self.repository = repository
         self.place = place
         self.small = False
-        """Whether the pack came whole, and has used a waiting process."""
+        """Whether the pack was received whole, and so may have used a prestarted process."""
         self._fed_bytes = 0
-        """The size of a large pack, once git has taken all of it."""
+        """The size of a large pack, once all of it has been fed to git."""
         self._txn = txn
         self._shallow = tuple(shallow)
 
     async def receive(self, head: bytes, rest: AsyncIterator[bytes] | None, *, urgent: bool) -> "ReceivedObjects":
-        """See ``ports.ObjectStore``."""
+        """Implements ``ports.ObjectStore.receive``."""
         if not urgent and self.shared.spare_bytes() <= 0:
             raise DiskFull("disk full")
         if rest is None and head == EMPTY_PACK:
@@ -138,7 +138,7 @@ class Intake:
             raise
 
     async def _streamed(self, head: bytes, rest: AsyncIterator[bytes]) -> Indexed:
-        """Several threads need more memory than one, so one thread tries again before a pack is refused for that."""
+        """Indexes a large pack. If git runs out of memory with several threads, retries with one, which needs less."""
         threads, folder = self.shared.threads, f"{self.shared.quarantine}/{self._txn}"
         index_pack = IndexPack(self.shared.git, folder, INDEX_THREADS)
         try:
@@ -165,7 +165,7 @@ class Intake:
             return await self.shared.threads.finish(index_pack.verdict, output)
 
     async def _feed(self, process: GitProcess, head: bytes, rest: AsyncIterator[bytes]) -> None:
-        """Give git the pack. When it stops reading it has something to say: what is left is not looked at."""
+        """Streams the pack to git. If git stops reading, it has an error to report, and the rest is ignored."""
         fed, looked, began_at = len(head), 0, time.monotonic()
         going = await process.feed(head)
         async for chunk in rest:
@@ -191,7 +191,7 @@ class Intake:
 
 
 class ReceivedObjects:
-    """Objects of one push that are good; see ``ports.Quarantine``."""
+    """Implements ``ports.Quarantine``: the validated objects of one push."""
 
     def __init__(self, intake: Intake, indexed: Indexed | None) -> None:
         """``indexed`` is ``None`` for a push without objects."""
@@ -243,7 +243,7 @@ class ReceivedObjects:
         shared, source = self._shared, self._source
         if source is None:
             return {}
-        if isinstance(source, InlinePack) and (found := pointers.in_tiny(source.pack)) is not None:  # bounded, as in G3
+        if isinstance(source, InlinePack) and (found := pointers.in_tiny(source.pack)) is not None:  # bounded work (G3)
             return found
 
         def search(scratch: ScratchRepository) -> Mapping[Oid, Digest]:
@@ -304,7 +304,7 @@ class ReceivedObjects:
     async def __aexit__(
         self, kind: type[BaseException] | None, value: BaseException | None, trace: TracebackType | None
     ) -> None:
-        """The client does not wait for it. What the disk refuses to remove now is swept at the next start."""
+        """Removes the quarantine in the background. Files that cannot be removed now are removed at the next start."""
         folder, self._folder = self._folder, None
         if folder is not None:
             self._shared.threads.submit(remove, folder)
@@ -317,7 +317,7 @@ class ReceivedObjects:
 
 
 async def _output(process: GitProcess, index_pack: IndexPack) -> bytes:
-    """All that git says on stdout, which it closes when it is done; a few lines."""
+    """Returns git's few lines of stdout, which it closes when it is done."""
     output = b""
     try:
         async with asyncio.timeout(index_pack.timeout_s):
@@ -329,7 +329,7 @@ async def _output(process: GitProcess, index_pack: IndexPack) -> bytes:
 
 
 async def _sealed(received: IO[bytes], size_bytes: int, threads: Threads) -> AsyncIterator[bytes]:
-    """The pack again, with its checksum."""
+    """Yields the received pack again, followed by its checksum."""
     checksum = sha1(usedforsecurity=False)
     while piece := await threads.finish(received.read, min(READ_BYTES, size_bytes)):
         size_bytes -= len(piece)

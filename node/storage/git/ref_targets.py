@@ -34,7 +34,7 @@ class ObjectLookup:
             return None
 
     def examine(self, updates: Sequence[RefUpdate]) -> tuple[tuple[RefUpdate, ...], Mapping[RefName, str]]:
-        """(the updates that git would accept, with ``peeled`` filled in; for each other ref, why not)."""
+        """Returns the updates that git would accept, with ``peeled`` filled in, and the reason for each refused ref."""
         good: list[RefUpdate] = []
         refused: dict[RefName, str] = {}
         for update in updates:
@@ -81,7 +81,7 @@ class ObjectLookup:
             except MalformedPack:
                 if Path(f"{base}.idx").exists():
                     raise
-                continue  # K4: replaced, and hidden since the folder was listed
+                continue  # the pack is obsolete, and was hidden after the folder was listed (K4)
             self._packs.append(pack)
             if pack.offset(oid) is not None:
                 return pack

@@ -32,8 +32,8 @@ COMPONENT_BYTES_MAX = 250
 
 
 class Touched:
-    """Files and directories whose content changed since the last ``sync``. As strings: making and hashing a ``Path`` costs more
-    than writing a small file."""
+    """Files and directories that changed since the last ``sync``. They are kept as strings, because creating and hashing a
+    ``Path`` costs more than writing a small file."""
 
     def __init__(self) -> None:
         self.paths: set[str] = set()
@@ -41,14 +41,14 @@ class Touched:
         """Changed files that ``StatCache`` has not recorded yet."""
 
     def file(self, path: str | Path, *, written: bool = True) -> None:
-        """``path`` was written and its directory entry changed. Or it was correct already, and is synced nevertheless."""
+        """Marks a file and its directory for syncing. ``written`` is false if the file was correct already."""
         path = str(path)
         self.paths |= {path, path.rpartition("/")[0]}
         if written:
             self.written.add(path)
 
     def entry(self, path: Path) -> None:
-        """``path`` appeared or vanished: only its directory needs a sync."""
+        """Records that ``path`` was created or removed, so only its directory needs a sync."""
         self.paths.add(str(path.parent))
         self.written.add(str(path))
 

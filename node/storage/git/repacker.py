@@ -1,8 +1,7 @@
-"""``ports.Repacker``: git repacks or sweeps packs in a scratch repository (``scratch_repository.py``), and the result is
-checked (K2, K3).
+"""Repacks or sweeps packs with git in a scratch repository (``scratch_repository.py``), and verifies the result (K2, K3).
 
-The scratch repository has links to the chosen packs and nothing else, so git can add no other object. A check rests on
-checksums only: its result is the same on every node, and for ever.
+The scratch repository links only the chosen packs, so git cannot add other objects. Verification depends only on checksums, so
+its result is the same on every node and at any time.
 """
 
 import asyncio
@@ -35,11 +34,11 @@ _SUFFIXES = (".pack", ".idx")
 
 NICE = 19
 NAMES_AT_ONCE = 20_000
-"""About so many object names are in memory together."""
+"""Roughly how many object names are held in memory at once."""
 
 
 class DiskRepacker:
-    """Works below ``quarantine``, which the next start empties."""
+    """Implements ``ports.Repacker``. It works in ``quarantine``, which the next start empties."""
 
     def __init__(self, quarantine: Path, git: Git, repositories: Repositories, stage: DiskStage) -> None:
         self._quarantine = quarantine
@@ -87,14 +86,14 @@ class DiskRepacker:
     async def make_bitmap(self, register: Register) -> None:
         def make(scratch: ScratchRepository) -> None:
             folder, packs = self._repositories.locations.need(register.name), register.needs(0).packs
-            _bases(folder, packs)  # a bitmap would keep the mistakes of a damaged index
+            _bases(folder, packs)  # verify the indexes first: a bitmap would preserve the errors of a damaged one
             files = make_bitmap(scratch, folder, packs, {ref.oid for ref in register.refs.values()})
             self._repositories.indexes.adopt_index(register.name, files, packs)
 
         await in_scratch(self._git, self._quarantine, NICE, make)
 
     async def _in_turn(self, work: Callable[[ScratchRepository], T]) -> T:
-        """K8."""
+        """Runs one job at a time, at the lowest priority, so that pushes do not wait for maintenance (K8)."""
         async with self._turn:
             return await in_scratch(self._git, self._quarantine, NICE, work)
 
@@ -125,7 +124,7 @@ class DiskRepacker:
         return made
 
     async def _check(self, staged: PackRef, flaw: Callable[[ScratchRepository, str], str]) -> None:
-        """``flaw`` gets the path of the pack without its suffix, once this node's git has made the same index."""
+        """Checks that this node's git builds the same index, then calls ``flaw`` with the pack's path without its suffix."""
         inline = self._stage.small.get(staged.sha256)
 
         def check(scratch: ScratchRepository) -> None:
@@ -160,14 +159,14 @@ def _bases(repository: Path, packs: Sequence[PackRef]) -> list[str]:
 
 
 def _surplus(scratch: ScratchRepository, swept: str, roots: Collection[Oid]) -> str:
-    """git has only this pack, and fails if an object is missing. One too many may refer to what is nowhere."""
+    """Reports unreachable objects, which may have dangling links. git sees only this pack, and fails on a missing object."""
     reached = int(scratch.git(["rev-list", "--objects", "--count", "--stdin"], roots)) if roots else 0
     with Pack(swept) as pack:
         return "" if len(pack) == reached else f"has {len(pack)} objects, and refs reach {reached}"
 
 
 def _difference(joined: str, replaced: Sequence[str]) -> str:
-    """An object too many is as bad as one too few: a later push could build on it, and what it refers to may be nowhere."""
+    """Reports a missing or extra object. An extra one may have dangling links, and a later push could build on it."""
     with Pack(joined) as new:
         step = max(1, 256 * NAMES_AT_ONCE // max(len(new), 1))
         for first in range(0, 256, step):

@@ -28,13 +28,13 @@ class DiskRepairer:
         try:
             await self._threads.finish(self._repositories.rewrite, register)
         except DiskFailed as error:
-            raise StorageError(f"it cannot be written: {error}") from error  # there was no fsync yet, so none has failed
+            raise StorageError(f"it cannot be written: {error}") from error  # not a failed fsync: none has run yet
         if register.exists:
             await self._threads.finish(self._repositories.writes.sync, register.name)
 
     async def repair_index(self, name: str) -> None:
         with suppress(StorageError):  # without the index the repository is only slower
-            await self._cleanup.tidy(name, at_start=False)  # git stops at a lock that a crash has left
+            await self._cleanup.tidy(name, at_start=False)  # git fails on a lock file left by a crash
             await self._threads.finish(partial(self._repositories.indexes.index_packs, self._git, name, anew=True))
 
     async def restore_small(self, name: str, packs: Sequence[tuple[PackRef, InlinePack]]) -> None:

@@ -1,6 +1,6 @@
 """Writes bare Git repositories at ``DATA_DIR/{owner}/{repo}.git``, in Git's own format.
 
-V6 of docs/rules.md: applying a change is idempotent and may be interrupted at any step. Objects come first, each pack as
+Applying a change is idempotent and may be interrupted at any step (V6). Objects come first, each pack as
 ``.pack`` and then ``.idx`` (git looks for the index, so a pack without one does not exist for it), then refs, then HEAD. A
 repository is made under another name and renamed into place. A deleted one is renamed into ``.trash`` and removed later.
 
@@ -36,7 +36,7 @@ from node.storage.git.refs import RefFiles, Touched
 from node.storage.git.write_tracker import WriteTracker
 
 LOOSE_REFS_MAX = 256
-"""New loose refs before all refs are packed again."""
+"""The number of new loose refs after which all refs are packed again."""
 
 
 class Repositories:
@@ -50,10 +50,10 @@ class Repositories:
         self._loose = BoundedDict[str, int](REMEMBERED_MAX)
         self._packs = BoundedDict[str, int](REMEMBERED_MAX)
         self.newest_pack = BoundedDict[str, str](REMEMBERED_MAX)
-        """By repository: the ``pack_base`` of the last pack that was applied."""
+        """The ``pack_base`` of the last applied pack, by repository."""
 
     def apply(self, changes: Sequence[Change], after: Register, sources: Sources) -> None:
-        """V6. ``after`` is the value after these consecutive changes. A deletion comes alone; its ``after`` has the name."""
+        """Writes consecutive changes, whose result is ``after`` (V6). A deletion comes alone; ``after`` has its name."""
         with self.writes.writing(after.name):
             if changes[0].kind is ChangeKind.DELETE:
                 self._remove(after.name)
@@ -87,7 +87,7 @@ class Repositories:
             self._packs[register.name] = self._packs.get(register.name, 0) + len(packs)
 
     def clear(self, register: Register) -> None:
-        """Leaves nothing of a deleted repository of this name but packs that ``register`` lists too."""
+        """Removes the remains of a deleted repository of this name, except for packs that ``register`` also lists."""
         with self.writes.writing(register.name):
             if (name := self.locations.spelled(register.repository)) is None:
                 return
@@ -98,27 +98,27 @@ class Repositories:
                 return
             packs = folder / "objects" / "pack"
             if any(path.stem not in register.packs for path in packs.glob("pack-*")):
-                # The index over all packs goes first, then the index of each pack.
+                # Remove the multi-pack index first, then the index of each pack.
                 for path in sorted(packs.iterdir(), key=lambda path: (path.suffix == ".pack", path.name)):
                     if path.stem not in register.packs:
                         path.unlink()
                         touched.entry(path)
 
     def place_small(self, name: str, packs: Sequence[tuple[PackRef, InlinePack]]) -> None:
-        """F2: writes packs before ``apply`` comes to their changes. Until then ``sync`` leaves them out."""
+        """Writes packs ahead of their changes, so that git can see them (F2). ``sync`` skips them until ``apply`` has run."""
         with self.writes.writing(name):
             folder = self.locations.need(name)
             for pack, inline in packs:
                 base = pack_base(folder, pack)
                 if holds(base, pack):
-                    continue  # an earlier change has brought it, and it may be synced: a new file would not be
+                    continue  # an earlier change wrote it, and it may be synced; a new file would not be
                 write_small(base, inline)
                 self.writes.touched_of(name).written |= {f"{base}.pack", f"{base}.idx"}
                 self.writes.early.setdefault(name, set()).add(pack.sha256)
                 self.newest_pack[name] = base
 
     def rewrite_torn(self, name: str, packs: Sequence[tuple[PackRef, InlinePack]]) -> None:
-        """F4: writes again those of ``packs`` that are torn: a power cut may keep the name of a file, and not its bytes."""
+        """Rewrites those of ``packs`` that are torn: a power cut may preserve a file's name but not its content (F4)."""
         with self.writes.writing(name):
             if (folder := self.locations.find(name)) is None:
                 return
@@ -228,7 +228,7 @@ class Repositories:
 
     @contextmanager
     def alone(self, name: str) -> Iterator[Path | None]:
-        """The repository's folder, if it exists. This class writes nothing into it meanwhile."""
+        """Locks the repository against this class's writes, and yields its folder if it exists."""
         with self.writes.lock(name):
             self.locations.spelling.setdefault(RepositoryName.parse(name).key, name)
             yield self.locations.find(name)
@@ -248,7 +248,7 @@ class Repositories:
         return count
 
     def packs_came(self, name: str, many: int) -> bool:
-        """Whether ``many`` packs have come since this last returned true."""
+        """Returns whether at least ``many`` packs were added since this last returned true."""
         with self.writes.lock(name):
             came = self._packs.get(name, 0) >= many
             if came:

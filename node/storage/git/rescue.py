@@ -17,7 +17,7 @@ from node.storage.git.repositories import Repositories
 
 
 def rescue(repositories: Repositories, register: Register, label: str) -> str:
-    """Takes the repository out of service, with every ref it had as ``refs/rescued/{label}/…``. Returns its new place."""
+    """Takes the repository out of service, with its refs renamed to ``refs/rescued/{label}/…``. Returns its new path."""
     with repositories.writes.writing(register.name):
         found = repositories.locations.find(register.name) if register.name else None
         if found is None:
@@ -28,23 +28,23 @@ def rescue(repositories: Repositories, register: Register, label: str) -> str:
         touched = Touched()
         RefFiles(found, touched).replace(refs)
         _put_aside(found, place)
-        repositories.trash(register.name)  # the folder is gone; this drops what is remembered of it
+        repositories.trash(register.name)  # the folder is gone; this clears its cached state
         return str(place)
 
 
 def keep_aside(repositories: Repositories, name: str) -> str:
-    """Takes a repository whose right refs are not known out of service, with the refs it has. Returns its new place."""
+    """Takes a repository out of service with its refs as they are, since the correct ones are unknown. Returns its new path."""
     with repositories.writes.writing(name):
         found = repositories.locations.need(name)
         place = repositories.locations.data_dir / RESCUED / f"{found.parent.name}--{found.name}-{time.time_ns() // 1_000_000}"
         place.parent.mkdir(exist_ok=True)
         _put_aside(found, place)
-        repositories.trash(name)  # the folder is gone; this drops what is remembered of it
+        repositories.trash(name)  # the folder is gone; this clears its cached state
         return str(place)
 
 
 def keep_copy(repositories: Repositories, name: str, listed: Collection[str], label: str) -> str:
-    """Links the files into ``.rescued``, once for a label, if a pack is not ``listed``. Returns the new place, or empty."""
+    """Hard-links a repository with unlisted packs into ``.rescued``, once per label. Returns the new path, if any."""
     with repositories.writes.lock(name):
         found = repositories.locations.need(name)
         place = repositories.locations.data_dir / RESCUED / f"{found.parent.name}--{found.name}-{label}"
@@ -58,7 +58,7 @@ def keep_copy(repositories: Repositories, name: str, listed: Collection[str], la
 
 
 def _link(source: str, target: str) -> None:
-    """``copytree`` would collect an ``OSError`` as text, without its number and its file."""
+    """Translates errors here, because ``copytree`` would reduce an ``OSError`` to text, without errno and file name."""
     try:
         os.link(source, target)
     except OSError as error:

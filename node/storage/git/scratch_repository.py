@@ -27,7 +27,7 @@ async def in_scratch(git: Git, quarantine: Path, nice: int, work: Callable[["Scr
 
 
 class ScratchRepository:
-    """The folder of one job, and its git. In a worker thread, except for ``interrupt``."""
+    """One job's folder and git process. All methods but ``interrupt`` run in a worker thread."""
 
     def __init__(self, git: Git, folder: Path, nice: int) -> None:
         self.folder = folder
@@ -51,13 +51,13 @@ class ScratchRepository:
             self._spawned.kill()
 
     def borrow(self, repository: Path) -> None:
-        """From now on git sees the objects of this repository too."""
+        """Makes the repository's objects visible to git."""
         (self.folder / "info").mkdir()
         name_alternate(str(self.folder), repository)
         self._repository = repository
 
     def take(self, pack: InlinePack | Path) -> None:
-        """From now on git sees this pack too. A path has no suffix."""
+        """Makes this pack visible to git. A path is given without its suffix."""
         base = self.folder / "pack" / f"taken-{secrets.token_hex(8)}"
         if isinstance(pack, InlinePack):
             base.with_suffix(".pack").write_bytes(pack.pack)
@@ -67,14 +67,14 @@ class ScratchRepository:
                 os.link(f"{pack}{suffix}", base.with_suffix(suffix))
 
     def git(self, arguments: Sequence[str], lines: Iterable[str] = ()) -> str:
-        """What it prints."""
+        """Runs git with ``lines`` as input, and returns its output as text."""
         return self.output(arguments, lines).decode("ascii", "replace").strip()
 
     def output(self, arguments: Sequence[str], lines: Iterable[str]) -> bytes:
         return self._run(arguments, lambda process: process.communicate("".join(f"{line}\n" for line in lines).encode())[0])
 
     def read(self, arguments: Sequence[str], reader: Callable[[IO[bytes]], T]) -> T:
-        """For a git that takes no input, and prints too much for memory."""
+        """Runs git without input and streams its output to ``reader``, for output that is too large for memory."""
 
         def talk(process: "Popen[bytes]") -> T:
             with BufferedReader(cast(RawIOBase, process.stdout)) as output:
@@ -88,7 +88,7 @@ class ScratchRepository:
         self._spawned = spawned = git.spawn(arguments, environment, self.folder, nice=self._nice)
         spawned.reads_in(self._repository or self.folder)
         if self._nice:
-            spawned.began_at = None  # at this priority its time says nothing
+            spawned.began_at = None  # its run time is meaningless at low priority
         try:
             git.memory.add(spawned)
             if self._interrupted:

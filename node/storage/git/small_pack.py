@@ -12,9 +12,9 @@ from node.storage.git.packfile import EntryKind, MalformedPack, PackEntry, delta
 
 OBJECTS_MAX = 64
 BYTES_MAX = 128 * 1024
-"""Of all that is inflated: objects and deltas."""
+"""The limit on the total inflated size of objects and deltas."""
 INSTRUCTIONS_MAX = 1024
-"""Of all deltas together."""
+"""The limit on the total number of delta instructions."""
 
 _WORDS = {EntryKind.COMMIT: b"commit", EntryKind.TREE: b"tree", EntryKind.BLOB: b"blob", EntryKind.TAG: b"tag"}
 _BEGINNING = b"PACK\0\0\0\2"
@@ -26,7 +26,7 @@ class Object(NamedTuple):
 
 
 class SmallPack:
-    """``objects`` by their binary names.
+    """A parsed pack. ``objects`` maps binary object names to objects.
 
     Raises:
         MalformedPack: it is not a pack, is too large, has an object twice, or has a delta before its source.
@@ -37,7 +37,7 @@ class SmallPack:
         self._body = body = pack[:-20]
         self._left = BYTES_MAX
         self._names: dict[int, bytes] = {}
-        """By offset."""
+        """Object names by offset."""
         count = int.from_bytes(body[8:12], "big")
         if not body.startswith(_BEGINNING) or not 0 < count <= OBJECTS_MAX or sha1(body).digest() != pack[-20:]:
             raise MalformedPack("no small pack")
@@ -92,7 +92,7 @@ class SmallPack:
 
 
 def _patched(source: bytes, delta: bytes, steps: Iterator[int]) -> bytes:
-    """``patch-delta.c``, for sizes of three bytes at most. git refuses a delta without an instruction. Each takes a step."""
+    """Applies a delta like ``patch-delta.c``, for sizes of up to three bytes. Needs 1 to ``steps`` instructions."""
     source_size, size = delta_sizes(delta)
     at = 0
     for _ in range(2):

@@ -1,6 +1,6 @@
-"""Bytes that several readers want, each at its own pace: in a file without a name, of which a crash leaves nothing.
+"""Buffers bytes for several independent readers in an unnamed file, which leaves nothing behind after a crash.
 
-The system mostly has them in memory still, and then the event loop may send them from there. Otherwise a thread reads them.
+The bytes are usually still in the page cache, and the event loop can send them directly. Otherwise a thread reads them.
 """
 
 import os
@@ -30,7 +30,7 @@ class DiskSpool:
         write_all(self._file.fileno(), content)
 
     async def read(self, at: int, size: int) -> bytes | Stored:
-        """A thread's read is seen to its end if the reader is cancelled, so that the file is not closed under it."""
+        """A read in a thread finishes even if the caller is cancelled, so that the file is not closed during the read."""
         assert self._file is not None, "nothing was appended"
         if _in_memory(self._file.fileno(), at, at + size // 2, at + size - 1):
             return Stored(self._file, at, size)
@@ -43,7 +43,7 @@ class DiskSpool:
 
 
 def _in_memory(descriptor: int, *places: int) -> bool:
-    """Whether the bytes at these places can be had without the disk. False also where the system cannot tell."""
+    """Returns whether the bytes at these offsets are in the page cache. False if the system cannot report that."""
     if not hasattr(os, "RWF_NOWAIT"):  # conda-forge's Python is built without preadv2
         return False
     try:

@@ -3,7 +3,7 @@
 A small pack (O1) waits in memory from its prepare until the journal has it. From then on the journal's copy counts, and the one
 in memory is only a cache. A large pack is a claim check: ``.stage/{sha256}.pack`` and ``.idx``. They are complete, verified and
 fsynced before they get these names. ``.part`` files are downloads, which continue from their length.
-A part that nobody continues goes after ``UNPROPOSED_S``.
+An abandoned ``.part`` file is removed after ``UNPROPOSED_S``.
 
 Two changes may name the same pack (a retry under a new id, the same push into two repositories). So a change that looks for its
 packs (``missing``) becomes one of their holders, until it is applied or discarded. A pack without holders is condemned, and
@@ -12,7 +12,7 @@ yet waits longer (``UNCLAIMED_S``), because its push may still be in progress he
 or its client went away, no message says so, and every node removes the pack after this time. Leftovers of a crash are swept at
 start, except what the journal names.
 
-The dictionaries belong to the loop. Worker threads touch the files.
+Only the event loop uses the dictionaries, and only worker threads access the files.
 """
 
 import asyncio
@@ -39,7 +39,7 @@ from node.storage.threads import Threads, wait_shielded
 
 MEMORY_BYTES_MAX = 64 * 1024**2
 HASHED_HERE_BYTES_MAX = 64 * 1024
-"""G3. Hashing this much costs the loop about as much as handing it to a thread."""
+"""The most that is hashed on the event loop (G3). Hashing this much costs about as much as handing it to a thread."""
 PENDING_S = 120.0
 """A small pack that is unclaimed for this long is in the journal, or was never needed. It may make room for others."""
 
@@ -49,7 +49,7 @@ REAP_S = 1.0
 UNCLAIMED_S = 2 * 3600.0
 """Twice as long as a peer may take to download a pack (``node.replica.distribute``); counted from the last request for it."""
 UNPROPOSED_S = 600.0
-"""The same for a pack that no client waits for, and for a broken download. K3: it must be gone soon after a sweep."""
+"""Like ``UNCLAIMED_S``, for broken downloads and packs that no client awaits. They must be gone soon after a sweep (K3)."""
 WRITE_BYTES = 1024**2
 """Downloads are written in pieces of this size, each with one call to a thread."""
 
@@ -73,7 +73,7 @@ class Held:
 
 @dataclass(frozen=True, slots=True)
 class Leaving:
-    """K4: packs that are being taken out of a repository. They count as absent, whatever the disk says."""
+    """Packs that are being removed from a repository. They count as absent even while their files exist (K4)."""
 
     repository: str
     names: frozenset[str]
@@ -140,7 +140,7 @@ class DiskStage:
         self._downloads: dict[Digest, tuple[asyncio.Task[None], list[None]]] = {}
         self._holders: dict[Digest, set[str]] = {}
         self._held: dict[tuple[Digest, str], tuple[RepoId, int, str]] = {}
-        """For each pack and holder: the holder's repository and version, and the pack's name."""
+        """For each pack and holder, the holder's repository and version, and the pack's name."""
         self.leaving: Leaving | None = None
         self._condemned: dict[Digest, float] = {}
         """When each pack is removed, unless it is needed again before."""
@@ -151,7 +151,7 @@ class DiskStage:
     # ------------------------------------------------------------ which change needs which pack
 
     def hold(self, change: Change | Needs, packs: Iterable[PackRef]) -> None:
-        """``change`` relies on these packs."""
+        """Records that ``change`` needs these packs."""
         position = change.position
         for pack in packs:
             self._holders.setdefault(pack.sha256, set()).add(position.digest)
@@ -161,7 +161,7 @@ class DiskStage:
                 self.leaving.spared.add(pack.name)
 
     def held_names(self, repository: RepoId, placed: int) -> set[str]:
-        """K4: the packs that changes after version ``placed`` rely on. An earlier one may have looked after its release."""
+        """Returns the packs held by changes after version ``placed`` (K4). Earlier changes may still have stale holds."""
         return {name for key, version, name in self._held.values() if key == repository and version > placed}
 
     def let_go(self, change: Change | Needs, packs: Iterable[PackRef]) -> None:
@@ -171,13 +171,13 @@ class DiskStage:
             self.keep(pack.sha256, UNPROPOSED_S)
 
     def keep(self, sha256: Digest, wait_s: float | None = None) -> None:
-        """The pack was received or asked for. It is removed later if no change names it."""
+        """Schedules a received or requested pack for later removal, unless a change holds it."""
         if not self._holders.get(sha256):
             self._condemned[sha256] = time.monotonic() + (wait_s or UNCLAIMED_S)
             self._schedule()
 
     def asked(self, sha256: Digest) -> None:
-        """A peer downloads the pack. If no change has named it yet, its push is still in progress."""
+        """Postpones the removal of a pack that a peer is downloading. If no change holds it, its push is still in progress."""
         if (at := self._condemned.get(sha256)) is not None:
             self.keep(sha256, None if at - time.monotonic() > UNPROPOSED_S else UNPROPOSED_S)
 
@@ -187,11 +187,11 @@ class DiskStage:
             self._holders.setdefault(Digest(sha256), set()).add("journal")
 
     def release(self, *changes: Change | Needs) -> None:
-        """These changes are applied, or can never be."""
+        """Releases the packs of changes that are applied, or never can be."""
         self._release([(pack.sha256, change.position.digest) for change in changes for pack in change.packs])
 
     def release_up_to(self, repository: RepoId, version: int) -> None:
-        """The value at ``version`` is placed. So no change up to it needs the stage any more."""
+        """Releases the packs of all changes up to ``version``, which is now written to the repository."""
         self._release([hold for hold, (key, at, _) in self._held.items() if key == repository and at <= version])
 
     def _release(self, holds: Iterable[tuple[Digest, str]]) -> None:
@@ -203,7 +203,7 @@ class DiskStage:
         self._schedule()
 
     def _strike(self, sha256: Digest, holder: str) -> bool:
-        """Whether the pack has no holders left."""
+        """Removes a holder, and returns whether the pack has none left."""
         holders = self._holders.get(sha256, set())
         holders.discard(holder)
         self._held.pop((sha256, holder), None)
@@ -212,7 +212,7 @@ class DiskStage:
         return not holders
 
     def _due(self) -> list[Digest]:
-        """The packs whose time has come. From now on they count as absent."""
+        """Returns the packs that are due for removal. From now on they count as absent."""
         now = time.monotonic()
         due = [sha256 for sha256, at in self._condemned.items() if at < now and sha256 not in self._downloads]
         for sha256 in due:
@@ -241,7 +241,7 @@ class DiskStage:
     def _unlink(self, sha256s: Iterable[str]) -> None:
         for sha256 in sha256s:
             for suffix in (".idx", ".pack", ".pack.part", ".idx.part"):
-                if os.path.lexists(path := f"{self.folder}/{sha256}{suffix}"):  # most were small, and never files
+                if os.path.lexists(path := f"{self.folder}/{sha256}{suffix}"):  # most packs are small, and have no files
                     Path(path).unlink(missing_ok=True)
 
     # ------------------------------------------------------------ small packs
@@ -253,7 +253,7 @@ class DiskStage:
             self._add(packs)
 
     def add_tiny(self, packs: list[tuple[PackRef, InlinePack]]) -> bool:
-        """``add_small`` at once. False if they are too large for that (G3)."""
+        """Like ``add_small``, but on the event loop. Returns false if the packs are too large for that (G3)."""
         size = 0
         for _, inline in packs:
             size += len(inline.pack) + len(inline.index)
@@ -282,7 +282,7 @@ class DiskStage:
         self._unlink([pack.sha256])
 
     def adopt(self, folder: Path, pack: PackRef) -> None:
-        """Takes pack and index out of a quarantine, durably; in a thread."""
+        """Durably moves a pack and its index from a quarantine to the stage. Runs in a thread."""
         with self._or_nothing(pack):
             for suffix in (".pack", ".idx"):
                 source = folder / f"{pack.name}{suffix}"
@@ -292,7 +292,7 @@ class DiskStage:
             fsync(self.folder)
 
     async def link(self, base: str, pack: PackRef) -> bool:
-        """Stages the files at ``base`` without copying them. False: they are not whole, or have 65,000 links already."""
+        """Hard-links the files at ``base`` into the stage. Returns false if they are damaged or have 65,000 links."""
         if pack.sha256 in self._dying or pack.sha256 in self._downloads:
             return False
         if self._condemned.get(pack.sha256, 0) < time.monotonic() + UNPROPOSED_S:
@@ -424,7 +424,7 @@ def _verify_all(packs: Iterable[tuple[PackRef, InlinePack]]) -> None:
 
 def _usable(part: Path, size: int) -> int:
     """The length of a partial download. One that is too long is deleted."""
-    part.parent.mkdir(exist_ok=True)  # whoever removed a repository's files may have removed the stage too
+    part.parent.mkdir(exist_ok=True)  # the stage may have been deleted together with the repository's files
     try:
         there = part.stat().st_size
     except FileNotFoundError:

@@ -1,4 +1,4 @@
-"""Remembers what the files of each repository looked like when this program wrote them, or last found them correct.
+"""Caches the stat of each repository's files, as of when this program wrote them or last verified them.
 
 git does not report a missing file before it needs it, and never checks that what it copies out of a pack is what was written.
 So before a git process starts for a repository, the stat of every file in it is compared with the remembered one. If another
@@ -24,7 +24,7 @@ from pathlib import Path
 from node.ports.object_checker import INDEX_OVER_PACKS, Suspicion
 
 FILES_MAX = 50_000
-"""For all repositories together, some 10 MB. The repository whose last check is oldest is forgotten first."""
+"""The limit for all repositories together, about 10 MB. The least recently checked repository is evicted first."""
 
 GONE = 0
 UNKNOWN = -1
@@ -34,7 +34,7 @@ FOREIGN = ("shallow", "info/grafts", "commondir", "objects/info/alternates")
 """This program never writes them, and they change what git reads: a shorter history, or another repository's refs and objects.
 One ``git fetch --depth`` in the folder leaves a ``shallow``."""
 ALWAYS = ("HEAD", "config", "packed-refs", INDEX_OVER_PACKS, *FOREIGN)
-"""Noticed even if they did not exist before: git reads them wherever they come from."""
+"""These files are checked even if they did not exist before, because git reads them no matter who wrote them."""
 
 
 FOLDERS = (".", "objects/pack", "refs")
@@ -42,8 +42,8 @@ FOLDERS = (".", "objects/pack", "refs")
 
 
 def signature(path: str | Path) -> int:
-    """Constant as long as the file is not changed; ``GONE`` if it cannot be read. For a folder only its permissions count: its
-    times change with every file in it."""
+    """Returns a value that changes when the file does, or ``GONE`` if it cannot be read. For a folder only the mode counts,
+    because its times change with every file in it."""
     try:
         found = os.lstat(path)
     except OSError:
@@ -54,7 +54,7 @@ def signature(path: str | Path) -> int:
 
 
 def _sealed(path: str) -> int:
-    """The file's signature, after the modification time of a pack was set to mark it as correct."""
+    """Marks a pack as correct by setting its modification time to whole seconds, and returns the file's signature."""
     if path.endswith(PACKS):
         with suppress(OSError):  # it is gone, or cannot be changed: then it is checked again later
             at_s = int(os.lstat(path).st_mtime)
@@ -63,12 +63,12 @@ def _sealed(path: str) -> int:
 
 
 def _pack_signature(path: str) -> int:
-    """``UNKNOWN`` if another program was the last to write the file."""
+    """Returns the file's signature, or ``UNKNOWN`` if another program wrote it last."""
     seen = signature(path)
     try:
         return seen if seen == GONE or os.lstat(path).st_mtime_ns % 10**9 == 0 else UNKNOWN
     except FileNotFoundError:
-        return GONE  # K4: it was replaced
+        return GONE  # an obsolete pack was just removed (K4)
 
 
 class _StatEntry:
@@ -92,7 +92,7 @@ class StatCache:
         self._files = 0
 
     def suspicion(self, name: str, folder: Path) -> Suspicion:
-        """The files that differ from what is remembered. The caller keeps this program from writing, or asks again then."""
+        """Returns the files that differ from the cache. The caller either blocks this program's writes, or repeats the call."""
         with self._lock:
             stat_entry = self._known.get(name)
             if stat_entry is None:
@@ -115,7 +115,7 @@ class StatCache:
                 self._note(stat_entry, now)
 
     def wrote(self, name: str, folder: Path, paths: Iterable[str]) -> None:
-        """This program has just written or removed these files. The caller still holds the repository's lock."""
+        """Records files that this program has just written or removed. The caller still holds the repository's lock."""
         base = f"{folder}/"
         now = {path[len(base) :] or ".": _sealed(path) for path in paths if f"{path}/".startswith(base)}
         with self._lock:
@@ -124,7 +124,7 @@ class StatCache:
                 stat_entry.written = "" if stat_entry.written in now else stat_entry.written
 
     def writes(self, name: str, file: str) -> None:
-        """git is about to write this file: it is not suspicious until ``wrote``."""
+        """Exempts a file that git is about to write from checks, until ``wrote`` is called."""
         with self._lock:
             if (stat_entry := self._known.get(name)) is not None:
                 stat_entry.written = file
@@ -134,7 +134,7 @@ class StatCache:
             self._files -= len(self._known.pop(name, _StatEntry({})).files)
 
     def _note(self, stat_entry: _StatEntry, now: dict[str, int]) -> None:
-        """Then forgets the repositories whose last check is oldest. The newest stays, however large it is."""
+        """Stores signatures, then evicts the least recently checked repositories. The newest stays, however large it is."""
         self._files -= len(stat_entry.files)
         for file, seen in now.items():
             if seen == GONE:

@@ -1,10 +1,11 @@
-"""``ports.ObjectStore`` on this node's disk: a thin layer over repositories, quarantine and stage.
+"""Implements ``ports.ObjectStore`` on this node's disk, as a thin layer over repositories, quarantine and stage.
 
-    DATA_DIR/{owner}/{repo}.git     bare repositories that stock git reads        repositories.py, refs.py, multi_pack_index.py
-    DATA_DIR/.quarantine/{txn}/     packs being received and validated by git        quarantine.py, pack_validator.py,
-    index_pack.py DATA_DIR/.stage/{sha256}.pack   large packs of changes not yet applied        stage.py DATA_DIR/.lfs/
-    large files of all repositories               ../lfs/disk.py DATA_DIR/.trash/                deleted repositories, until
-    they are removed DATA_DIR/.git-home/             the empty home and git directory of index-pack
+    DATA_DIR/{owner}/{repo}.git     bare repositories that stock git reads     repositories.py, refs.py, multi_pack_index.py
+    DATA_DIR/.quarantine/{txn}/     packs being received and validated         quarantine.py, pack_validator.py, index_pack.py
+    DATA_DIR/.stage/{sha256}.pack   large packs of changes not yet applied     stage.py
+    DATA_DIR/.lfs/                  large files of all repositories            ../lfs/disk.py
+    DATA_DIR/.trash/                deleted repositories, until they are removed
+    DATA_DIR/.git-home/             the empty home and git directory of index-pack
 
 This layer decides nothing: only the journal knows what is committed. All work on files happens in threads.
 """
@@ -77,7 +78,7 @@ class DiskObjects:
 
     @property
     def load(self) -> Load:
-        """The packs that git validates."""
+        """The load of pack validation."""
         return self._shared.load
 
     @property
@@ -86,7 +87,7 @@ class DiskObjects:
 
     @property
     def git_environment(self) -> Mapping[str, str]:
-        """For the processes that make pages."""
+        """The environment for the git processes that serve web pages."""
         return self._git.environment({}, {})
 
     @property
@@ -117,13 +118,13 @@ class DiskObjects:
         # Hold the packs before looking for them: a pack that is found must not be condemned before this returns.
         self._stage.hold(change, change.packs)
         absent = await self._threads.run(self._absent, change, large) if large else ()
-        self._stage.let_go(change, absent)  # not after a failed look: an earlier one may have led to a yes
+        self._stage.let_go(change, absent)  # skipped if the check fails: an earlier check may have led to a yes vote
         return absent
 
     def _absent(self, change: Change | Needs, packs: Sequence[PackRef]) -> tuple[PackRef, ...]:
         # The register's key is the repository's name in lower case; its folder may be spelled with capitals.
         name = self._repositories.locations.spelled(change.repository)
-        leaving = self._stage.leaving  # K4: read before the disk is
+        leaving = self._stage.leaving  # read this before the disk, so that a concurrent removal is not missed (K4)
         going = leaving.names if leaving and leaving.repository == name else frozenset()
         unstaged = (pack for pack in packs if not self._stage.has(pack))
         return tuple(
@@ -169,7 +170,7 @@ class DiskObjects:
         sources = Sources(small, self._stage.folder)
         await self._threads.finish(self._repositories.apply, changes, after, sources)
         self._stage.release(*changes)
-        self._stage.release_up_to(after.repository, after.position.version)  # a promise looks for packs that are placed
+        self._stage.release_up_to(after.repository, after.position.version)  # a promise also holds placed packs
         if changes[-1].kind is ChangeKind.DELETE:
             self._threads.submit(self._repositories.empty_trash)
 
@@ -203,8 +204,8 @@ class DiskObjects:
     # ------------------------------------------------------------ the data directory
 
     def free_bytes(self) -> int:
-        """The result of the last check, normally at most a second old: every prepare asks, and a disk may be slow to answer. So
-        this returns at once, and a worker thread looks again."""
+        """Returns the cached free space, normally at most a second old, and refreshes it in a worker thread. Every prepare
+        calls this, and the disk may be slow to respond."""
         now = time.monotonic()
         if now - self._free_at > FREE_S and not self._closed:
             self._free_at = now

@@ -1,4 +1,4 @@
-"""``git upload-pack --stateless-rpc``: the answer to one fetch request, streamed with back-pressure. Downloads go the same way.
+"""Streams the output of ``git upload-pack --stateless-rpc`` for one fetch request, with back-pressure. Downloads work alike.
 
 The request is written while the answer is read, so neither can block the other. The process starts with the first read. It
 ends, with its child, when the iterator is closed or exhausted.
@@ -25,17 +25,17 @@ HELD_S, HELD_QUIET_S = 1.0, 10.0
 """How long the beginning is held back if a person waits for git's progress, and if the client asked for none."""
 
 NICE = 10
-"""Votes, pushes and repairs go first: sixteen fetches would leave the node itself a seventeenth of its processor time."""
+"""Gives votes, pushes and repairs priority: sixteen fetches would otherwise leave the node a seventeenth of the CPU."""
 
 PROTOCOL_LENGTH_MAX = 256
 _PROTOCOL = re.compile(r"version=[012](?::[a-z0-9-]+(?:=[A-Za-z0-9._/-]+)?)*")
 
 _REASON = re.compile(rb"([0-9a-f]{4})(?:ERR |\x03)")
-"""How a packet begins with which git says why it ends."""
+"""Matches the start of a packet in which git reports a fatal error."""
 
 DIED = 128
 _OURS = re.compile(r"error: (?!object \w+ is a )|fatal: (Out of memory|mmap failed|git upload-pack: unable to fork)")
-"""How git's first line begins if the request was not the cause. What it repeats of a request comes later."""
+"""Matches the start of git's error if the request was not the cause. Text quoted from a request only appears later."""
 
 SETTINGS = {
     "pack.threads": "2",
@@ -47,8 +47,8 @@ SETTINGS = {
 """With a sparse filter any reader can make pack-objects die, which looks like damage."""
 
 SNAPSHOT_SETTINGS = {"pack.window": "0"}
-"""For ``clone --depth 1`` of one branch. On Flask, Starlette and git, the search for new deltas among the files of one commit
-took two fifths of the processor time, and saved 0 to 4% of the bytes."""
+"""Settings for ``clone --depth 1`` of one branch. On Flask, Starlette and git, searching for new deltas among the files of one
+commit took two fifths of the CPU time, and saved 0 to 4% of the bytes."""
 _WANT = re.compile(rb"want ([0-9a-f]{40})")
 _DEPTH_1 = re.compile(rb"000cdeepen 1|000ddeepen 1\n")
 
@@ -75,7 +75,7 @@ def upload_pack(git: Git, find: Callable[[], Path], protocol: str, request: byte
 
 
 def export(git: Git, find: Callable[[], Path], wanted: Export | RemoteArchive | Log) -> AsyncGenerator[bytes, None]:
-    """Raises as ``upload_pack``."""
+    """Streams an archive, log, blob or patch. Raises the same errors as ``upload_pack``."""
     request = b""
     if isinstance(wanted, RemoteArchive):
         arguments = ["upload-archive", "."]
@@ -104,7 +104,7 @@ def export(git: Git, find: Callable[[], Path], wanted: Export | RemoteArchive | 
 async def pack_between(
     git: Git, find: Callable[[str], Path], source: str, target: str, tips: Collection[Oid], known: Collection[Oid]
 ) -> AsyncGenerator[bytes, None]:
-    """See ``ports.ObjectReader``."""
+    """Implements ``ports.ObjectReader.pack_between``."""
 
     def spawn() -> Spawned:
         folder = find(source)
@@ -143,7 +143,7 @@ async def _streamed(git: Git, spawn: Callable[[], Spawned], request: bytes, held
 
 
 def _failure(code: int, errors: str, held: bytes) -> FetchBroke:
-    """Whose doing it is (W1). upload-pack validates the request itself, and ends with ``DIED`` if it is wrong."""
+    """Classifies a failure as the client's or the node's (W1). upload-pack exits with ``DIED`` on an invalid request."""
     said, answer = git_words(errors) or f"git upload-pack failed ({code})", held if _says_why(held) else b""
     return (FetchRefused if code == DIED and not _OURS.match(errors) else FetchBroke)(said, answer)
 
@@ -153,12 +153,12 @@ def _pieces(held: bytes) -> Iterator[bytes]:
 
 
 def _says_why(answer: bytes) -> bool:
-    """Whether its last packet is such a one. Without it a client sees an answer that just ends."""
+    """Returns whether the last packet is an error message. Without one, the client only sees a truncated response."""
     return any(int(found[1], 16) == len(answer) - found.start() for found in _REASON.finditer(answer))
 
 
 async def _beginning(process: GitProcess, held_s: float) -> tuple[bytes, bool]:
-    """(the beginning of git's output, whether that is all)."""
+    """Returns the beginning of git's output, and whether that is all of it."""
     held = bytearray()
     with suppress(TimeoutError):
         async with asyncio.timeout(held_s):

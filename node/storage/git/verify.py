@@ -39,7 +39,7 @@ PACKED_HEADER = b"# pack-refs with: peeled fully-peeled sorted "
 _OID = re.compile(rb"[0-9a-f]{40}")
 _ANY, _REACHABLE = b"\tallowAnySHA1InWant = false\n", b"\tallowReachableSHA1InWant = true\n"
 _OLD_CONFIG = CONFIG.replace(_ANY + _REACHABLE, _REACHABLE + _ANY)
-"""As release c5eb477 wrote it. That is not damage: it is replaced without a finding."""
+"""The configuration that release c5eb477 wrote. It is replaced without being reported as damage."""
 
 
 def verify_refs(locations: Locations, register: Register) -> list[Finding]:
@@ -94,7 +94,7 @@ def _content(path: Path) -> bytes | None:
 
 
 def _readable(path: Path) -> bool:
-    """Whether it is a file that its owner may read. Also checked for root, who could read it anyway."""
+    """Returns whether it is a file that its owner may read. Checks the mode, so that root gets the same result."""
     mode = path.lstat().st_mode
     return stat.S_ISREG(mode) and bool(mode & stat.S_IRUSR)
 
@@ -117,7 +117,7 @@ def _refs(folder: Path, register: Register) -> Iterator[Finding]:
 
 
 def _packed(folder: Path) -> dict[RefName, Ref] | None:
-    """``None`` for a file that this program would not have written."""
+    """Parses ``packed-refs``. Returns ``None`` if this program would not have written such a file."""
     content = _content(folder / "packed-refs")
     if content is None:
         return None if os.path.lexists(folder / "packed-refs") else {}
@@ -154,13 +154,13 @@ def _loose(folder: Path) -> Iterator[tuple[RefName, Oid | None]]:
 
 
 def _raise_environmental(error: OSError) -> None:
-    """A folder whose own mode closes it is left to the repair, which resets the mode."""
+    """Raises permission and resource errors, unless the folder's own mode is the cause: the repair resets that."""
     if is_environmental(error) and usable(Path(error.filename)):
         raise error
 
 
 def pack_files(locations: Locations, name: str, pack: PackRef) -> list[tuple[Path, str, str]]:
-    """(path, description, sha256) of pack and index, if both exist in full length. Blocking."""
+    """Returns (path, description, sha256) for the pack and its index, if both exist in full length. Blocking."""
     folder = locations.find(name)
     base = folder / "objects" / "pack" / pack.name if folder else None
     if base is None or not holds(base, pack):
@@ -220,7 +220,7 @@ class Hashing:
 
 
 def verify_index(locations: Locations, name: str) -> Finding | None:
-    """Verifies the trailers of the index over all packs, and of its bitmap. Blocking."""
+    """Verifies the trailers of the multi-pack index and its bitmap. Blocking."""
     if (folder := locations.find(name)) is None:
         return None
     for path in (folder / INDEX_OVER_PACKS, *beside_index(folder / "objects" / "pack")):

@@ -19,7 +19,7 @@ from node.storage.git.stat_cache import StatCache
 LOCKS = 64
 
 SYNCS_MAX, SYNCS_EACH = 32, 8
-"""Threads that sync at once, and how many files are worth one more. 2,000 files took 0.46 s with 8, and 0.24 s with 32."""
+"""The most threads that sync at once, and the files per thread. 2,000 files took 0.46 s with 8 threads, 0.24 s with 32."""
 
 
 class WriteTracker:
@@ -36,7 +36,7 @@ class WriteTracker:
 
     @contextmanager
     def writing(self, name: str) -> Iterator[None]:
-        """One writer at a time. Afterwards the files that it wrote are not suspicious."""
+        """Allows one writer at a time, and afterwards records its files in the stat cache."""
         with self.lock(name):
             try:
                 yield
@@ -49,7 +49,7 @@ class WriteTracker:
 
     @contextmanager
     def removing(self, name: str) -> Iterator[set[str]]:
-        """K4: nothing is placed within. The caller adds the paths that it removes, so that they are no damage."""
+        """Blocks other writers (K4). The caller adds the paths that it removes, so that they are not reported as damage."""
         with self.writing(name):
             yield self.touched_of(name).written
 
@@ -81,7 +81,7 @@ class WriteTracker:
                 raise
 
     def suspicion(self, name: str) -> Suspicion:
-        """See ``StatCache``. Looks without the lock first, so normally nothing waits."""
+        """See ``StatCache.suspicion``. Checks without the lock first, so that it normally does not wait."""
         try:
             folder = self._locations.find(name) or self._locations.path(name)
         except WrongKind:

@@ -1,6 +1,6 @@
 """The format of old history (K7): consecutive rows of one repository, compressed into one row of ``history_blocks``.
 
-A block keeps the texts of its rows, so it gives back the same bytes. Its checksum stands for theirs, and covers its keys.
+A block stores its rows' text, so they read back byte for byte. Its checksum replaces theirs, and also covers its keys.
 """
 
 import zlib
@@ -27,7 +27,7 @@ class Block(NamedTuple):
 
     @classmethod
     def of(cls, rows: Sequence[HistoryRow]) -> "Block":
-        """Takes some milliseconds, mostly without Python's lock."""
+        """Compresses the rows. Takes a few milliseconds, mostly without holding the GIL."""
         kept = [(row.sequence, row.digest, row.change, row.certificate, row.committed_at_ms) for row in rows]
         packer = zlib.compressobj(strategy=zlib.Z_FILTERED)  # short matches between hashes cost more than they save
         packed = packer.compress(msgspec.msgpack.encode(kept)) + packer.flush()
@@ -35,12 +35,12 @@ class Block(NamedTuple):
         return cls(*keys, row_sum("history_blocks", *keys, packed), packed)
 
     def rows(self, since: int = 0, until: int | None = None) -> list[HistoryRow]:
-        """Those of versions ``since + 1 … until``. A damaged block has none."""
+        """Returns the rows of versions ``since + 1 … until``, or none if the block is damaged."""
         if row_sum("history_blocks", self.repository, self.first_version, self.last_version, self.packed) != self.sum:
             return []
         try:
             kept = _DECODER.decode(zlib.decompress(self.packed))
-        except (zlib.error, msgspec.DecodeError, UnicodeError):  # somebody has edited it, and its checksum too
+        except (zlib.error, msgspec.DecodeError, UnicodeError):  # the block was edited, together with its checksum
             return []
         return [
             HistoryRow.of(sequence, self.repository, version, digest, change, certificate, at_ms)

@@ -1,4 +1,4 @@
-"""Tells whether the journal's file is as a clean stop left it. Only then may a start skip the check of all of it.
+"""Detects whether the journal's file is unchanged since a clean stop. Only then may a start skip the full check.
 
 A clean stop sets the file's time of modification to a whole second, as for packs (``git/stat_cache.py``). Every write sets it
 to the nanosecond: that of the next start, and that of any other program. So a file that was copied, edited or left by a crash
@@ -16,14 +16,14 @@ _SECOND_NS = 10**9
 
 
 def seal(database: Path) -> None:
-    """After its last connection is closed. If this fails or is lost, the next start checks everything."""
+    """Marks the file as cleanly closed, after its last connection. Without the mark, the next start checks everything."""
     with suppress(OSError):
         at_ns = database.stat().st_mtime_ns // _SECOND_NS * _SECOND_NS
         os.utime(database, ns=(at_ns, at_ns))
 
 
 def is_sealed(database: Path) -> bool:
-    """Before SQLite opens the file."""
+    """Returns whether the file is unchanged since ``seal``. Call it before SQLite opens the file."""
     try:
         stamp, at_ns = startup_check.stamp_of(database), database.stat().st_mtime_ns
     except OSError:

@@ -1,6 +1,6 @@
-"""Which rows of history become a block (K7), and how it takes their place.
+"""Selects old history rows and replaces them with a compressed block (K7).
 
-``piece`` reads and compresses beside the writer. ``store`` is one transaction, so a version is never in both tables or in none.
+``piece`` runs outside the writer thread. ``store`` is one transaction, so a version is always in exactly one table.
 """
 
 import sqlite3
@@ -14,7 +14,7 @@ from node.storage.journal.blocks import Block
 from node.storage.journal.rows import HistoryRow, read_row
 
 NEWEST_PLAIN = 1000
-"""The journal's newest rows stay plain at any age: ``reads.recent`` lists them."""
+"""This many of the newest rows stay uncompressed at any age, because ``reads.recent`` lists them."""
 
 
 class Piece(NamedTuple):
@@ -29,7 +29,7 @@ class Piece(NamedTuple):
 
 
 def candidates(db: sqlite3.Connection, after: str, limit: int) -> list[RepoId]:
-    """Repositories that may have plain rows for a block. SQLite passes over the others by itself."""
+    """Returns the repositories that may have enough uncompressed rows for a block. The query skips the others."""
     found = db.execute(_CANDIDATES, {"after": after, "rows": blocks.ROWS_MAX, "limit": limit})
     return [RepoId(repository) for (repository,) in found]
 
@@ -47,7 +47,7 @@ def piece(db: sqlite3.Connection, repository: RepoId, before_ms: int) -> Piece |
 
 
 def store(db: sqlite3.Connection, made: Piece) -> bool:
-    """In the writer's transaction. False: the rows have changed meanwhile, by a late certificate for example."""
+    """Replaces the rows in the writer's transaction. Returns false if they have changed, e.g. through a late certificate."""
     block = made.block
     keys = block.repository, block.first_version, block.last_version
     same = db.execute(_SUMS, keys).fetchall() == [(row.sequence, row.sum, row.certificate_sum) for row in made.rows]
@@ -59,7 +59,7 @@ def store(db: sqlite3.Connection, made: Piece) -> bool:
 
 
 def _due(db: sqlite3.Connection, repository: RepoId, before_ms: int) -> list[HistoryRow]:
-    """The lowest plain rows, if they are old and no later row can join them."""
+    """Returns the oldest uncompressed rows, if they are old enough and no later row could be added to their block."""
     (newest,) = db.execute("SELECT COALESCE(MAX(sequence), 0) FROM history").fetchone()
     due: list[HistoryRow] = []
     size_bytes, settled = 0, _settled(db, repository)
@@ -75,7 +75,7 @@ def _due(db: sqlite3.Connection, repository: RepoId, before_ms: int) -> list[His
 
 
 def _settled(db: sqlite3.Connection, repository: RepoId) -> int:
-    """The highest version that may be in a block: synced, and not the newest. None may while history is skipped (K10)."""
+    """Returns the highest version that may be compressed: synced, and not the newest. It is 0 while history has a gap (K10)."""
     row, _ = read_row(db, repository)
     return 0 if row is None or row.skipped else min(row.synced, row.version - 1)
 

@@ -1,4 +1,4 @@
-"""P7: what the journal keeps of a repository whose copy this node has deleted.
+"""The tombstone that the journal keeps for a repository whose copy this node has deleted (P7).
 
 One row of ``registers`` stays, at version 0. It names a voter set without this node, and a position at which that set was in
 force. Its promise is the first ballot of that set (P11), so it refuses all earlier sets, even if the node copies the repository
@@ -25,7 +25,7 @@ _TABLES = ("accepted", "refs", "packs", "files", "locks", "history", "history_bl
 
 
 def depart(db: sqlite3.Connection, repository: RepoId, moved: Moved) -> bool:
-    """See ``Journal.depart``."""
+    """Implements ``Journal.depart``."""
     row = read_row(db, repository)[0] or RegisterRow(repository)
     if row.voters and read_voters(row.voters).number > moved.voters.number:
         return False

@@ -1,8 +1,8 @@
-"""The journal's own incarnation and member record, and the known incarnations of other nodes (R4): ``ports.Epochs`` on SQLite.
+"""Stores the journal's own incarnation and member record, and the known incarnations of other nodes (R4).
 
-    epoch       one row: how often it was opened, acceptor records and grants written, its member record (new, member,
-    rejoining) enrolled   newer incarnations of other nodes, stored before they are granted seen       the newest epoch of each
-    other node that was ever seen; written lazily
+    life       one row: counts of starts and of writes (acceptor records, grants), and the member record
+    enrolled   newer incarnations of other nodes, stored before they are granted
+    seen       the newest epoch ever seen of each other node; written lazily
 
 Everything except ``seen`` is durable when the call returns. A start is counted before the journal is used for anything else. A
 write is counted in its own transaction.
@@ -35,7 +35,7 @@ Submit = Callable[[Callable[[sqlite3.Connection], Any]], "asyncio.Future[Any]"]
 Run = Callable[[Callable[[sqlite3.Connection], Any]], Coroutine[Any, Any, Any]]
 
 RECORDS_PAGE_BYTES_MAX = 16 * 1024**2
-"""Accepted changes in one page of records, as text. A page has at least one record."""
+"""The limit on the text of accepted changes in one page of records. A page has at least one record."""
 
 TABLES = """
 -- how often the journal was opened and by which process last, acceptor records written, now and when that process began, and
@@ -62,7 +62,7 @@ def create(db: sqlite3.Connection) -> None:
 
 
 def count_start(db: sqlite3.Connection) -> None:
-    """Durable before this process sends anything. If these rows are damaged, that is amnesia: the node rejoins."""
+    """Durably counts a start, before this process sends anything. If these rows are damaged, the node has to rejoin."""
     db.execute("BEGIN IMMEDIATE")
     (kept,) = db.execute("SELECT sum FROM life").fetchone() or (None,)
     if kept != _sum(db):
@@ -80,18 +80,18 @@ def count_start(db: sqlite3.Connection) -> None:
 
 
 def mark_lost(db: sqlite3.Connection, reason: str, at_ms: int) -> None:
-    """Inside a transaction, before the node sends anything: this journal lacks something that was written."""
+    """Marks the node as rejoining because the journal has lost a write. Call it in a transaction, before anything is sent."""
     row = (MemberState.REJOINING.value, reason, at_ms, MemberState.REJOINING.value)
     db.execute("UPDATE life SET state = ?, reason = ?, since_ms = ? WHERE state != ?", row)
     _seal(db)
 
 
 TORN = "its file is damaged and was not made whole: "
-"""The beginning of the mark's reason while the file is written again."""
+"""The prefix of the reason for rejoining while the file is being rebuilt."""
 
 
 def mark_torn(db: sqlite3.Connection) -> None:
-    """Inside a transaction, with the mark set: from now on no start trusts this file, whatever it can read of it."""
+    """Marks the file as torn, so that no start trusts it even if it is readable. Needs a transaction and a rejoining node."""
     mark = (TORN, MemberState.REJOINING.value, TORN)
     db.execute("UPDATE life SET reason = ? || reason WHERE state = ? AND substr(reason, 1, length(?)) != ?", (*mark, TORN))
     _seal(db)
@@ -120,7 +120,7 @@ def _seal(db: sqlite3.Connection) -> None:
 
 
 class SqliteEpochs:
-    """``ports.Epochs``. Memory holds a copy of durable rows, and is updated only after they are durable."""
+    """Implements ``ports.Epochs``. Its fields cache the rows, and are updated only after those are durable."""
 
     def __init__(self, journal: str, db: sqlite3.Connection) -> None:
         self._journal = journal
@@ -136,7 +136,7 @@ class SqliteEpochs:
         self.forgot = False  # the open transaction dropped history; likewise
 
     def begin(self, submit: Submit, run: Run) -> None:
-        """Sets how to write and read from now on: through the journal's own threads."""
+        """Sets the functions that run writes and reads on the journal's own threads."""
         self._submit = submit
         self._run = run
 
@@ -172,7 +172,7 @@ class SqliteEpochs:
         return Enrolment(incarnation > FIRST and known == (incarnation, epoch), known[0])
 
     def _enrol(self, db: sqlite3.Connection, node: NodeId, incarnation: int, epoch: str) -> tuple[int, str]:
-        """A grant counts as a write: if the journal is set back to before it, the other nodes notice, as for a vote."""
+        """Counts a grant as a write, so that peers notice if the journal is rolled back past it, as they would for a vote."""
         changes = db.total_changes
         known = _enrol(db, node, incarnation, epoch)
         if db.total_changes != changes:
@@ -239,7 +239,7 @@ def read_member_record(db: sqlite3.Connection) -> MemberRecord:
 
 
 def read_records(db: sqlite3.Connection, after: str, limit: int, members: VoterSet) -> tuple[list[HeldRecord], bool]:
-    """One page in order of the keys, and whether there are more. ``members``: the voters of a register that was never created.
+    """Returns one page in key order, and whether more follow. ``members`` are the voters of a register that was never created.
 
     Raises:
         JournalDamaged: a record is not as it was written; it must not be sent.
@@ -277,7 +277,7 @@ def _held(row: RegisterRow, accepted: str | None, members: VoterSet) -> HeldReco
 
 
 def _enrol(db: sqlite3.Connection, node: NodeId, incarnation: int, epoch: str) -> tuple[int, str]:
-    """Returns what is stored afterwards. Higher numbers replace lower ones; an equal one stays with the epoch that took it."""
+    """Stores a higher incarnation, and returns the stored one. An equal number stays with the epoch that claimed it first."""
     known: tuple[int, str] | None = db.execute("SELECT incarnation, life FROM enrolled WHERE node = ?", (node,)).fetchone()
     if incarnation <= (known[0] if known else FIRST):
         return known or (FIRST, "")

@@ -13,7 +13,7 @@ FATAL = DAMAGE | {sqlite3.SQLITE_IOERR, sqlite3.SQLITE_READONLY, sqlite3.SQLITE_
 """After these errors the page cache no longer proves what is on the disk: fsync reports a lost write only once."""
 
 NO_TEXT = "its schema is no text any more"
-"""SQLite quotes the schema in its message, and Python cannot decode that."""
+"""The reason given for a corrupt schema, which SQLite quotes in an error message that Python cannot decode."""
 
 NO_MEMORY = "there is not enough memory to read the journal"
 _NO_MEMORY = re.compile(rf"out of memory|error code[= ]({sqlite3.SQLITE_NOMEM}|{sqlite3.SQLITE_IOERR_NOMEM})\b")
@@ -41,7 +41,7 @@ def is_fatal(error: sqlite3.Error) -> bool:
 
 
 def is_full(error: sqlite3.Error) -> bool:
-    """No space for the log, or for the index over it. SQLite reports the latter as an I/O error, though nothing was lost."""
+    """Returns whether the log or its index ran out of space. SQLite calls the latter an I/O error, but loses nothing."""
     extended = int(getattr(error, "sqlite_errorcode", 0) or 0)
     return primary_code(error) == sqlite3.SQLITE_FULL or extended == sqlite3.SQLITE_IOERR_SHMSIZE
 
@@ -52,7 +52,7 @@ def is_systemic(error: sqlite3.Error) -> bool:
 
 
 def storage_error(error: sqlite3.Error) -> StorageError:
-    """The exception for the caller."""
+    """Converts a SQLite error into the exception that callers see."""
     code = primary_code(error)
     if is_full(error):
         return DiskFull("disk full: the journal could not be written; free some space and try again")

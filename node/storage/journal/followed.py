@@ -1,4 +1,4 @@
-"""``ports.Followed`` on SQLite: one row for each peer."""
+"""Stores how far this node has read each peer's journal, in one row per peer."""
 
 import sqlite3
 from collections.abc import Sequence
@@ -11,7 +11,7 @@ from node.storage.journal.rows import row_sum
 
 
 class SqliteFollowed:
-    """See ``ports.Followed``."""
+    """Implements ``ports.Followed``."""
 
     def __init__(self, submit: Submit, run: Run) -> None:
         self._submit = submit
@@ -31,7 +31,7 @@ class SqliteFollowed:
 
 
 def _lacking(db: sqlite3.Connection, summaries: Sequence[Summary]) -> list[Summary]:
-    """No checksum is looked at: the scrub finds a damaged row, and ``anti_entropy.py`` what it hid."""
+    """Verifies no checksums: the scrub finds a damaged row, and ``anti_entropy.py`` finds the changes that it hid."""
     query = f"SELECT repository, version, digest FROM registers WHERE repository IN ({', '.join('?' * len(summaries))})"
     own = {key: (version, digest) for key, version, digest in db.execute(query, [each.repository for each in summaries])}
 

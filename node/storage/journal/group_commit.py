@@ -20,8 +20,8 @@ has few statements (no savepoints unless one fails), and the process that opens 
 later ones afterwards. Such work ends when the node stops or when it takes too long, and does not begin while the node is
 stopping. Any error in it ends all writes, like an I/O error.
 
-A write that may come ``later`` (J1) does not wake the thread. It goes with the next transaction, in its place in the order. If
-the disk is full it stays first in the queue, so nothing is written before it (J2).
+A write submitted with ``later`` does not wake the thread (J1). It joins the next transaction, in queue order. If the disk is
+full it stays first in the queue, so nothing is written before it (J2).
 
 A cancelled caller stops waiting; its write is still made. Callers are woken once per transaction, by one
 ``call_soon_threadsafe``, not once per write.
@@ -48,12 +48,12 @@ Work = Callable[[sqlite3.Connection], T]
 WAITING_MAX = 10_000
 WAITING_BYTES_MAX = 256 * 1024**2
 LINGER_S = 0.25
-"""How long notes and later writes wait at most for a transaction to travel with. Then they get one of their own."""
+"""How long notes and ``later`` writes wait to join another transaction before they get their own."""
 RETRY_S = 1.0
-"""… and after a transaction that carried them has failed."""
+"""Replaces ``LINGER_S`` after a failed transaction."""
 ALONE_S_MAX = 900.0
 PROGRESS_OPS = 20_000
-"""Instructions of SQLite's machine between two checks whether work that runs alone has to end."""
+"""The number of SQLite VM instructions between checks for whether an ``alone`` job must be interrupted."""
 
 
 @dataclass(slots=True)
@@ -90,7 +90,7 @@ class GroupCommit:
     ) -> None:
         """``keep`` writes notes inside a transaction. ``committed`` is called in the writer thread when a transaction is
         durable, and may still fail it. ``closing`` may write last, if nothing has failed. ``moved`` returns why written data
-        could not be read again, or an empty string. ``copy_back`` is called when the callers have been told."""
+        could not be read again, or an empty string. ``copy_back`` is called after the callers are notified."""
         self.commits = 0
         self.sync_seconds = Histogram()
         self.failure: str | None = None
@@ -108,7 +108,7 @@ class GroupCommit:
         self._patience_s = linger_s
         self._lock = Lock()
         self._wake: SimpleQueue[None] = SimpleQueue()
-        """Has one item while ``_due``."""
+        """Holds one item while ``_due`` is true."""
         self._due = False
         self._writes: deque[_Write] = deque()
         self._waiting_bytes = 0
@@ -140,7 +140,7 @@ class GroupCommit:
         return write.future
 
     def _hurry(self) -> None:
-        """With the lock."""
+        """Wakes the writer thread. The caller holds the lock."""
         if not self._due:
             self._due = True
             self._wake.put(None)
@@ -154,7 +154,7 @@ class GroupCommit:
         self.gone = self.failure = reason
 
     def finish(self) -> None:
-        """Writes what waits, ends the thread, and looks at the files a last time. Blocking; may be called again."""
+        """Flushes the queue, ends the thread, and checks the files a last time. Blocking and idempotent."""
         with self._lock:
             self._closing = True
             self._hurry()
@@ -163,7 +163,7 @@ class GroupCommit:
             self.lose(reason)
 
     def write_last(self) -> None:
-        """The same, and makes the closing write. Afterwards ``failure`` is final."""
+        """Calls ``finish``, then makes the closing write. Afterwards ``failure`` is final."""
         self.finish()
         try:
             if not self.failure and not self._closed:
@@ -174,7 +174,7 @@ class GroupCommit:
             self._closed = True
 
     def close(self) -> None:
-        """The same, and closes the connection."""
+        """Calls ``write_last``, then closes the connection."""
         try:
             self.write_last()
         finally:
@@ -193,7 +193,7 @@ class GroupCommit:
         self._transaction(self._gather())
 
     def _gather(self) -> Sequence[_Write]:
-        """Waits for a write that is due, or for the end of its patience. Takes all, up to the next that must run alone."""
+        """Waits for a due write or the linger timeout. Returns the queued writes, up to the next that must run alone."""
         while True:
             try:
                 self._wake.get(not self._closing, self._patience_s)
@@ -257,7 +257,7 @@ class GroupCommit:
             self._tidy()
 
     def _tidy(self) -> None:
-        """What was written is durable already. On a full disk the log grows on."""
+        """Checkpoints the log if that is due. The writes are durable already, and on a full disk the log keeps growing."""
         try:
             self._copy_back(self._connection)
         except sqlite3.Error as error:
@@ -266,7 +266,7 @@ class GroupCommit:
             self._fail((), _problem(error), fatal=True)
 
     def _write(self, writes: Sequence[_Write], notes: Notes) -> list[Result]:
-        """Nearly always nothing fails, and no savepoints are needed. Otherwise all are repeated, each in a savepoint."""
+        """Runs the writes without savepoints. In the rare case that one fails, repeats them all, each in a savepoint."""
         connection = self._connection
         changes = connection.total_changes
         connection.execute("BEGIN IMMEDIATE")
@@ -333,7 +333,7 @@ class GroupCommit:
         self._tell([(write, None, problem) for write in writes])
 
     def _put_back(self, failed: Sequence[_Write]) -> Sequence[_Write]:
-        """J2: later writes stay first. Returns the others, and work that waits to run alone: it must not overtake them."""
+        """Requeues ``later`` writes at the front (J2). Returns the others, and ``alone`` jobs that would overtake them."""
         staying, refused = [write for write in failed if write.later], [write for write in failed if not write.later]
         with self._lock:
             while staying and self._writes and self._writes[0].alone:

@@ -1,6 +1,6 @@
-"""``ports.JournalIntegrity`` on SQLite: checks the rows on the disk, past every cache, and writes what a repair has proved.
+"""Checks the journal's rows on disk, bypassing the connections' caches, and writes the results of repairs.
 
-Each question has a new connection (``uncached_reads.py``). Writes go through the one writer.
+Each query uses a new connection (``uncached_reads.py``). Writes go through the single writer.
 """
 
 import asyncio
@@ -24,7 +24,7 @@ Submit = Callable[[Callable[[sqlite3.Connection], Any]], "asyncio.Future[Any]"]
 
 
 class SqliteIntegrity:
-    """See ``ports.JournalIntegrity``."""
+    """Implements ``ports.JournalIntegrity``."""
 
     def __init__(
         self, path: Path, submit: Submit, alone: Submit, erase: Callable[[sqlite3.Connection], bool], *, untouched: bool
@@ -39,7 +39,7 @@ class SqliteIntegrity:
         self._fresh = FreshReads(path)
 
     def close(self) -> None:
-        """Breaks off the running questions. Blocking."""
+        """Interrupts the running queries. Blocking."""
         self._fresh.close()
 
     async def keys(self, after: str, limit: int) -> Sequence[RepoId]:
@@ -75,7 +75,7 @@ class SqliteIntegrity:
         return piece.saved_bytes if piece and await self._submit(lambda db: compaction.store(db, piece)) else None
 
     async def erase_deleted(self) -> bool:
-        await self._submit(lambda _: None)  # notes go with it, and they drop packs
+        await self._submit(lambda _: None)  # flush the deferred notes first, since they delete packs
         return bool(await self._alone(self._erase))
 
     async def reindex(self) -> None:

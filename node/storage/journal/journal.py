@@ -1,23 +1,22 @@
 """The journal: acceptor records, committed history, and the node that they belong to. It is the truth; refs on disk are a view.
 
-This file is the entrance. It turns the port's questions and writes into work for the threads behind it.
+This module is the entry point. It passes the port's queries and writes to the reader and writer threads.
 
-    rows.py          rows and their checksums                    integrity.py      what scrub and repair use (verify, repair)
-    schema.py        the file, its tables, its owner             writes.py    how a write changes the rows
-    group_commit.py  the writer thread, one fsync for all        reads.py     all questions
-    deferred.py      notes that wait for another fsync           epochs.py     incarnations, this node's and others'
-    recovery.py          a journal that cannot be trusted at start   rebuild.py   a damaged file, written again
-    path_guard.py         whether its files still exist               wal_guard.py   and contain what was written
-    startup_check.py         whether they belong together, at start      followed.py  how far peers' journals were read
-    clean_shutdown.py          whether a start has to check all of them    tree.py      the hash tree over all positions
-    lock.py          one process per data directory              values.py    refs and packs, as rows
-    skipped.py       history that snapshots have skipped         versions.py  rows of history, plain or compressed
-    blocks.py        the format of old history                   compaction.py     which rows are compressed
+    rows.py            rows and their checksums                    integrity.py    scrub and repair (verify.py, repair.py)
+    schema.py          the file, its tables and its owner          writes.py       how a write changes the rows
+    group_commit.py    the writer thread, with shared fsyncs       reads.py        all queries
+    deferred.py        notes that wait for another fsync           epochs.py       incarnations of this node and its peers
+    recovery.py        handles an untrustworthy journal at start   rebuild.py      rewrites a damaged file
+    path_guard.py      detects removed or replaced files           wal_guard.py    detects overwritten files
+    startup_check.py   checks that the files belong together       followed.py     how far peers' journals were read
+    clean_shutdown.py  whether a start needs the full check        tree.py         the hash tree over all positions
+    ../lock.py         one process per data directory              values.py       refs and packs as rows
+    skipped.py         history that snapshots have skipped         versions.py     history rows, plain or compressed
+    blocks.py          the format of compressed history            compaction.py   which rows are compressed
 
 ``write`` and ``set_aside`` are durable when they return. Marks and records of transactions are visible to this process at once
 and durable soon (after ``LINGER_S``, or with the next write). Late certificates are visible when they are durable. A
-question waits for the commits that are queued (J3). When a voter
-may speak is not decided here; see ``docs/rules.md``.
+query waits for the queued commits (J3). This module does not decide when a voter may answer; see ``docs/rules.md``.
 """
 
 import asyncio
@@ -68,11 +67,11 @@ T = TypeVar("T")
 TRANSACTIONS_MAX = 100_000
 
 DAMAGES_MAX = 1000
-"""Damaged rows that are remembered at once. The scrub finds the others when these are repaired."""
+"""The most damaged rows that are remembered at once. The scrub finds the others once these are repaired."""
 
 
 class SqliteJournal:
-    """``ports.Journal`` on SQLite. Use ``open`` and ``close`` once per process and data directory."""
+    """Implements ``ports.Journal`` on SQLite. Call ``open`` and ``close`` once per process and data directory."""
 
     def __init__(
         self,
@@ -100,7 +99,7 @@ class SqliteJournal:
         self._deferred = Deferred(waiting_max)
         self._accepted: Remembered = BoundedDict(ACCEPTED_MAX)  # used by the writer thread only
         self._queued: WeakValueDictionary[RepoId, asyncio.Future[Any]] = WeakValueDictionary()
-        """The last commit of each repository that may come later."""
+        """Each repository's last commit that was submitted with ``later``."""
         self._file = data_dir / FOLDER_NAME / FILE_NAME
         self.place = PathGuard(data_dir, self._file)
         self._wal_guard = WalGuard(self._file, connection)
@@ -196,7 +195,7 @@ class SqliteJournal:
 
     @property
     def sync_seconds(self) -> Histogram:
-        """How long each of them took to become durable."""
+        """How long those transactions took to become durable."""
         return self._writer.sync_seconds
 
     @property
@@ -212,15 +211,15 @@ class SqliteJournal:
 
     async def look(self) -> None:
         with suppress(StorageError):  # the writer remembers it
-            await self._writer.submit(lambda db: None)  # it looks after each transaction, also after an empty one
+            await self._writer.submit(lambda db: None)  # the writer checks the files after every transaction, even an empty one
             return
         if (reason := await asyncio.to_thread(self.place.moved)) and not self._closed:
             self._writer.lose(reason)
 
     @property
     def lost(self) -> str:
-        """Why the files at its path may lack something that this process wrote; or empty. A closed journal no longer recognises
-        its files, so one that was gone is lost."""
+        """Why the files at the journal's path may lack a write of this process, or an empty string. A closed journal can no
+        longer identify its files, so it counts as lost if they were ever gone."""
         if self._closed:
             return self.gone
         return self._moved()
@@ -296,8 +295,8 @@ class SqliteJournal:
 
     async def load(self, repository: RepoId, members: VoterSet) -> Loaded:
         if self._waits(repository):
-            await self.flush()  # J3: a replica that is loaded without its queued commit would never hear of it
-        # Before the question: notes that are written meanwhile are then in both.
+            await self.flush()  # otherwise the replica would be loaded without its queued commit, and never learn of it (J3)
+        # Read the notes before the query, so that one that is written meanwhile is not missed.
         noted = self._deferred.synced(repository)
         loaded = await self._ask(lambda db: reads.load(db, repository, members))
         return replace(loaded, synced=max(loaded.synced, min(noted, loaded.register.position.version)))
@@ -401,7 +400,7 @@ class SqliteJournal:
             self._kept = 0
 
     async def _ask_history(self, question: Callable[[sqlite3.Connection], T], repository: RepoId | None = None) -> T:
-        """J3: after the queued commits of that repository, or of all. If the disk refuses them, reads go on without."""
+        """Runs a query after the queued commits of that repository, or of all (J3). If they fail, it runs without them."""
         if self._waits(repository):
             with suppress(StorageError):
                 await self.flush()
@@ -435,7 +434,7 @@ class SqliteJournal:
             self._sequence, self._grown, self.epochs.forgot = reads.sequence(db), False, False
 
     def _alone(self, work: Callable[[sqlite3.Connection], T]) -> "asyncio.Future[T]":
-        """The work may drop what was committed last, so the sequence is read again."""
+        """Runs ``work`` outside a transaction, then rereads the sequence, because the work may drop the latest commits."""
 
         def then(db: sqlite3.Connection) -> T:
             value = work(db)

@@ -36,7 +36,7 @@ FORMATS = {
 
 
 class SqliteLevels(LevelState):
-    """``ports.LevelStore``."""
+    """Implements ``ports.LevelStore``."""
 
     def __init__(self, db: sqlite3.Connection) -> None:
         prepared = FORMATS[format_of(db)].level
@@ -58,13 +58,13 @@ class SqliteLevels(LevelState):
 
 
 def format_of(db: sqlite3.Connection) -> int:
-    """0 if the journal has lost its identity."""
+    """Returns the journal's format number, or 0 if its identity row is missing."""
     (number,) = db.execute("SELECT schema FROM identity").fetchone() or (0,)
     return int(number)
 
 
 def apply_steps(db: sqlite3.Connection, after: int, up_to: int) -> None:
-    """Turn the tables of one format into those of a later one."""
+    """Upgrades the tables from one format to a later one."""
     for number, step in FORMATS.items():
         if after < number <= up_to:
             for statement in step.statements:

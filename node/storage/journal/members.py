@@ -28,7 +28,7 @@ def check_members(db: sqlite3.Connection, members: VoterSet) -> None:
 
 
 def _voters(db: sqlite3.Connection, repository: RepoId) -> VoterSet | None:
-    """``None`` for a damaged row, which the scrub repairs."""
+    """Returns the repository's voters, or ``None`` for a damaged row, which the scrub repairs."""
     try:
         found, _ = read_record_row(db, repository)
     except JournalDamaged:

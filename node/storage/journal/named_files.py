@@ -1,4 +1,4 @@
-"""Which large files the journal names, over all repositories. The node keeps these, and removes the others."""
+"""Finds the large files that the journal references in any repository. The node keeps these and removes the others."""
 
 import sqlite3
 from collections import Counter
@@ -15,7 +15,7 @@ def prefixes(db: sqlite3.Connection) -> set[str]:
 
 
 def count_removals(db: sqlite3.Connection) -> Counter[str]:
-    """``Journal.files_removed``, for the writer's connection. Triggers see every cause: changes, snapshots, moves, repairs."""
+    """Implements ``Journal.files_removed`` with triggers on the writer's connection, which catch every kind of removal."""
     removed = Counter[str]()
     db.create_function("file_removed", 1, lambda prefix: removed.update([prefix]))
     count = "SELECT file_removed(substr({}.name, 1, 2))"
@@ -26,7 +26,7 @@ def count_removals(db: sqlite3.Connection) -> Counter[str]:
 
 
 def named(db: sqlite3.Connection, prefix: str) -> NamedFiles:
-    """One snapshot of both tables: a file whose change is being committed is in one of them."""
+    """Reads listed and accepted files in one snapshot, so that a file whose change is being committed is not missed."""
     listed = set()
     for *row, kept_sum in db.execute("SELECT * FROM files WHERE name >= ? AND name < ?", (prefix, f"{prefix}g")):
         if row_sum("files", *row) != kept_sum:

@@ -28,7 +28,7 @@ class PathGuard:
         self._mount = _mount_of(data_dir.resolve())
 
     def moved(self) -> str:
-        """Why written data could not be read again; or empty."""
+        """Returns why written data could not be read again, or an empty string."""
         for path, known in self._known:
             try:
                 if identity(path) != known:
@@ -40,8 +40,8 @@ class PathGuard:
         return ""
 
     def wanting(self) -> str:
-        """What is needed before a journal can be opened here again; or empty. If nothing is mounted, the mount point is still a
-        folder, on a disk that is meant for something else."""
+        """Returns what is missing before a journal can be reopened here, or an empty string. An unmounted mount point does not
+        qualify: it is still a folder, but on the wrong disk."""
         try:
             if not self._mount.is_mount() and self._data_dir.resolve().is_relative_to(self._mount):
                 return f"a disk: nothing is mounted at {self._mount}"

@@ -1,4 +1,4 @@
-"""All questions to the journal. Each is a function of a read-only connection, over one snapshot.
+"""All queries of the journal. Each is a function of a read-only connection, and sees one snapshot.
 
 They run on a few threads of their own (``ReadPool``), so neither the event loop nor the writer waits for them.
 """
@@ -41,14 +41,14 @@ from node.storage.journal.values import read_files, read_locks, read_packs, read
 T = TypeVar("T")
 
 HISTORY_PAGE_BYTES = 2 * 1024**2
-"""A page ends with the first certified change beyond this size: it has to fit in a message, and to prove itself (R2)."""
+"""A page ends at the first certified change beyond this size: it must fit in a message, and be verifiable (R2)."""
 
 READERS = 2
 READS_MAX = 10_000
 
 
 class ReadPool:
-    """A few threads with a connection each, and a bounded queue. All connect at once: the path may name another file later."""
+    """Reader threads with a connection each, and a bounded queue. All connect up front, as the file may be replaced later."""
 
     def __init__(self, path: Path, *, readers: int = READERS, reads_max: int = READS_MAX) -> None:
         """Raises ``sqlite3.Error``."""
@@ -104,7 +104,7 @@ def _hold(connection: sqlite3.Connection) -> sqlite3.Connection:
 
 
 def load(db: sqlite3.Connection, repository: RepoId, members: VoterSet) -> Loaded:
-    """Verifies everything: a repository with damaged rows is not loaded."""
+    """Loads a repository and verifies all its rows. One with damaged rows is not loaded."""
     row, accepted = read_row(db, repository)
     record = record_of(row, accepted)
     if row is not None and (moved := departure(row)):
@@ -167,27 +167,27 @@ def find_key(db: sqlite3.Connection, repository: RepoId, key: str) -> HistoryEnt
 
 
 def repositories(db: sqlite3.Connection, after: str, limit: int) -> list[Register]:
-    """Leaves out damaged repositories. A request for one by name gets the reason."""
+    """Lists repositories, omitting damaged ones. Requesting one of those by name reports the damage."""
     rows = db.execute(_READ_REPOSITORIES, (after, limit)).fetchall()
     found = ((RegisterRow(*columns), value_sum) for *columns, value_sum in rows)
     return [register_of(row) for row, value_sum in found if row.value_sum == value_sum]
 
 
 def size_bytes(db: sqlite3.Connection, repository: RepoId) -> int:
-    """For quotas only: no checksum is looked at."""
+    """Returns the size of packs and large files. Used only for quotas, so no checksum is verified."""
     packs = "SELECT total(size_bytes + index_size_bytes) FROM packs WHERE repository = ?"
     files = "SELECT total(size_bytes) FROM files WHERE repository = ?"
     return sum(int(db.execute(query, (repository,)).fetchone()[0]) for query in (packs, files))
 
 
 def latest(db: sqlite3.Connection, before: int | None, limit: int) -> list[Changed]:
-    """For a list only: no checksum is looked at. A name that does not fit its key is left out."""
+    """Lists recently changed repositories for display, without verifying checksums. Omits names that do not match their key."""
     rows = map(Changed._make, db.execute(_READ_LATEST, (2**62 if before is None else before, limit)))
     return [row for row in rows if row.name.lower() == row.repository]
 
 
 def recent(db: sqlite3.Connection, limit: int) -> list[Committed]:
-    """For a list only: no checksum is looked at. A name that does not fit its key is replaced by the key."""
+    """Lists recent changes for display, without verifying checksums. A name that does not match its key is replaced by it."""
     return list(map(Committed._make, db.execute(_READ_RECENT, (limit,))))
 
 
@@ -238,7 +238,7 @@ def packs_in_use(db: sqlite3.Connection) -> set[str]:
 
 
 def transaction(db: sqlite3.Connection, txn: TxnId) -> TransactionRecord | None:
-    """A damaged record counts as none: it is for people, and history has the outcome."""
+    """Returns ``None`` for a damaged record too: records are only informational, and history has the outcome."""
     row = db.execute("SELECT settled, submitted_at_ms, record, sum FROM transactions WHERE txn = ?", (txn,)).fetchone()
     if row is None or transaction_sum(txn, *row[:3]) != row[3]:
         return None
@@ -274,7 +274,7 @@ def register_of(
 
 
 def _indexed(db: sqlite3.Connection, repository: RepoId, version: int) -> HistoryEntry:
-    """A change that an index names. "Not found" would tell a client that it was never committed."""
+    """Reads a change that an index points to. A missing one is damage: "not found" would imply it was never committed."""
     if (row := versions.at(db, repository, version)) is None:
         raise JournalDamaged(repository, DamagedPart.HISTORY, "a committed change is missing", version)
     return _entry(row)

@@ -1,9 +1,9 @@
-"""Writes the journal's file again while the node runs, if SQLite's pages are still damaged after its indexes were built again.
+"""Rewrites the journal's file while the node runs, if SQLite's pages are still damaged after REINDEX.
 
 VACUUM copies what SQLite can read of each table into a new file, then over the old one, in one transaction of the log: a reader
 keeps its snapshot, and a crash leaves the old file or the new one. VACUUM copies rows as they are: rows in a wrong order stay
 in it, and a wrong index stays wrong. Of 120 flipped bits that REINDEX had not repaired it repaired half. Rows of an unreadable
-page are missing afterwards. So it runs only with the mark set (R4), and the result is checked.
+page are missing afterwards. So it runs only while the node is marked as rejoining (R4), and the result is checked.
 
 A file that cannot be repaired is marked as such before the attempt, because the next start may not detect the damage. The next
 start moves such a file aside (``recovery.py``), like a file that is not a database.
@@ -21,7 +21,7 @@ from node.storage.journal.verify import verify_database
 
 
 def rebuild(db: sqlite3.Connection, path: Path) -> None:
-    """Runs alone in the writer's thread, outside of any transaction. Takes long.
+    """Rewrites the file. Slow; runs alone in the writer thread, outside any transaction.
 
     Raises:
         JournalDamaged: the file is still damaged.

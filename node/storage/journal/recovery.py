@@ -1,15 +1,13 @@
 """A journal that cannot be trusted at start needs no operator: its files are kept aside, and the node rejoins (R4).
 
-    the file is not a journal, a part
-    of it is missing, or it could not
-    be written again                   moved into ``.journal/damaged-…``; a new, empty one is made and learned again
-    acceptor records are damaged      they are dropped, with all rows that belong to them; the rest is not trusted either
-    this process knows that the
-    files lack something it wrote     kept as they are, with the mark
+    the file is not a journal, is incomplete,   it is moved to ``.journal/damaged-…``, and a new one is filled from peers
+    or could not be rebuilt
+    acceptor records are damaged                they are dropped with their rows; the rest is not trusted either
+    this process knows of a lost write          the files are kept as they are
 
-All three end in a durable mark: the node answers nothing until it has learned everything again from a majority. A journal of
-another node, cluster or format is not damage: it is refused. So is one that cannot be read for lack of a feature, a permission
-or memory.
+In all three cases the node is durably marked as rejoining, and answers nothing until it has relearned everything from a
+majority. A journal of another node, cluster or format is not damaged: it is refused. So is one that cannot be read for lack of
+a feature, a permission or memory.
 
 A recovery may be killed between creating the new journal and marking it. So every start marks a journal that is still new if
 its data directory was used before. Otherwise a cluster of such nodes would be founded again, empty.
@@ -56,7 +54,7 @@ log = structlog.get_logger()
 
 
 def open_or_lose(data_dir: Path, node: NodeId, cluster: str, lost: str, untouched: bool) -> tuple[sqlite3.Connection, Identity]:
-    """Like ``open_database``, but damage does not raise. ``lost``: why this process knows that writes are missing; or empty."""
+    """Like ``open_database``, but recovers from damage. ``lost`` is the reason, if writes are known to be missing."""
     connection, identity = _open_or_lose(data_dir, node, cluster, untouched)
     try:
         if reason := lost or _earlier_use(connection, data_dir):
@@ -142,7 +140,7 @@ def damaged_records(db: sqlite3.Connection) -> list[str]:
 
 
 def lose(db: sqlite3.Connection, reason: str) -> None:
-    """In one transaction: sets the mark, and drops unreadable rows and rows under unknown keys."""
+    """Marks the node as rejoining, and drops unreadable rows and rows with unknown keys, in one transaction."""
     db.execute("BEGIN IMMEDIATE")
     try:
         epochs.mark_lost(db, reason, time.time_ns() // 1_000_000)
@@ -154,7 +152,7 @@ def lose(db: sqlite3.Connection, reason: str) -> None:
 
 
 def drop_damaged(db: sqlite3.Connection) -> None:
-    """Allowed only with the mark set: the node learns what is dropped here again from a majority."""
+    """Drops damaged rows. Allowed only while the node is marked as rejoining, so that it relearns them from a majority."""
     for repository in damaged_records(db):
         db.execute("DELETE FROM registers WHERE repository = ?", (repository,))
     for table in _TABLES[1:]:
@@ -162,10 +160,10 @@ def drop_damaged(db: sqlite3.Connection) -> None:
 
 
 def check_header(path: Path) -> None:
-    """SQLite takes some wrong bytes in the first hundred for another version of itself, and refuses to write or to read.
+    """Checks the header. SQLite mistakes some damage there for another version's format, and refuses to write or read.
 
     Raises:
-        JournalDamaged: it is no database of the kind that this program makes.
+        JournalDamaged: it is not the kind of database that this program creates.
     """
     try:
         with path.open("rb") as file:

@@ -1,7 +1,6 @@
-"""If a node's journal is gone, the node opens another one at the same path, in the same process: whatever exists there now, and
-however long it takes until there is a disk again. A journal found there is trusted only if it consists of the very files that
-were unreachable, as on a disk that was unmounted for a moment. Otherwise the node learns everything again from the others
-(R4).
+"""Reopens the journal at the same path, in the same process, after its files have disappeared. It waits as long as it takes for
+a disk to be available. A journal found there is trusted only if it consists of the same files as before, as after a brief
+unmount. Otherwise the node relearns everything from its peers (R4).
 """
 
 import asyncio
@@ -13,8 +12,8 @@ from node.ports.errors import StorageError
 from node.storage.journal.journal import SqliteJournal
 
 PAUSE_S = 1.0
-"""Pause before each try, the first included: a program that removes or replaces a folder is not done with its first file, and a
-node whose journal is lost again and again does not spin."""
+"""The pause before each attempt, including the first. It lets a program finish removing or replacing the folder, and keeps a
+node that loses its journal repeatedly from spinning."""
 
 log = structlog.get_logger()
 

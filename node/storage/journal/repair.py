@@ -1,4 +1,4 @@
-"""What a repair writes to the journal: rows made again from history, or from what a peer proved. Never an acceptor record.
+"""Writes repaired rows, rebuilt from history or from a peer's verified data. It never writes an acceptor record.
 
 Each function runs inside the writer's transaction. None of them decides what may be trusted. Callers pass changes whose digests
 lead to the position in the (intact) acceptor record, certificates with verified signatures, and packs with verified checksums.
@@ -38,7 +38,7 @@ def reindex(db: sqlite3.Connection) -> None:
 
 
 def take_back(db: sqlite3.Connection, repository: RepoId, aside: SetAside | None) -> SetAside | None:
-    """Takes the repaired replica back if ``aside`` is still the reason why it is set aside."""
+    """Returns the repaired replica to service, if ``aside`` is still the reason why it is set aside."""
     row, _ = read_row(db, repository)
     if row is None or row.set_aside != aside:
         return row.set_aside if row else None
@@ -67,7 +67,7 @@ def repair_history(db: sqlite3.Connection, entry: HistoryEntry) -> None:
 
 
 def repair_value(db: sqlite3.Connection, value: Register) -> bool:
-    """Stores refs, packs, name, HEAD and voters as history has them. Unknown marks become 0. False: history has grown."""
+    """Stores the value that was rebuilt from history. Unknown marks become 0. Returns false if history has grown since."""
     repository = value.repository
     found, _ = read_record_row(db, repository)
     if found is None or (found[0].version, found[0].digest) != (value.position.version, value.position.digest):
@@ -82,7 +82,7 @@ def repair_value(db: sqlite3.Connection, value: Register) -> bool:
 
 
 def _believed(row: RegisterRow) -> SetAside | None:
-    """The reason in a damaged row. An unreadable cause is taken for the one that no repair ends."""
+    """Returns why a damaged row was set aside. An unreadable cause counts as ``HISTORY``, which no repair clears."""
     if row.aside == "":
         return None
     detail = row.aside_detail.encode("utf-8", "backslashreplace").decode() if isinstance(row.aside_detail, str) else ""
@@ -90,7 +90,7 @@ def _believed(row: RegisterRow) -> SetAside | None:
 
 
 def repair_index(db: sqlite3.Connection, repository: RepoId) -> None:
-    """Which change contains which transaction, and which repository needs which pack, from history, value and acceptor record.
+    """Rebuilds the indexes of transactions and pack uses from the history, the value and the acceptor record.
 
     Raises:
         JournalDamaged: history has to be repaired first.
@@ -147,7 +147,7 @@ def drop_pack(db: sqlite3.Connection, sha256: str) -> None:
 
 
 def drop_obsolete(db: sqlite3.Connection) -> None:
-    """Drops rows under unknown keys. The repository that they belonged to lacks them, and they are made again there."""
+    """Drops rows with unknown keys. They are missing from their real repository, whose repair recreates them."""
     for table in ("accepted", "refs", "packs", "files", "locks", "history", "history_blocks"):
         db.execute(f"DELETE FROM {table} WHERE repository NOT IN (SELECT repository FROM registers)")
 

@@ -166,7 +166,7 @@ def transaction_sum(txn: str, settled: int, submitted_at_ms: int, record: str) -
 
 
 def read_row(db: sqlite3.Connection, repository: RepoId) -> tuple[RegisterRow | None, str | None]:
-    """(the repository's row, its accepted change as text); verified.
+    """Returns the repository's row and the text of its accepted change, both verified.
 
     Raises:
         JournalDamaged: RECORD; or VALUE if the acceptor record is intact.
@@ -198,7 +198,7 @@ def read_record_row(db: sqlite3.Connection, repository: RepoId) -> tuple[tuple[R
 
 
 def record_of(row: RegisterRow | None, accepted: str | None, parsed: Accepted | None = None) -> AcceptorRecord:
-    """The acceptor record in a verified row. ``parsed``: ``accepted``, if the caller has its value."""
+    """Returns the acceptor record in a verified row. ``parsed`` is the decoded ``accepted``, if the caller has it."""
     if row is None:
         return AcceptorRecord()
     return AcceptorRecord(
@@ -223,4 +223,4 @@ _WRITE = f"""
     ON CONFLICT (repository) DO UPDATE SET
     {", ".join(f"{column} = excluded.{column}" for column in (*RegisterRow._fields[1:], "sum", "value_sum"))}"""
 _TRACES = "SELECT 1 FROM accepted WHERE repository = ? UNION ALL SELECT 1 FROM history WHERE repository = ? LIMIT 1"
-"""A row whose key is damaged is not found. Its rows in other tables are."""
+"""Detects a register whose key is damaged: its row is not found, but its rows in other tables are."""

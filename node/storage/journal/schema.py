@@ -1,4 +1,4 @@
-"""The journal's file: its place, its tables, its owner, and whether it can be trusted.
+"""Creates and opens the journal's file, and checks its tables, its owner and its integrity.
 
 ``DATA_DIR/.journal/journal.sqlite``: WAL, ``synchronous=FULL``, so a commit is one append to the log and one fsync. SQLite
 syncs the folder when it creates the log, but not when it creates the database; this module does that. The ``sqlite3`` shell can
@@ -150,7 +150,7 @@ def open_database(data_dir: Path, node: NodeId, cluster: str, untouched: bool = 
     folder = data_dir / FOLDER_NAME
     try:
         folder.mkdir(mode=0o700, exist_ok=True)
-        fsync(folder / FILE_NAME)  # a checkpoint that a kill has ended: its stamp may be in memory only
+        fsync(folder / FILE_NAME)  # after a kill during a checkpoint, the stamp may not be on disk yet
         stamp = startup_check.stamp_of(folder / FILE_NAME)
         connection = connect(folder / FILE_NAME)
     except OSError as error:
@@ -201,7 +201,7 @@ def check_sqlite() -> None:
 
 
 def _no_text() -> JournalDamaged:
-    """SQLite quotes a damaged schema in its message, and Python cannot decode that."""
+    """Returns the error for a corrupt schema, which SQLite quotes in a message that Python cannot decode."""
     return JournalDamaged(None, DamagedPart.DATABASE, "its tables are not those that were made")
 
 
@@ -210,22 +210,22 @@ _text = partial(str, encoding="utf-8", errors="surrogateescape")
 
 
 def connect(path: Path) -> sqlite3.Connection:
-    """For the one writer thread, which begins and ends transactions explicitly."""
+    """Opens the connection for the writer thread, which begins and ends transactions explicitly."""
     connection = sqlite3.connect(path, timeout=BUSY_TIMEOUT_S, isolation_level=None, check_same_thread=False)
     connection.text_factory = _text
     try:
         connection.execute("PRAGMA synchronous = FULL")
         connection.execute("PRAGMA wal_autocheckpoint = 0")  # see wal_guard.py
         connection.execute(f"PRAGMA journal_size_limit = {startup_check.LOG_BYTES_KEPT}")
-        connection.execute("PRAGMA secure_delete = ON")  # K3: a small pack may hold what is swept later
+        connection.execute("PRAGMA secure_delete = ON")  # a small pack may hold objects that are swept later (K3)
     except BaseException:
-        startup_check.abandon(connection, path)  # at once: the file may be moved aside, and another one take its place
+        startup_check.abandon(connection, path)  # close it now: the file may be moved aside and replaced
         raise
     return connection
 
 
 def connect_reader(path: Path) -> sqlite3.Connection:
-    """For one reading thread. It cannot write, and sees whole transactions only."""
+    """Opens a read-only connection for one thread. It sees only complete transactions."""
     uri = f"{path.absolute().as_uri()}?mode=ro"
     connection = sqlite3.connect(uri, uri=True, timeout=BUSY_TIMEOUT_S, isolation_level=None, check_same_thread=False)
     connection.text_factory = _text

@@ -1,4 +1,4 @@
-"""History that snapshots have skipped (K10): which versions may be missing, and how they come back.
+"""Tracks the versions that snapshots have skipped, and backfills them (K10).
 
 A register's row has one range for them. A second snapshot widens it, so some rows within it may be there. None of them is
 in a block (``compaction.py``).
@@ -16,7 +16,7 @@ from node.storage.journal.writes import add_history
 
 
 def skipped(db: sqlite3.Connection, repository: RepoId) -> range:
-    """Empty too if the row is damaged: then the missing history counts as damage, and is repaired."""
+    """Returns the skipped versions. For a damaged row it is empty, so missing history counts as damage and is repaired."""
     try:
         row, _ = read_row(db, repository)
     except JournalDamaged:
@@ -29,8 +29,8 @@ def with_skipped(db: sqlite3.Connection, after: str, limit: int) -> list[RepoId]
 
 
 def fill(db: sqlite3.Connection, repository: RepoId, entries: Sequence[HistoryEntry]) -> None:
-    """Nothing happens unless the change above the range stands on the last of ``entries``. Their sequences are negative: they
-    are no news, for peers or for people."""
+    """Backfills ``entries``, if the last of them is the base of the change that follows the gap. They get negative sequences,
+    so that peers and users do not see them as new changes."""
     row, _ = read_row(db, repository)
     first, last = entries[0].change.position.version, entries[-1].change.position
     if row is None or last.version + 1 != row.skipped.stop or first not in row.skipped:

@@ -9,13 +9,12 @@ The log contains only what changed since it was copied back last. An older datab
 nor the other nodes would notice: the count of writes is in the log. So the database gets a new stamp each time, and the log
 begins with it (``application_id``):
 
-    the log says                  the file says
+    in the log                    in the database file
     over 17, stamp 17             17
-    over 17, stamp 18             17, or 18 if it was copied back and nothing was written since
+    over 17, stamp 18             17, or 18 if the log was copied back and nothing was written since
 
-An empty or missing database counts as new only if the data directory has no
-repositories: they are never older than the journal that names them. Otherwise it is amnesia, which ``recovery.py`` handles
-(R4).
+An empty or missing database counts as new only if the data directory has no repositories, since they are never older than their
+journal. Otherwise the journal was lost, which ``recovery.py`` handles (R4).
 
 All checks run before SQLite opens the file: closing any other descriptor of it later would drop SQLite's locks.
 """
@@ -32,11 +31,11 @@ from node.storage.journal.errors import is_full
 HEADER_BYTES = 100
 CLOSED = 0
 LOG_BYTES_KEPT = 64 * 1024**2
-"""A log that begins again is written over the old one, which is faster than appending."""
+"""How much of the log's file is kept when the log restarts. Overwriting is faster than appending."""
 
 
 def check(data_dir: Path, database: Path) -> None:
-    """Changes nothing.
+    """Checks that the journal's files are present, without changing anything.
 
     Raises:
         JournalDamaged: a part of it is missing.
@@ -55,7 +54,7 @@ def check(data_dir: Path, database: Path) -> None:
 
 
 def stamp_of(database: Path) -> int:
-    """What the file itself says, without its log. Raises ``OSError``."""
+    """Returns the stamp in the database file itself, ignoring its log. Raises ``OSError``."""
     return stamp_in(_header(database) or b"")
 
 
@@ -70,13 +69,13 @@ def size_in(header: bytes) -> int:
 
 
 def stamps(connection: sqlite3.Connection) -> tuple[int, int]:
-    """What the log says of the file beneath it: it has one of these stamps."""
+    """Returns the two stamps that the log allows its database file to have."""
     ((over,), (stamp,)) = (connection.execute(f"PRAGMA {name}").fetchone() for name in ("application_id", "user_version"))
     return over, stamp
 
 
 def check_pair(connection: sqlite3.Connection, stamp: int) -> None:
-    """``stamp``: of the file, read before SQLite opened it.
+    """Checks that the log belongs to the database file. ``stamp`` is the file's, read before SQLite opened it.
 
     Raises:
         JournalDamaged: the log was written over another state of the file.
@@ -86,7 +85,7 @@ def check_pair(connection: sqlite3.Connection, stamp: int) -> None:
 
 
 def mark_in_use(connection: sqlite3.Connection, over: int) -> None:
-    """Once the log exists and its name is durable. What a crash has left in the log is copied back, if there is room for it."""
+    """Stamps the file as in use, and checkpoints what a crash left, space permitting. The log must exist durably."""
     renew_stamp(connection, over)
     try:
         copy_back(connection, erase=True)
@@ -96,13 +95,13 @@ def mark_in_use(connection: sqlite3.Connection, over: int) -> None:
 
 
 def renew_stamp(connection: sqlite3.Connection, over: int) -> None:
-    """Before each ``copy_back``. ``over``: the file's stamp now. A random number: no copy from an earlier time has the same."""
+    """Sets a new random stamp, which no earlier copy has. ``over`` is the current one. Call it before each ``copy_back``."""
     _stamp(connection, over, secrets.randbelow(2**31 - 1) + 1)
 
 
 def copy_back(connection: sqlite3.Connection, *, erase: bool = False) -> None:
     """Copies the log back into the file, and begins the next log with the file's stamp. If another connection is reading the
-    log, it keeps growing instead, and remains valid. ``erase``: nothing of the old log stays behind the new one."""
+    log, it keeps growing instead, and remains valid. With ``erase``, the old log is truncated rather than overwritten."""
     busy, pages, copied = connection.execute("PRAGMA wal_checkpoint(PASSIVE)").fetchone()
     if busy or pages != copied:
         return
@@ -151,9 +150,9 @@ def abandon(connection: sqlite3.Connection, database: Path) -> None:
 
 
 def after_close(database: Path) -> None:
-    """The stamp could not be cleared: the disk had failed. SQLite still copied its log back and removed it, which it does
-    only after a successful fsync. An empty log records that. If it cannot be created, the next start takes the journal for
-    damaged."""
+    """Creates an empty log if a disk failure kept the stamp from being cleared. SQLite has still checkpointed and removed its
+    log, which it does only after a successful fsync, and the empty log records that. Without it, the next start treats the
+    journal as damaged."""
     log = database.with_name(f"{database.name}-wal")
     with contextlib.suppress(OSError):
         if stamp_of(database) != CLOSED and not log.exists():
@@ -170,7 +169,7 @@ def _header(database: Path) -> bytes | None:
 
 
 def repositories_in(data_dir: Path) -> list[str]:
-    """The first few, including those that an earlier recovery has taken out of service."""
+    """Returns up to three repositories, including those that an earlier recovery has taken out of service."""
     found = [*sorted(data_dir.glob("[!.]*/*.git")), *sorted(data_dir.glob(".rescued/*.git-*"))]
     return [f"{path.parent.name}/{path.stem}" for path in found if path.is_dir()][:3]
 

@@ -1,8 +1,8 @@
-"""``ports.Tree`` on SQLite: the hash tree lies in three tables, so it takes no memory and a start need not build it.
+"""Stores the hash tree in three tables, so that it needs no memory and is not rebuilt at startup.
 
-It follows the journal by its sequence, a moment later and in transactions of its own: no push writes it. Its rows have no
-checksums, because the tree is one. Damage makes two nodes differ, the peer asks its way to the place, and there the parts do
-not add up. Then the tree is made again.
+The tree follows the journal's sequence with a short delay, in separate transactions, so no push writes it. Its rows need no
+checksums, because the tree is itself a checksum. Damage makes two nodes differ, the peer descends to the damaged subtree, and
+its children do not add up to its sum. The tree is then rebuilt.
 
 The trees of peers share these tables. Their keys begin with ``~PEER/``, which sorts after all others.
 """
@@ -20,7 +20,7 @@ from node.storage.journal.rows import row_sum
 
 
 class SqliteTree:
-    """See ``ports.Tree``."""
+    """Implements ``ports.Tree``."""
 
     def __init__(self, submit: Submit, run: Run) -> None:
         self._submit = submit
@@ -99,7 +99,7 @@ def _peers(db: sqlite3.Connection) -> Iterator[str]:
 
 
 class _Cells:
-    """``hash_tree.Cells`` within one transaction. The leaves of a page share their upper sums, so those are written last."""
+    """Implements ``hash_tree.Cells`` in one transaction. A page's leaves share upper sums, so those are written last."""
 
     def __init__(self, db: sqlite3.Connection, peer: str) -> None:
         self._scope = peer and f"~{peer}/"

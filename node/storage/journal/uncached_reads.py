@@ -1,6 +1,6 @@
-"""Asks questions over new connections: the pages that other connections have in memory may be better than those on the disk.
+"""Runs queries on new connections, because the cached pages of other connections may hide damage on the disk.
 
-A thread goes on when the task that waits for it is cancelled. So ``close`` breaks off every question and waits for its end.
+A thread keeps running when the task that awaits it is cancelled. So ``close`` interrupts every query and waits for it.
 Otherwise a stop would wait for the check of the whole file, and the writer would not be the last connection: SQLite would keep
 the log, and the next start would check everything (``clean_shutdown.py``).
 """
@@ -18,13 +18,13 @@ from node.storage.journal.errors import NO_TEXT, storage_error
 from node.storage.journal.schema import connect_reader
 
 INTERRUPT_S = 0.01
-"""Between two interrupts. One that falls between two statements has no effect."""
+"""The interval between interrupts. They are repeated because one that falls between two statements has no effect."""
 
 T = TypeVar("T")
 
 
 class FreshReads:
-    """Each question has a thread, a connection and a snapshot of its own."""
+    """Runs each query with its own thread, connection and snapshot."""
 
     def __init__(self, path: Path) -> None:
         self._path = path
@@ -67,7 +67,7 @@ class FreshReads:
                 self._open.remove(db)
                 db.close()
                 self._changed.notify_all()
-                self._check_open()  # the answer to an interrupted question is worth nothing
+                self._check_open()  # the result of an interrupted query is unreliable
 
     def _check_open(self) -> None:
         if self._closed:

@@ -1,4 +1,4 @@
-"""P6: the table of repositories that this node has not restored since it rejoined. Journals below level 2 do not have it."""
+"""The table of repositories that this node has not restored since it rejoined (P6). Journals below level 2 do not have it."""
 
 import sqlite3
 from collections.abc import Iterable

@@ -18,11 +18,11 @@ from node.storage.journal.codec import VoterExtras, read_extras, read_voters, vo
 from node.storage.journal.rows import RegisterRow, row_sum
 
 Columns = tuple[Any, ...]
-"""Of one row, between its name and its sum."""
+"""The columns of one row between its name and its checksum."""
 
 
 class _Rows:
-    """One of the tables. The sum of a repository's rows is the XOR of theirs."""
+    """Accesses one of the tables. A repository's checksum is the XOR of its rows' checksums."""
 
     def __init__(self, table: str, columns: str) -> None:
         self._table = table
@@ -43,8 +43,8 @@ class _Rows:
         return found
 
     def change(self, db: sqlite3.Connection, repository: str, total: int, changes: Mapping[Any, Columns | None]) -> int:
-        """``None`` deletes. Returns the sum that was ``total`` before."""
-        first = not total  # then there are no rows, and looking costs as much as writing
+        """Writes the rows, deleting those that map to ``None``. Returns the updated checksum ``total``."""
+        first = not total  # there are no rows yet, so skip the lookups, which cost as much as the writes
         for name, columns in changes.items():
             if not first and (known := db.execute(self._sum, (repository, name)).fetchone()):
                 total ^= known[0]
@@ -57,7 +57,7 @@ class _Rows:
         return total
 
     def replace(self, db: sqlite3.Connection, repository: str, rows: Mapping[Any, Columns]) -> int:
-        """Believes nothing that is there. Returns the sum."""
+        """Replaces all of the repository's rows without reading the old ones. Returns the new checksum."""
         db.execute(self._drop_all, (repository,))
         return self.change(db, repository, 0, rows)
 
@@ -93,12 +93,12 @@ def read_locks(db: sqlite3.Connection, row: RegisterRow) -> Table[str, Lock]:
 
 
 def unsynced_uses(db: sqlite3.Connection, repository: RepoId, synced: int) -> list[tuple[Digest, int]]:
-    """(sha256, version) of the packs that came after version ``synced``. Not verified."""
+    """Returns (sha256, version) for the packs that were added after version ``synced``, without verifying them."""
     return db.execute("SELECT sha256, version FROM packs WHERE repository = ? AND version > ?", (repository, synced)).fetchall()
 
 
 def store_change(db: sqlite3.Connection, row: RegisterRow, change: Change, sequence: int) -> RegisterRow:
-    """As ``Register.applied`` (a test compares). ``row`` is at the position that ``change`` leads to."""
+    """Stores the same result as ``Register.applied`` (a test compares them). ``row`` is at the position after ``change``."""
     repository = row.repository
     if change.kind in (ChangeKind.CREATE, ChangeKind.DELETE):
         for table in (_REFS, _PACKS, _FILES, _LOCKS):
@@ -148,7 +148,7 @@ def _store_lfs(db: sqlite3.Connection, row: RegisterRow, change: Change) -> Regi
 
 
 def store_value(db: sqlite3.Connection, row: RegisterRow, value: Register) -> RegisterRow:
-    """The whole value, whatever is there."""
+    """Stores the whole value, replacing any existing rows."""
     created = value.position != ORIGIN
     return row._replace(
         present=int(value.exists),

@@ -1,6 +1,6 @@
 """What the scrub checks in the journal: all rows of one repository, and the file as a whole.
 
-Each question uses a new connection (``uncached_reads.py``). Rows are compared with their checksums, then with each other:
+Each query uses a new connection (``uncached_reads.py``). Rows are compared with their checksums, then with each other:
 history is one chain of digests that ends at the acceptor record's position, its transactions are found by their ids, and the
 packs that are still needed are named. ``repair.py`` repairs what is found here.
 """
@@ -20,10 +20,10 @@ from node.storage.journal.rows import HistoryRow, RegisterRow, certificate_sum, 
 from node.storage.journal.values import read_files, read_locks, read_packs, read_refs, unsynced_uses
 
 HISTORY_STEP = 200
-"""Versions per question, so that no snapshot is kept open for long."""
+"""The number of versions per query, so that no snapshot is kept open for long."""
 
 PROGRESS_OPS = 20_000
-"""Instructions of SQLite's machine between two pauses while the whole file is checked."""
+"""The number of SQLite VM instructions between pauses while the whole file is checked."""
 
 Part = DamagedPart
 
@@ -52,7 +52,7 @@ def committed(db: sqlite3.Connection, repository: RepoId) -> Position:
 
 
 def verify(db: sqlite3.Connection, repository: RepoId, since: int) -> tuple[list[JournalDamaged], int | None]:
-    """(the damage found, the version to continue after). Begins with ``since`` 0, ends with ``None``."""
+    """Checks one page, starting with ``since`` 0. Returns the damage, and the next ``since`` or ``None`` at the end."""
     try:
         found, accepted = read_record_row(db, repository)
     except JournalDamaged as error:
@@ -71,7 +71,7 @@ def verify(db: sqlite3.Connection, repository: RepoId, since: int) -> tuple[list
 
 
 def verify_database(db: sqlite3.Connection, rest_s: float) -> str:
-    """SQLite's own check of the whole file, with pauses: empty, or the first problem. Blocking; takes long."""
+    """Runs SQLite's integrity check, with pauses. Returns the first problem, or an empty string. Blocking and slow."""
 
     def rest() -> int:
         time.sleep(rest_s)
@@ -89,7 +89,7 @@ def verify_database(db: sqlite3.Connection, rest_s: float) -> str:
 
 
 def _obsolete_packs(db: sqlite3.Connection) -> str:
-    """A row under an unknown key is missing from another repository."""
+    """Reports a row with an unknown key, which means that it is missing from its real repository."""
     for table in ("accepted", "refs", "packs", "files", "locks", "history", "history_blocks"):
         query = f"SELECT repository FROM {table} WHERE repository NOT IN (SELECT repository FROM registers) LIMIT 1"
         if (row := db.execute(query).fetchone()) is not None:

@@ -1,6 +1,6 @@
-"""The rows of these versions, whether they are plain or in a block (K7). Every reader of old versions asks here.
+"""Reads history rows by version, whether they are plain or in a block (K7). All readers of old versions use this module.
 
-A version is in one of the two tables. The newest change of a repository is always plain. Whoever changes an old row calls
+A version is in one of the two tables. The newest change of a repository is always plain. Before changing an old row, call
 ``thaw`` first. A damaged block has no rows: its versions are missing, and are repaired like any that are missing.
 """
 
@@ -21,7 +21,7 @@ HIGHEST = 2**62
 
 
 def rows(db: sqlite3.Connection, repository: str, since: int, until: int) -> Generator[HistoryRow, None, None]:
-    """Those of versions ``since + 1 … until`` that are there, in order. The caller checks their sums."""
+    """Yields the existing rows of versions ``since + 1 … until``, in order. The caller verifies their checksums."""
     with closing(plain(db, repository, since, until)) as newer, closing(_blocks(db, repository, since, until)) as packed:
         older = (row for block in packed for row in block.rows(since, until))
         yield from heapq.merge(older, newer, key=attrgetter("version"))
@@ -33,7 +33,7 @@ def plain(db: sqlite3.Connection, repository: str, since: int, until: int) -> Ge
 
 
 def at(db: sqlite3.Connection, repository: str, version: int) -> HistoryRow | None:
-    """The caller checks its sums. Raises ``JournalDamaged`` if the block that should have it is damaged."""
+    """Returns one version's row, unverified. Raises ``JournalDamaged`` if the block that should hold it is damaged."""
     if (found := db.execute(_PLAIN, (repository, version - 1, version)).fetchone()) is not None:
         return HistoryRow._make(found)
     return packed_at(db, repository, version)
@@ -49,13 +49,13 @@ def packed_at(db: sqlite3.Connection, repository: str, version: int) -> HistoryR
 
 
 def all_packed(db: sqlite3.Connection) -> Iterator[HistoryRow]:
-    """Of all repositories, in no order."""
+    """Yields the compressed rows of all repositories, in no particular order."""
     for found in db.execute(f"SELECT {blocks.COLUMNS} FROM history_blocks"):
         yield from Block._make(found).rows()
 
 
 def thaw(db: sqlite3.Connection, repository: str, version: int) -> None:
-    """If this version is in a block, makes plain rows of that block. A damaged one goes, also if its keys name no version."""
+    """Expands the block that holds this version into plain rows. A damaged block is deleted, as is one with an empty range."""
     for found in db.execute(_THAW, (repository, version)).fetchall():
         for row in Block._make(found).rows():
             taken = db.execute("SELECT 1 FROM history WHERE sequence = ?", (row.sequence,)).fetchone()
@@ -63,7 +63,7 @@ def thaw(db: sqlite3.Connection, repository: str, version: int) -> None:
 
 
 def no_news(db: sqlite3.Connection) -> int:
-    """A free sequence for a row that comes late. It is negative: peers and people do not hear of it."""
+    """Returns an unused sequence for a backfilled row. It is negative, so peers and users do not see the row as new."""
     (lowest,) = db.execute("SELECT COALESCE(MIN(sequence), 0) FROM history").fetchone()
     return min(int(lowest), 0) - 1
 

@@ -1,11 +1,11 @@
 """Detects that something else was written into the journal's open files, and copies the log back into the database.
 
-SQLite answers from its caches, and goes on writing behind whatever lies in the files now. No start could read that. So after
+SQLite answers from its caches, and keeps appending to whatever the files now contain. No start could read that. So after
 each transaction this module reads two places, through SQLite's own descriptors (opening others could fail, and closing them
 would drop SQLite's locks):
 
-    the log         the last frame of the transaction before. Each frame has a checksum over all frames before it, so an older
-                    log, an emptied one and half of one lack it. SQLite's index of the log says where it is
+    the log         the last frame of the previous transaction, found through SQLite's index. Each frame has a checksum over
+                    all earlier frames, so an older, emptied or truncated log lacks it
     the database    its stamp (``startup_check.py``) and its size. An older copy has another stamp
 
 Times of modification would prove less: a copy may keep them, and two writes within one tick of the clock have the same.
@@ -30,13 +30,13 @@ from node.storage.journal.path_guard import identity, open_files
 CHECKPOINT_PAGES = 4000
 """The log is copied back after 16 MiB. With SQLite's 1,000 pages, more pushes pay the extra fsyncs."""
 RETRY_PAGES = 1000
-"""… and is tried again after this many more, if another connection was reading the log."""
+"""If a reader has blocked a checkpoint, it is retried after this many more pages."""
 
 _INDEX = struct.Struct("=14xHI4xII8s")
 """The header of the log's index: size of a page, frames, checksum of the last frame, salt."""
 _LOG_HEADER_BYTES, _FRAME_HEADER_BYTES = 32, 24
 _ERASED_BYTES_MAX = _LOG_HEADER_BYTES + _FRAME_HEADER_BYTES + 4096
-"""A log with nothing but the stamp."""
+"""The size of a log that holds only the stamp."""
 
 
 class End(NamedTuple):
@@ -49,7 +49,7 @@ class End(NamedTuple):
 
 
 class WalGuard:
-    """For the writer's thread, or when that has ended. Its connection must be open."""
+    """Guards the open files. Use it only in the writer thread or after that has ended, while the connection is open."""
 
     def __init__(self, database: Path, connection: sqlite3.Connection) -> None:
         """Raises ``OSError`` if SQLite has other files open than those at the paths."""
@@ -70,7 +70,7 @@ class WalGuard:
         self._due = max(CHECKPOINT_PAGES, self._end.frames + RETRY_PAGES)
 
     def overwritten(self) -> str:
-        """Why the files no longer contain what was written; or empty. Once they do not, the answer stays."""
+        """Returns why the files no longer contain what was written, or an empty string. A failure is permanent."""
         try:
             if not self._is_database_whole():
                 return f"{self._paths[0]} was overwritten while this node was running"
@@ -107,8 +107,8 @@ class WalGuard:
         return End(frames, at, salt, struct.pack(">II", *checksum))
 
     def copy_back(self, connection: sqlite3.Connection) -> None:
-        """Called after each transaction; does something after thousands of pages. Also if the log began again by itself: then
-        another connection has copied it back (``PRAGMA wal_checkpoint``), and the database needs a new stamp.
+        """Called after each transaction. Checkpoints when the log has grown by thousands of pages, or has restarted because
+        another connection ran ``PRAGMA wal_checkpoint``, in which case the database needs a new stamp.
 
         Raises:
             StorageError: something else was written into the files. They are left as they are.
@@ -117,8 +117,8 @@ class WalGuard:
             self._copy_back(connection, erase=False)
 
     def erase(self, connection: sqlite3.Connection) -> bool:
-        """K3: copies the log back now, and cuts it off. Then neither file has a deleted row any more. False if a reader or a
-        full disk has prevented that. Raises as ``copy_back`` does."""
+        """Checkpoints and truncates the log, so that neither file contains a deleted row (K3). Returns false if a reader or a
+        full disk prevented that. Raises the same errors as ``copy_back``."""
         salt = self._read_end().salt
         try:
             self._copy_back(connection, erase=True)

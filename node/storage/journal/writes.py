@@ -80,7 +80,7 @@ class OpWrite:
         return verdict, after
 
     def _known(self, db: sqlite3.Connection, position: Position) -> WriteVerdict:
-        """V3, at or below the own version: another digest there raises an alarm. A first certificate is stored."""
+        """Handles a commit of a known version: a different digest raises an alarm (V3), and a first certificate is stored."""
         row = versions.at(db, self.op.repository, position.version)
         if row is not None and row.digest != position.digest:
             row.check_change()
@@ -96,7 +96,7 @@ class OpWrite:
         return values.store_change(db, row, change, sequence)
 
     def _skip(self, db: sqlite3.Connection, op: SnapshotOp, since: int, row: RegisterRow) -> RegisterRow:
-        """K9: like ``_commit``, from version ``since``."""
+        """Like ``_commit``, but for a snapshot that skips ahead from version ``since`` (K9)."""
         sequence = add_history(db, op.change, self.certificate, self.at_ms)
         newer = {each.pack.sha256: each.version for each in op.register.packs.values() if each.version > since}
         _store_uses(db, op.repository, "committed", newer, self.packs)
@@ -108,7 +108,7 @@ class OpWrite:
 def add_history(
     db: sqlite3.Connection, change: Change, certificate: Certificate | None, at_ms: int, sequence: int | None = None
 ) -> int:
-    """Returns its sequence, which is the next one unless it is given."""
+    """Adds a history row and returns its sequence, which is the next one unless it is given."""
     repository, position = change.repository, change.position
     if certificate is not None and (certificate.repository, certificate.position) != (repository, position):
         raise StorageError("a certificate of another change came with a commit; nothing was written")
@@ -124,7 +124,7 @@ def add_history(
 
 
 def check_step(before: AcceptorRecord, after: AcceptorRecord) -> None:
-    """The invariants between two records; the record checks its own. Asserted on every write."""
+    """Checks the invariants between consecutive records, on every write. Each record checks its own invariants."""
     if after.promised < before.promised or after.accepted_ballot < before.accepted_ballot:
         raise StorageError(f"invariant: a promise or an accepted ballot would fall ({before} → {after}); nothing was written")
     if after.committed.version < before.committed.version:
@@ -170,7 +170,7 @@ def keep_notes(db: sqlite3.Connection, notes: Notes) -> list[JournalDamaged]:
 
 
 def trim_transactions(db: sqlite3.Connection, transactions_max: int) -> None:
-    """Oldest settled ones first, then the oldest."""
+    """Deletes records beyond the limit, oldest first and settled ones before the others."""
     (count,) = db.execute("SELECT COUNT(*) FROM transactions").fetchone()
     if count > transactions_max:
         db.execute(_TRIM_TRANSACTIONS, (count - transactions_max,))
@@ -239,7 +239,7 @@ def _drop_unused(db: sqlite3.Connection, candidates: Iterable[str]) -> None:
 
 
 def _mark(db: sqlite3.Connection, repository: RepoId, synced: int) -> None:
-    """Drops packs that are no longer needed."""
+    """Marks the version as synced, and drops the packs that are no longer needed."""
     row, _ = read_row(db, repository)
     if row is None or (synced := min(synced, row.version)) <= row.synced:
         return

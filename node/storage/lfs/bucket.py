@@ -1,7 +1,7 @@
-"""``ports.Bucket`` over S3's HTTP API. botocore signs the requests, and aiohttp streams them.
+"""Stores large files through S3's HTTP API. botocore signs the requests, and aiohttp streams them.
 
 A file's key is ``PREFIX/SHA256/UPLOAD``. Each upload has a key of its own, so no upload overwrites a file, and no deletion
-meets a later upload of the same bytes.
+removes a later upload of the same bytes.
 """
 
 import asyncio
@@ -43,7 +43,7 @@ _KEY = re.compile(r"([0-9a-f]{64})/([0-9a-z]+-[0-9a-f-]{1,64})")
 
 
 class S3Bucket:
-    """Ended by ``close``. It connects when it is first used."""
+    """Implements ``ports.Bucket``. It connects on first use, and ``close`` disconnects it."""
 
     def __init__(self, config: Config) -> None:
         assert config.lfs_store is not None
@@ -56,7 +56,7 @@ class S3Bucket:
         self._session: aiohttp.ClientSession | None = None
 
     async def check(self) -> None:
-        """A working bucket is only read: every write would leave a version in a bucket that keeps them."""
+        """Probes the bucket. A working one is only read, because each write would leave a version in a versioned bucket."""
         if not self.problem:
             with suppress(BucketFailed):
                 return await self._read_probe()
@@ -85,7 +85,7 @@ class S3Bucket:
             try:
                 async for piece in pieces:
                     yield piece
-            except Exception as error:  # aiohttp would make an error of the connection of it
+            except Exception as error:  # aiohttp would report it as a connection error
                 failures.append(error)
                 raise
 
@@ -110,7 +110,7 @@ class S3Bucket:
                 yield piece
 
     async def has(self, file: LargeFile) -> bool:
-        """Without ``s3:ListBucket``, S3 answers 403 for a missing key. The check tells that from keys that are refused."""
+        """Without ``s3:ListBucket``, S3 answers 403 for a missing key. ``check`` distinguishes that from bad credentials."""
         async with self._request("HEAD", self._key(file), expected=(200, 403, 404)) as answer:
             if answer.status == 403:
                 await self.check()
@@ -158,7 +158,7 @@ class S3Bucket:
         more: Mapping[str, str] | None = None,
         expected: tuple[int, ...] = (200,),
     ) -> AsyncIterator[aiohttp.ClientResponse]:
-        """``body`` is said to be ``file``. Unless it is a stream, a transient failure is retried."""
+        """Sends a request that declares ``body`` to be ``file``. Retries transient failures, unless ``body`` is a stream."""
         send = partial(self._send, method, url, file, body, more)
         try:
             async with await (send() if isinstance(body, AsyncIterator) else _retried(send)) as answer:
@@ -183,7 +183,7 @@ class S3Bucket:
         sent = {**request.headers, "Accept-Encoding": "identity", **({"Content-Length": str(file.size_bytes)} if file else {})}
         if self._session is None:  # aiohttp must be built inside the loop that it works on
             timeout = aiohttp.ClientTimeout(connect=SILENCE_S, sock_connect=CONNECT_S, sock_read=SILENCE_S)
-            connector = aiohttp.TCPConnector(limit=0)  # one for each client, at its pace: ``connections_max`` bounds them
+            connector = aiohttp.TCPConnector(limit=0)  # one connection per client, so ``connections_max`` bounds them
             self._session = aiohttp.ClientSession(connector=connector, timeout=timeout, cookie_jar=aiohttp.DummyCookieJar())
         return await self._session.request(method, URL(url, encoded=True), data=body, headers=sent, allow_redirects=False)
 

@@ -1,11 +1,11 @@
-"""``ports.FileStore``: large files on this node's disk.
+"""Stores large files on this node's disk.
 
     DATA_DIR/.lfs/ab/SHA256           whole, checked and synced before it gets this name
     DATA_DIR/.lfs/ab/SHA256.damaged   found damaged; it stays until a good copy is here
     DATA_DIR/.lfs/arriving/           being written
     DATA_DIR/.lfs/journal             the journal that says which of them are needed
 
-Only the journal knows which repository has which file. The sets belong to the loop; worker threads touch the files.
+Only the journal knows which repository has which file. Only the event loop uses the sets; worker threads access the files.
 """
 
 import errno
@@ -31,13 +31,13 @@ from node.storage.threads import Threads
 FOLDER = ".lfs"
 DAMAGED = ".damaged"
 THREADS = 16
-"""Of their own: no push waits for a large file."""
+"""Large files have their own threads, so that no push waits for one."""
 
 _NAME = re.compile(rf"[0-9a-f]{{64}}(?:\{DAMAGED})?")
 
 
 class DiskFiles:
-    """Ended by ``close``. The folder is made for the first file."""
+    """Implements ``ports.FileStore``. The folder is created for the first file, and ``close`` ends the threads."""
 
     def __init__(self, data_dir: Path, rescued: Path, spare_bytes: Callable[[], int]) -> None:
         self._folder = data_dir / FOLDER
@@ -47,11 +47,11 @@ class DiskFiles:
         self._run, self._numbers = secrets.token_hex(4), count()
         self._kept: Counter[str] = Counter()
         self._spared: set[str] | None = None
-        """During a removal: what was kept since before it asked the journal."""
+        """During a removal, the files that have been in use at any time since just before it queried the journal."""
         self._unnamed_at: dict[str, dict[str, float]] = {}
-        """By prefix and name: when the file was first found unnamed."""
+        """When each file was first found unreferenced, by prefix and name."""
         self._dying: Collection[str] = ()
-        """Being removed now. They count as absent, whatever the disk says."""
+        """The files that are being removed. They count as absent even while they exist."""
 
     def _path(self, name: str) -> Path:
         return self._folder / name[:2] / name
@@ -152,7 +152,7 @@ class DiskFiles:
 
 
 class _Reading:
-    """``piece`` runs in a worker thread."""
+    """Reads one file, and verifies it if it is read from the start. ``piece`` runs in a worker thread."""
 
     def __init__(self, path: Path, file: LargeFile, offset: int) -> None:
         self.left = file.size_bytes - offset
@@ -176,7 +176,7 @@ class _Reading:
             self._hash.update(piece)
         if piece and (self.left or self._hash is None or self._hash.hexdigest() == self._file.sha256):
             return piece
-        if os.path.samestat(os.fstat(self._opened.fileno()), self._path.stat()):  # else a good copy has just come
+        if os.path.samestat(os.fstat(self._opened.fileno()), self._path.stat()):  # otherwise a good copy has just replaced it
             self._path.replace(f"{self._path}{DAMAGED}")
         raise FileRefused("this node's copy is damaged")
 

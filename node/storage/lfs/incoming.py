@@ -1,5 +1,4 @@
-"""``ports.IncomingFile``: one large file on its way to the disk. Each transfer has a file of its own, so none can spoil
-another."""
+"""Writes one incoming large file to disk. Each transfer has its own temporary file, so none can corrupt another."""
 
 import os
 from collections.abc import Callable
@@ -17,7 +16,7 @@ PIECE_BYTES = 256 * 1024
 
 
 class DiskIncomingFile:
-    """One task appends and finishes; any may read. It holds no descriptor between two calls of a reader."""
+    """Implements ``ports.IncomingFile``. One task appends and finishes, and any may read. Each read reopens the file."""
 
     def __init__(self, file: LargeFile, part: Path, target: Path, threads: Threads, spare_bytes: Callable[[], int]) -> None:
         self.size_bytes = 0
@@ -28,7 +27,7 @@ class DiskIncomingFile:
         self._spare_bytes = spare_bytes
         self._hash = sha256()
         self._descriptor: int | None = None
-        """Open from the first byte on: only that way does ``fsync`` surely report an error of an earlier write."""
+        """Stays open from the first byte on, because only then is ``fsync`` sure to report an earlier write error."""
 
     async def append(self, piece: bytes) -> None:
         if self._spare_bytes() <= 0:
@@ -41,7 +40,7 @@ class DiskIncomingFile:
     def _append(self, piece: bytes) -> None:
         write_all(descriptor := self._opened(), piece)
         self._hash.update(piece)
-        if (self.size_bytes + len(piece)) // SYNC_BYTES > self.size_bytes // SYNC_BYTES:  # L2
+        if (self.size_bytes + len(piece)) // SYNC_BYTES > self.size_bytes // SYNC_BYTES:  # keeps the final sync short (L2)
             os.fsync(descriptor)
 
     def _opened(self) -> int:
@@ -70,7 +69,7 @@ class DiskIncomingFile:
         await self._threads.finish(self._finish)
 
     def _finish(self) -> None:
-        """It replaces a file that is there, which may have rotted."""
+        """Syncs the file and moves it into place, replacing any existing copy, which may be corrupt."""
         os.fsync(self._opened())
         self._target.parent.mkdir(exist_ok=True)
         new = not self._target.exists()
