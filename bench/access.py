@@ -1,6 +1,6 @@
-"""What access costs: a node, in this process, and its clients (``closed.py``).
+"""Measures the cost of access control, for a node (in this process) and for its clients (``closed.py``).
 
-20,000 tokens in 2,000 records, and 50 groups. A decision begins with the secret that a client shows.
+The data is 20,000 tokens in 2,000 records, and 50 groups. A decision is timed from the client's secret to the ruling.
 
     .venv/bin/python -m bench.access [--only node|clients|tls] [--json]
 """
@@ -77,7 +77,7 @@ def in_process() -> dict[str, float]:
 
 
 def world(chance: random.Random) -> tuple[dict[str, Record], list[str]]:
-    """Records, and the secrets of all tokens."""
+    """Returns the access records and the secrets of all tokens."""
     accounts, groups = [f"account-{n}" for n in range(ACCOUNTS)], [f"group-{n}" for n in range(GROUPS)]
     records: dict[str, Record] = {name: Group(dict.fromkeys(chance.sample(accounts, MEMBERS), "write")) for name in groups}
     secrets: list[str] = []
@@ -105,7 +105,7 @@ def memory_mb(blobs: Mapping[RefName, bytes]) -> float:
 
 
 def decisions_us(access: Snapshot, secrets: list[str], chance: random.Random) -> list[float]:
-    """Of a random token on a random repository; most are refused, and a refusal costs more."""
+    """Times decisions for random tokens on random repositories. Most are refusals, which cost more."""
     repositories = [RepoId(name) for name in access.records if "/" in name]
     times, allowed = [], 0
     for _ in range(DECISIONS):

@@ -2,8 +2,8 @@
 
     .venv/bin/python -m bench.audit [--changes 100000] [--json]
 
-The history is made here, with the real signatures of three nodes, so that nobody has to push for an hour. Then one of its
-changes is edited, and the audit has to name it.
+The history is generated directly, with real signatures of three nodes, which saves an hour of pushing. Then one of its changes
+is edited, and the audit has to report it.
 """
 
 import argparse
@@ -57,7 +57,7 @@ def main() -> int:
 
 
 async def write(cluster: Cluster, changes: int) -> None:
-    """Into the journal of node-1, as if the three nodes had voted."""
+    """Writes changes into the journal of node-1, as if all three nodes had voted."""
     keys = {NodeId(node.id): read_private(node.key) for node in cluster.nodes}
     journal = SqliteJournal.open(cluster.nodes[0].data, node=MEMBERS.nodes[0], cluster=cluster.name)
     repositories = [Repository(f"bench/of-{number}") for number in range(REPOSITORIES)]
@@ -85,7 +85,7 @@ def prove(change: Change, keys: dict[NodeId, Ed25519PrivateKey]) -> Certificate:
 
 
 def audit(home: Home) -> tuple[int, float, float, str]:
-    """(exit code, seconds, megabytes at most, the last thing it said)."""
+    """Runs the audit. Returns its exit code, seconds, peak megabytes and last line of stderr."""
     command = [sys.executable, "-P", "-m", "node", "-C", str(home.folder), "audit", "--json"]
     began = time.perf_counter()
     with tempfile.TemporaryFile("w+") as said, subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=said) as process:
@@ -97,7 +97,7 @@ def audit(home: Home) -> tuple[int, float, float, str]:
 
 
 def edit(cluster: Cluster, sequence: int) -> None:
-    """By hand, as the machine's owner could."""
+    """Edits a change directly in the journal, as the machine's owner could."""
     journal = cluster.nodes[0].data / ".journal" / "journal.sqlite"
     with closing(sqlite3.connect(journal)) as db, db:
         statement = "UPDATE history SET change = replace(change, '\"bench\"', '\"eve\"') WHERE sequence = ?"

@@ -1,4 +1,4 @@
-"""Write availability of a cluster of three with one node gone, the moment of its going included.
+"""Measures the write availability of a three-node cluster that loses one node, including the moment of the failure.
 
 A client knows all three nodes, as a load balancer does. Each push is one attempt: it goes to the node that the client
 prefers; if that cannot be connected to, nothing was sent, and the same attempt goes to the next. Whatever else happens counts
@@ -7,10 +7,10 @@ not be connected to, is tried last for the next 30 s. Nothing is pushed twice, n
 
     dead voter         a node that takes no pushes is killed (SIGKILL)
     dead coordinator   the node that takes the pushes is killed, in the middle of one
-    frozen voter       SIGSTOP: it still accepts connections, and says nothing
+    frozen voter       SIGSTOP: it still accepts connections, but never answers
     frozen coordinator the same for the node that takes the pushes
 
-Of N attempts a tenth is made before the fault and is not counted.
+Before the fault, N/10 additional attempts are made and not counted.
 
     .venv/bin/python -m bench.availability [--pushes 1000] [--broker direct] [--json]
 """
@@ -30,7 +30,7 @@ NODES = (1, 2, 3)
 
 
 class Balanced:
-    """See the module."""
+    """A client that fails over between nodes like a load balancer, as the module's docstring describes."""
 
     def __init__(self, cluster: Lab, repository: str) -> None:
         self.clients = {number: cluster.client(number, repository) for number in NODES}
@@ -77,7 +77,7 @@ def _case(cluster: Lab, case: str, pushes: int) -> dict[str, object]:
     fault_at: list[float] = []
 
     def strike() -> None:
-        time.sleep(0.25)  # pushes go on: it hits in the middle of one, or between two
+        time.sleep(0.25)  # pushes continue, so the fault may hit during one or between two
         fault_at.append(cluster.kill(hit) if case.startswith("dead") else cluster.signal(hit, signal.SIGSTOP))
 
     striking = threading.Thread(target=strike)

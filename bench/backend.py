@@ -55,9 +55,9 @@ http {{
 class Backend:
     root: Path
     url: str
-    """Here it asks for no credential."""
+    """The URL that needs no credentials."""
     password_url: str
-    """Here it asks for the user ``bench`` and ``PASSWORD``."""
+    """The URL that requires the user ``bench`` and ``PASSWORD``."""
 
     def create(self, name: str) -> str:
         """Returns the URL of the new repository."""
@@ -65,7 +65,7 @@ class Backend:
         return f"{self.url}/{name}.git"
 
     def create_mirrored(self, name: str) -> str:
-        """The same, with a hook that pushes to two more repositories, side by side, before the client gets its answer."""
+        """Like ``create``, with a hook that pushes to two more repositories in parallel before the client gets its response."""
         pushes = "".join(f"git push --quiet {self.create(f'{name}-{copy}')} $refs &\n" for copy in ("second", "third"))
         url, hook = self.create(name), self.root / f"{name}.git/hooks/post-receive"
         hook.write_text(f'#!/bin/sh\nwhile read old new ref; do refs="$refs +$new:$ref"; done\n{pushes}wait\n')
@@ -75,7 +75,7 @@ class Backend:
 
 @contextmanager
 def http_backend(root: Path, workers: int) -> Iterator[Backend]:
-    """``workers``: how many requests it serves at once. ``root`` is made."""
+    """Creates ``root`` and runs the server, which handles ``workers`` requests at once."""
     root.mkdir()
     port, password_port = free_ports(2)
     programs = subprocess.run(["git", "--exec-path"], check=True, capture_output=True, text=True).stdout.strip()
@@ -95,7 +95,7 @@ def http_backend(root: Path, workers: int) -> Iterator[Backend]:
 
 @contextmanager
 def _running(home: Path, name: str, *arguments: str) -> Iterator[None]:
-    """In a session of its own, as a node is."""
+    """Runs a program in its own session, as nodes are run."""
     binary = shutil.which(name, path=f"{os.environ['PATH']}:/usr/sbin:/usr/local/sbin")
     if binary is None:
         raise SystemExit(f"{name} is missing; on Debian or Ubuntu run: sudo apt-get install nginx-light fcgiwrap")

@@ -1,7 +1,7 @@
-"""The calls of a push, added up by what they are for.
+"""Groups the Python calls of a push by purpose.
 
-``ROWS`` says which module belongs to which row. It moves when files move: ``test_call_table.py`` fails for a file
-that has no row, and for a name that has no file.
+``ROWS`` assigns modules to rows. Update it when files move: ``test_call_table.py`` fails for a file that has no row, and for a
+name that has no file.
 """
 
 from collections import Counter
@@ -30,11 +30,11 @@ ROWS = {
         node.storage node.storage.git node.storage.lfs pathlib posixpath genericpath os shutil tempfile""",
     "loop, threads, timeouts, contexts": "asyncio threading concurrent selectors socket contextlib weakref _weakrefset",
 }
-"""A folder stands for the files in it, but not for those in its folders; a file may have another row than its folder. A library
-stands for all of it."""
+"""A package covers its own modules but not its subpackages, and a module may override its package's row. A library's name
+covers all of its modules."""
 
 ELSEWHERE = "elsewhere"
-"""What has no row. ``bench.calls`` names these modules below its table."""
+"""The row for unassigned modules. ``bench.calls`` lists them below its table."""
 
 EVENTS = {
     "jobs for a thread": ("ThreadPoolExecutor.submit", "GroupCommit._write"),
@@ -43,7 +43,7 @@ EVENTS = {
     "messages sent and received": ("Codec._seal", "Codec.open"),
     "processes": ("Popen._execute_child",),
 }
-"""Functions whose calls stand for something dearer than a call."""
+"""Functions whose calls indicate work that is more expensive than a call."""
 
 Counts = Counter[str]
 """Calls by ``module:function``."""
@@ -58,7 +58,7 @@ def row_of(module: str) -> str:
 
 
 def table(calls: Mapping[str, Mapping[str, Counts]]) -> Iterator[str]:
-    """``calls`` by role and load, a column for each."""
+    """Yields the table's lines, with one column for each role and load in ``calls``."""
     columns = [counts for loads in calls.values() for counts in loads.values()]
     yield f"{'':34}" + "".join(f"{role:>13}" for role, loads in calls.items() for _ in loads)
     yield f"{'Python calls of one push':34}" + "".join(f"{load:>13}" for loads in calls.values() for load in loads)
@@ -77,13 +77,13 @@ def events(counts: Counts) -> Counts:
 
 
 def elsewhere(counts: Counts) -> Counts:
-    """By module."""
+    """Returns the call counts of the modules that have no row."""
     modules = _sum((_module(function), times) for function, times in counts.items())
     return Counter({module: times for module, times in modules.items() if row_of(module) == ELSEWHERE})
 
 
 def growth(before: Counts, after: Counts) -> Counts:
-    """By function. One that has moved with its file to another folder is still the same."""
+    """Returns the change in calls per function. A function whose file moved to another folder counts as the same."""
     signed = [(function, -times) for function, times in before.items()] + list(after.items())
     return _sum((f"{_module(function).rpartition('.')[2]}:{function.partition(':')[2]}", times) for function, times in signed)
 

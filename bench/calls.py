@@ -1,11 +1,11 @@
 """What a push costs in Python calls. Times depend on what else the machine does; this number does not.
 
-A cluster of three runs with ``bench/counting`` on its ``PYTHONPATH``, and tells its counters before and after each load: one
+A cluster of three runs with ``bench/counting`` on its ``PYTHONPATH``, and reports its counters before and after each load: one
 client that pushes alone; 32 clients at once, each to a repository of its own; 32 clients, each to a branch of the same one. The
 clients are stock git and push to node 1, the coordinator; nodes 2 and 3 are voters. Each client has pushed once before.
 
-Nodes also work by the clock, and on a slow machine more of that falls into each push. So these nodes send few heartbeats, and
-what they do at rest is taken off for the time that a load took. An idle node is counted in a cluster with the usual settings.
+Nodes also do periodic work, and on a slow machine more of it falls into each push. So these nodes send few heartbeats, and
+their idle rate is subtracted for the duration of a load. An idle node is measured in a cluster with the usual settings.
 
 Counts do not show what runs in C or in other processes (SQLite, git, the broker). So the processor time of all servers is
 printed, too. It comes from a cluster without counters, since they make a node about three times slower. For the same
@@ -45,20 +45,20 @@ ALONE = "alone"
 ROLES = ("coordinator", "voter")
 
 QUIET = {"GITQUORUM_HEARTBEAT_S": "5", "GITQUORUM_SUSPECT_AFTER_S": "15", "GITQUORUM_PREPARE_TIMEOUT_S": "20"}
-"""Heartbeats, the questions that follow them and repeated messages depend on time, not on pushes."""
+"""Settings that reduce heartbeats, their follow-up requests and retransmissions, which depend on time and not on pushes."""
 
 PUSHES, CROWD_PUSHES = 40, 20
-"""Of each client."""
+"""The number of pushes per client, alone and in a crowd."""
 TRIES = 5
 REST_S = 6.0
 FALLING_IDLE_S, IDLE_S = 13.0, 18.5
 """Heartbeats become rare after ten seconds. Then whole periods of them are counted."""
 SETTLE_S = 1.5
-"""What a push leaves for later is done after a second."""
+"""The deferred work of a push finishes within a second."""
 LISTED = 15
 
 Look = Callable[[], Counts]
-"""Counters of the whole cluster, since its start."""
+"""Returns the cumulative counters of the whole cluster."""
 
 
 def main() -> int:
@@ -89,7 +89,7 @@ def count_calls(broker: str, clients: int = 0, image: str = IMAGE) -> dict[str, 
 
 
 def idle_calls(broker: str, image: str = IMAGE) -> dict[str, int]:
-    """In a second, by role."""
+    """Returns an idle node's calls per second, by role."""
     with patch.dict(os.environ, PYTHONPATH=_path()), lab(broker, image=image, access="tokens") as cluster:
         time.sleep(FALLING_IDLE_S)
         seconds, calls = spent(partial(told, cluster), partial(time.sleep, IDLE_S))
@@ -97,7 +97,7 @@ def idle_calls(broker: str, image: str = IMAGE) -> dict[str, int]:
 
 
 def processor_ms(broker: str, clients: int) -> dict[str, float]:
-    """Of one push, by load: all servers, and what they started. A broker in Docker is no child of this process, and missing."""
+    """Returns the CPU time per push of all servers and their children, by load. A broker in Docker is not included."""
     with patch.dict(os.environ, QUIET), lab(broker) as cluster:
         servers = psutil.Process().children()
         seen = measure(cluster, lambda: Counter(s=sum(sum(server.cpu_times()[:4]) for server in servers)), clients)
@@ -108,7 +108,7 @@ class Client:
     """Pushes one small commit after the other to a branch of its own. No two clients push the same objects."""
 
     def __init__(self, folder: Path, url: str, repository: str, branch: str) -> None:
-        """``folder``: a git repository, or an empty folder, that clients may share."""
+        """``folder`` is a git repository or an empty folder, and may be shared between clients."""
         self._folder, self._url, self._ref = folder, f"{url}/{repository}.git", f"refs/heads/{branch}"
         own = f"refs/clients/{repository}/{branch}"
         stream = []
@@ -152,7 +152,7 @@ def measure(cluster: Lab, look: Look, clients: int) -> dict[str, Counts]:
 
 
 def cost(look: Look, clients: Sequence[Client], pushes: int, rest: Counts) -> Counts:
-    """Of one push, while all clients push at once. ``rest`` is what a second costs anyway."""
+    """Returns the cost of one push while all clients push at once. ``rest`` is the idle cost per second."""
     with ThreadPoolExecutor(len(clients)) as pool:
 
         def push(count: int) -> None:
@@ -174,7 +174,7 @@ def spent(look: Look, work: Callable[[], object]) -> tuple[float, Counts]:
 
 
 def told(cluster: Lab) -> Counts:
-    """The calls of node 1 and the mean of nodes 2 and 3, each with its role before its name."""
+    """Returns the calls of node 1 and the mean of nodes 2 and 3, with each function's name prefixed by the role."""
     files = [node.folder / "calls.json" for node in cluster.nodes]  # a node is started in its folder
     for number, file in enumerate(files, start=1):
         file.unlink(missing_ok=True)

@@ -1,6 +1,6 @@
 """What ``bench.compare`` measures. A case is a generator: it prepares a round, and yields the work that is timed.
 
-No server wins by remembering. Every push brings new objects, and a repository gets a push before each round of reads.
+No server benefits from caching: every push brings new objects, and a repository gets a push before each round of reads.
 """
 
 import os
@@ -30,7 +30,7 @@ class Server:
     """Makes a repository, and returns its URL."""
     headers: Mapping[str, str]
     folder: Path
-    """For its clients."""
+    """The working folder of its clients."""
 
     def repository(self) -> Remote:
         return Remote(self.create(f"bench/{os.urandom(6).hex()}"), self.headers)
@@ -44,7 +44,7 @@ class Branch:
         self._remote, self._ref, self._tip = remote, f"refs/heads/{name}", ZERO
 
     def next_push(self) -> Work:
-        """Of one small commit, which is made now."""
+        """Creates one small commit now, and returns the work that pushes it."""
         old = self._tip
         self._tip, pack = commit(old, os.urandom(20).hex())
         return partial(self._remote.push, [self._ref], old, self._tip, pack)

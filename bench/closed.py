@@ -1,5 +1,5 @@
-"""What a closed cluster costs its clients, measured by ``bench.access``: each figure is the median of pairs, one request to a
-closed cluster and one to an open one, in turns. Clients are stock git with ``credential-store``, as people have it.
+"""Measures what access control costs clients, for ``bench.access``. Each figure is the median over pairs of requests, one to a
+closed cluster and one to an open one. Clients are stock git with ``credential-store``, a typical setup.
 """
 
 import os
@@ -37,7 +37,7 @@ PUSHER = "pusher"
 
 
 def clients(folder: Path) -> dict[str, float]:
-    """Pushes, ``ls-remote`` and revocations."""
+    """Measures pushes, ``ls-remote`` and revocations."""
     with ExitStack() as stack:
         opened, closed = stack.enter_context(lab()), stack.enter_context(lab(access="tokens"))
         secrets = fill(closed)
@@ -61,7 +61,7 @@ def clients(folder: Path) -> dict[str, float]:
 
 
 def fill(closed: Lab) -> dict[tuple[str, int], str]:
-    """Accounts with their tokens; returns the secrets."""
+    """Creates accounts with their tokens, and returns the secrets."""
     secrets = {}
     names = [PUSHER, *(f"account-{number}" for number in range(1, ACCOUNTS))]
     for first in range(0, ACCOUNTS, PATCHED):
@@ -95,11 +95,11 @@ class Side:
         self.push("refs/heads/topic")
 
     def send_unasked(self, secret: str) -> None:
-        """From now on git is not refused first, and starts no credential helper."""
+        """Makes git send the token up front, which avoids the initial 401 and the credential helper."""
         (self._home / ".gitconfig").write_text(f"[http]\n\textraHeader = Authorization: Bearer {secret}\n")
 
     def push(self, ref: str) -> float:
-        """Seconds, for one small commit."""
+        """Pushes one small commit, and returns the seconds it took."""
         git(self._home, self._work, "commit", "--quiet", "--allow-empty", "--message", "more")
         began = time.perf_counter()
         git(self._home, self._work, "push", "--quiet", self.url, f"HEAD:{ref}")
@@ -112,7 +112,7 @@ class Side:
 
 
 def pairs(sides: Sequence[Side], take: Callable[[Side], float]) -> list[tuple[float, float]]:
-    """(open, closed). Who goes first alternates."""
+    """Returns pairs of times (open, closed), alternating which side goes first."""
     found = []
     for number in range(PAIRS + 1):
         order = sides if number % 2 else sides[::-1]
@@ -122,14 +122,14 @@ def pairs(sides: Sequence[Side], take: Callable[[Side], float]) -> list[tuple[fl
 
 
 def revocations(closed: Lab, secrets: dict[tuple[str, int], str]) -> list[tuple[float, float]]:
-    """Milliseconds from each answer until (the token was served for the last time, the last node's refusal has arrived). A
-    refusal waits for a question to a majority."""
+    """Returns the milliseconds from each revocation's response until the token was last accepted, and until the last node's
+    refusal arrived. A refusal has to consult a majority first."""
 
     def refused(url: str, secret: str) -> tuple[float, float]:
         served_at = 0.0
         while get_as(url, secret) == 200:
             served_at = time.perf_counter()
-            time.sleep(0.005)  # who asks without a pause takes the nodes' processor time
+            time.sleep(0.005)  # polling without a pause would take CPU time from the nodes
         return served_at, time.perf_counter()
 
     times, urls = [], [node.url for node in closed.nodes]
@@ -186,7 +186,7 @@ def cloned(folder: Path, url: str) -> float:
 
 @contextmanager
 def one_node(folder: Path, scheme: str) -> Iterator[str]:
-    """A cluster of one, as ``init`` makes it; returns its URL."""
+    """Runs a one-node cluster created by ``init``, and yields its URL."""
     port = free_port_range(1)
     (node,) = init(Home(folder), nodes=1, base_port=port, access="open").nodes
     url, settings = f"{scheme}://localhost:{port}", node.config.read_text()

@@ -34,10 +34,10 @@ SERVERS = (
 LEGEND = f"Each figure is a server's time divided by that of {PLAIN}, as the median of the rounds: below 1 is faster."
 
 LATER_S = 1.2
-"""A node syncs a second after a push. After long work the next server waits for that, and does not pay for it."""
+"""A node syncs a second after a push. After long work the benchmark waits this long, so the next server is not slowed."""
 LONG_S = 0.3
 QUIET_S = 0.05
-"""Before each timed work: voters are still busy with a push when its client has the answer."""
+"""The pause before each measurement, because voters are still busy with a push when its client gets the response."""
 
 Key = TypeVar("Key")
 
@@ -70,7 +70,7 @@ def main() -> int:
 
 
 def measure(works: Mapping[Key, Iterator[Work]], rounds: int, later_s: float = 0.0) -> dict[Key, list[float]]:
-    """Seconds of each round, by server. Their order is drawn for each round. One round before the first is not counted."""
+    """Returns the seconds of each round, by server. The order is shuffled for each round, and a warm-up round is dropped."""
     times: dict[Key, list[float]] = {name: [] for name in works}
     for _ in range(1 + rounds):
         for name in random.sample(list(works), len(works)):
@@ -94,7 +94,7 @@ def cluster(folder: Path, name: str) -> Iterator[Server]:
 
 
 def server_of(cluster: Lab, folder: Path) -> Server:
-    """Clients ask node 1, with the token of the account ``bench``."""
+    """Returns a server whose clients use node 1, with the token of the account ``bench``."""
     url = cluster.node(1).url
     assert request(url, "PATCH", "/access", body={"bench": {"kind": "user"}}).ok
     token = request(url, "POST", "/tokens", body={"for": "bench", "name": "bench", "may": "all"}).body["token"]

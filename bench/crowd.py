@@ -39,9 +39,9 @@ from node.command.selfcheck import git_environment
 
 CLONE_S = 900
 PAUSE_S = 0.3
-"""Between small pushes: without it they would starve the clones."""
+"""The pause between small pushes, without which they would starve the clones."""
 ALONE = 20
-"""Small pushes before the first round."""
+"""The number of small pushes before the first round."""
 
 FARM = """
 [ -w /proc/self/autogroup ] && echo 19 >/proc/self/autogroup
@@ -61,7 +61,7 @@ class Crowd:
 
     seconds: float
     failed: tuple[str, ...]
-    """What git said."""
+    """git's error output for each failed clone."""
     served_s: float
     """Processor time of the servers, and of every process that they started and that has ended."""
     pushes_ms: tuple[float, ...] = ()
@@ -77,7 +77,7 @@ class Pusher:
         git(folder, self._work, "remote", "add", "origin", url)
 
     def push(self) -> float:
-        """Milliseconds."""
+        """Pushes one commit, and returns the milliseconds it took."""
         git(self._home, self._work, "commit", "--quiet", "--allow-empty", "--message", "more")
         began = time.perf_counter()
         git(self._home, self._work, "push", "--quiet", "origin", "HEAD:main")
@@ -150,7 +150,7 @@ def main() -> int:
 
 
 def fill(folder: Path, repository: Path, url: str, pushes: int) -> None:
-    """The history in so many pushes, as it would have grown; the last one brings every other branch, and the tags."""
+    """Pushes the history in ``pushes`` steps, as it would have grown. The last one adds the other branches and the tags."""
     commits = subprocess.run(
         ["git", "rev-list", "--first-parent", "--reverse", "HEAD"], cwd=repository, capture_output=True, check=True, text=True
     ).stdout.split()
@@ -171,7 +171,7 @@ def fill(folder: Path, repository: Path, url: str, pushes: int) -> None:
 def crowd(
     folder: Path, urls: Sequence[str], clones: int, servers: Sequence[psutil.Process], pusher: Pusher | None = None
 ) -> Crowd:
-    """All at once: the time from the first start to the last end."""
+    """Runs all clones at once, and times them from the first start to the last finish."""
     target = folder / "clones"
     target.mkdir()
     busy = sum(sum(server.cpu_times()[:4]) for server in servers)
@@ -211,7 +211,7 @@ def unread(url: str, repository: Path) -> Iterator[None]:
 
 @contextmanager
 def counted(folder: Path) -> Iterator[Callable[[], int]]:
-    """How many ``git upload-pack`` were started since, by whoever is started with this path."""
+    """Wraps git on ``PATH``, and yields a function that counts the ``git upload-pack`` processes started through it."""
     log, real = folder / "started", shutil.which("git")
     (folder / "bin").mkdir()
     wrapper = folder / "bin" / "git"

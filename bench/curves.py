@@ -64,7 +64,7 @@ def by_copies(folder: Path, broker: str, rounds: int) -> Chart:
 
 
 def _at(distance: Distance, round_trip_ms: int, works: Iterator[Work]) -> Iterator[Work]:
-    """Each begins when the last messages of what came before have arrived."""
+    """Yields each work with the given round-trip time, after the messages of the previous work have arrived."""
     for work in works:
         time.sleep(distance.round_trip_s)
         distance.round_trip_s = round_trip_ms / 1000

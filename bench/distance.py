@@ -1,6 +1,6 @@
-"""Puts a distance between the nodes of a local cluster: each reaches the others through a relay that delays every byte.
+"""Adds latency between the nodes of a local cluster: each reaches the others through a relay that delays every byte.
 
-The broker stands beside node 1. Bandwidth is not limited.
+The broker is located next to node 1. Bandwidth is not limited.
 """
 
 import asyncio
@@ -16,7 +16,7 @@ _ADDRESS = re.compile(r'^((amqp_)?url = ".*127\.0\.0\.1:)(\d+)', re.MULTILINE)
 
 
 class Distance:
-    """Relays in a thread of their own; ended by ``close``."""
+    """Runs the relays in a separate thread, until ``close`` is called."""
 
     def __init__(self) -> None:
         self._line = Direction()
@@ -28,7 +28,7 @@ class Distance:
 
     @property
     def round_trip_s(self) -> float:
-        """May be changed at any time."""
+        """The simulated round-trip time. It may be changed at any time."""
         return 2 * self._line.delay_s
 
     @round_trip_s.setter
@@ -36,7 +36,7 @@ class Distance:
         self._line.delay_s = seconds / 2
 
     def to(self, port: int) -> int:
-        """A port that leads there, late."""
+        """Returns a new port that forwards to ``port`` with the delay."""
         self._relays.append(Relay(lambda: ("127.0.0.1", port), self._line, self._line))
         return asyncio.run_coroutine_threadsafe(self._relays[-1].listen(), self._loop).result()
 
@@ -50,7 +50,7 @@ class Distance:
 
 @contextmanager
 def apart(cluster: Lab) -> Iterator[Distance]:
-    """Restarts the nodes, one after the other."""
+    """Restarts the nodes one at a time, so that they connect through relays."""
     with closing(Distance()) as distance:
         for number, node in enumerate(cluster.nodes, start=1):
             text = node.config.read_text()

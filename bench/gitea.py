@@ -38,7 +38,7 @@ class Gitea:
     url: str
     ssh_port: int
     token: str
-    """Of the account ``bench``."""
+    """The token of the account ``bench``."""
 
 
 @contextmanager

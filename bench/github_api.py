@@ -47,7 +47,7 @@ def path_of(number, folders=FOLDERS):
 
 
 def repository(path, commits):
-    """``commits`` yields the files that each one writes."""
+    """Creates a bare repository. ``commits`` yields the files that each commit writes."""
     lines = []
     for number, files in enumerate(commits):
         lines.append(f"commit refs/heads/main\ncommitter Ada <ada@example.org> {1700000000 + number} +0000\ndata 4\nWork")

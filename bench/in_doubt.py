@@ -1,16 +1,15 @@
 """How long a push stays in doubt when its coordinator is killed, as another node sees it.
 
-Three ways to die, in turn:
+The coordinator is killed in three ways, in turn (the first two are in node/common/fault_points.py):
 
-    before-decision      a quorum has voted yes, nothing is decided: both others hold the change and wait
-    (node/common/fault_points.py) before-commit-sent   decided and durable at the coordinator, nobody has heard of it at-random
-    SIGKILL somewhere in the middle of a push, other pushes going on through another node
+    before-decision      a quorum has voted yes, but nothing is decided: both peers hold the change and wait
+    before-commit-sent   the decision is durable at the coordinator, but no peer has received it
+    at-random            SIGKILL at a random moment of a push, while other pushes go through another node
 
-Counted from the moment at which the client's connection broke (the node's death) until ``GET /transactions/{id}`` on another
-node says committed or aborted. The client has no id: it is read from that node's history, where the change appears; at random
-some pushes never reached a voter, and those count until no place in history is left for them
-(``node/command/drill/doubts.py``). In the first two ways nothing else is pushed: the others settle by themselves (R1). A
-fault that did not fire fails the run.
+The time runs from when the client's connection breaks until ``GET /transactions/{id}`` on another node reports committed or
+aborted. The client has no ID, so it is read from that node's history. With at-random, some pushes never reach a voter; those
+count until no version is left at which they could commit (``node/command/drill/doubts.py``). In the first two ways nothing else
+is pushed, and the peers settle the change by themselves (R1). A fault that did not fire fails the run.
 
     .venv/bin/python -m bench.in_doubt [--kills 100] [--broker direct] [--minutes 30] [--json]
 """
@@ -80,7 +79,7 @@ def main() -> int:
 
 
 def _at_fault(cluster: Lab, repository: str, number: int, way: str) -> tuple[str, float]:
-    """One push that its coordinator dies of."""
+    """Makes one push that triggers the coordinator's fault point."""
     before = cluster.fired(COORDINATOR)
     oid, pack = commit(ZERO, f"{way} {number} {time.time_ns()}\n")
     client = cluster.client(COORDINATOR, repository)
@@ -111,7 +110,7 @@ def _watch(cluster: Lab, repository: str, done: Pushed) -> tuple[str, float]:
 
 
 def _at_random(cluster: Lab, repository: str, number: int, chance: random.Random) -> Iterator[tuple[str, float]]:
-    """What a kill in the middle of pushes leaves in doubt: one push, or none."""
+    """Kills the coordinator during pushes. Yields the outcome and time of the push left in doubt, if there is one."""
     places = {node: cluster.target(node) for node in (1, 2, 3)}
     doubts = Doubts([places[2], places[3]], repository, places[COORDINATOR].id)
 

@@ -2,7 +2,7 @@
 
     .venv/bin/python -m bench.journal [--seconds 2] [--directory /path/on/the/disk/to/measure]
 
-Prints a table; judges nothing. Numbers depend on the disk's fsync: it is measured first, beside them.
+Prints a table and checks no limits. The numbers depend on the disk's fsync time, which is measured first.
 """
 
 import argparse
@@ -79,7 +79,7 @@ async def measure(journal: SqliteJournal, name: str, step: Step, writers: int, s
 
 
 async def beside_work(journal: SqliteJournal, seconds: float, pause_s: float, interval_s: float) -> str:
-    """Pushes while the event loop has other work. (Saturated, with Python's own 5 ms, a single push took 41 s: left out.)"""
+    """Measures pushes on a busy event loop. A saturated loop with the default 5 ms interval is omitted: a push took 41 s."""
     before = sys.getswitchinterval()
     sys.setswitchinterval(interval_s)
     stop = asyncio.Event()
@@ -93,7 +93,7 @@ async def beside_work(journal: SqliteJournal, seconds: float, pause_s: float, in
 
 
 async def busy(stop: asyncio.Event, pause_s: float) -> None:
-    """1 ms of Python, again and again."""
+    """Keeps the event loop busy with repeated 1 ms bursts of Python."""
     while not stop.is_set():
         until = time.perf_counter() + 0.001
         while time.perf_counter() < until:
@@ -114,7 +114,7 @@ def fsync_ms(directory: Path) -> float:
 
 
 def look_us(journal: SqliteJournal, count: int = 20_000) -> float:
-    """What each transaction pays for it, of the processor's time."""
+    """Returns the CPU microseconds that each transaction spends checking that the journal's files are in place."""
     began = time.thread_time()
     for _ in range(count):
         assert not journal.place.moved()

@@ -1,4 +1,4 @@
-"""A cluster of three for measuring: started and ended here, nodes and broker killed by process id, pushes made without git.
+"""A three-node cluster for benchmarks. It kills nodes and the broker by process ID, and pushes without running git.
 
 Everything is in a temporary folder and on free loopback ports; leaving the context ends every process. The figures of
 ``docs/performance.md`` are printed by the other modules of this folder, each by ``.venv/bin/python -m bench.NAME [--json]``.
@@ -29,7 +29,7 @@ from node.command.output import Output
 from tests.cluster.harness import free_port_range
 
 DEADLINE_S = 2.0
-"""``Config.prepare_timeout_s``, which is left as it is."""
+"""The default of ``Config.prepare_timeout_s``, which the benchmarks do not change."""
 
 PUSH_TIMEOUT_S = 10.0
 
@@ -67,14 +67,14 @@ class Lab:
         return len({each.new for each in pushed if each.fate is Fate.ACKNOWLEDGED} - history.oids)
 
     def local(self, number: int, path: str) -> dict[str, Any]:
-        """What this node knows by itself; empty while it does not answer."""
+        """Returns the response to a local read on this node, or an empty dict if the request fails."""
         with suppress(NodeSilent):
             answer = request(self.node(number).url, "GET", path, headers=LOCAL, timeout_s=5)
             return answer.body if answer.ok else {}
         return {}
 
     def kill(self, number: int) -> float:
-        """SIGKILL; returns the moment."""
+        """Sends SIGKILL, and returns the time at which it was sent."""
         process = processes.running(self.node(number))
         assert process is not None
         at = time.monotonic()
@@ -83,7 +83,7 @@ class Lab:
         return at
 
     def start(self, number: int, fault: str = "") -> float:
-        """Start it, armed if asked for; returns the moment, at once."""
+        """Starts the node, with a fault point if one is given. Returns the start time without waiting for readiness."""
         before = os.environ.pop("GITQUORUM_FAULT_POINTS", None)
         try:
             if fault:
@@ -104,14 +104,14 @@ class Lab:
         return at
 
     def fired(self, number: int) -> int:
-        """How many faults this node's log tells of."""
+        """Returns the number of fired faults in this node's log."""
         return self.node(number).log.read_text(errors="replace").count(" fired\n")
 
     def alive(self, number: int) -> bool:
         return processes.running(self.node(number)) is not None
 
     def wait_well(self, timeout_s: float = 60.0) -> None:
-        """Every node has a write quorum and every peer in reach."""
+        """Waits until every node has a write quorum and can reach every peer."""
         wait(self._well, timeout_s, "the cluster is well", 0.2)
 
     def _well(self) -> bool:
@@ -133,8 +133,8 @@ class Lab:
 def lab(
     broker: str = "direct", nodes: int = 3, image: str = docker.IMAGE, access: Literal["tokens", "open"] = "open"
 ) -> Iterator[Lab]:
-    """A fresh cluster; ended and removed afterwards. ``image`` is RabbitMQ's, where the broker runs in Docker. With
-    ``tokens``, requests meanwhile are an operator's."""
+    """Yields a new cluster, and removes it afterwards. ``image`` is RabbitMQ's, if the broker runs in Docker. With ``tokens``,
+    requests inside the block are made as an operator."""
     with tempfile.TemporaryDirectory(prefix="gitquorum-lab-") as folder:
         home, output = Home(Path(folder) / "state"), Output(as_json=True)
         try:
@@ -151,7 +151,7 @@ def lab(
 
 
 def wait(condition: Callable[[], object], timeout_s: float, what: str, pause_s: float = 0.05) -> float:
-    """Until it is true; returns the moment. Raises ``AssertionError``."""
+    """Waits until ``condition`` holds, and returns that time. Raises ``AssertionError`` on a timeout."""
     give_up_at = time.monotonic() + timeout_s
     while not condition():
         assert time.monotonic() < give_up_at, f"not within {timeout_s:g} s: {what}"
@@ -160,7 +160,7 @@ def wait(condition: Callable[[], object], timeout_s: float, what: str, pause_s: 
 
 
 def spread(values: Sequence[float]) -> dict[str, float]:
-    """Least, median, 99th percentile (nearest rank), greatest."""
+    """Returns the minimum, median, 99th percentile (nearest rank) and maximum."""
     ordered = sorted(values)
     rank = max(0, -(-99 * len(ordered) // 100) - 1)
     named = {"min": ordered[0], "p50": statistics.median(ordered), "p99": ordered[rank], "max": ordered[-1]}
@@ -173,7 +173,7 @@ def peak_mib(pid: int) -> int:
 
 
 def machine() -> dict[str, object]:
-    """What a figure depends on."""
+    """Returns the machine's properties that affect the figures."""
     return {"cores": os.cpu_count(), "load_average": [round(load, 2) for load in os.getloadavg()]}
 
 

@@ -8,14 +8,14 @@ from tests.browser.people import History
 COMMITS, FILES, BRANCHES = 20_000, 5_000, 200
 LONG_FILE, LONG_LINES, LINES = "part-0/long.py", 2_000, 60
 WIDE_EVERY = 50
-"""Every so many commits one changes ten files; every second of those changes the long file too."""
+"""Every 50th commit changes ten files, and every second one of those includes the long file."""
 
 WORDS = [f"{first}_{second}" for first in ("read", "pack", "vote", "next", "old") for second in ("size", "name", "line", "ref")]
 README = "# A large repository\n" + "\n## A part\nIt has `code`, a [link](part-0/long.py) and **some** more words.\n" * 40
 
 
 def history(commits: int = COMMITS, branches: int = BRANCHES) -> History:
-    """Branch ``topic-N`` has three commits, and left ``main`` N commits before its end."""
+    """Builds the history. Branch ``topic-N`` has three commits, and forks from ``main`` N commits before its tip."""
     chance, made = random.Random(1), History()
     paths = [f"part-{number // 250}/unit-{number // 25 % 10}/file_{number}.py" for number in range(FILES - 2)]
     files = {path: [_line(chance, at) for at in range(LINES)] for path in paths}

@@ -47,7 +47,7 @@ def last_byte_s(cluster: Lab, mb: int) -> float:
     piece, seen = os.urandom(MB), sha256()
     for _ in range(mb):
         seen.update(piece)
-    with closing(connection_to(cluster.node(1).url, 30)) as to:  # as patient as git-lfs
+    with closing(connection_to(cluster.node(1).url, 30)) as to:  # the same timeout as git-lfs
         to.request("PUT", f"/ada/film.git/info/lfs/objects/{seen.hexdigest()}", [piece] * mb, {"Content-Length": str(mb * MB)})
         sent_at = time.monotonic()
         assert to.getresponse().status == 200
@@ -55,7 +55,7 @@ def last_byte_s(cluster: Lab, mb: int) -> float:
 
 
 def push_more_ms(cluster: Lab, folder: Path, with_files: str) -> float:
-    """Of a small push without pointers, against a repository that has never had a file."""
+    """Returns how much longer a small push without pointers takes than in a repository that never had large files."""
     cluster.create("ada/plain")
     work, more = Work.init(folder / "small"), []
     for _ in range(ROUNDS):

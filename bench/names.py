@@ -52,7 +52,7 @@ def _cpu_s(cluster: Lab) -> float:
 
 
 def _settle(cluster: Lab) -> None:
-    """Until all nodes have the newest list, and have had time to sync it."""
+    """Waits until all nodes have the newest list, and have had time to sync it."""
     cluster.wait_well(TIMEOUT_S)
     wait(
         lambda: all(request(node.url, "GET", "/-/trash", timeout_s=TIMEOUT_S).ok for node in cluster.nodes), TIMEOUT_S, "lists"

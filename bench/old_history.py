@@ -1,9 +1,9 @@
-"""What compressing old history (K7) saves, and that nobody can tell from outside.
+"""Measures the space saved by compressing old history (K7), and checks that clients see no difference.
 
     .venv/bin/python -m bench.old_history [--pushes 3000] [--json]
 
 Three real nodes take pushes, each in a change of its own. Then node-1 starts with a tiny ``history_days``, and is killed after
-its first block. It starts again and finishes. At last a bit of a block is flipped, and the scrub has to repair it.
+its first block. It starts again and finishes. Finally a bit of a block is flipped, and the scrub has to repair it.
 """
 
 import argparse
@@ -105,7 +105,7 @@ def version(cluster: Lab) -> int:
 
 
 def history(cluster: Lab, changes: int) -> Iterator[bytes]:
-    """All pages but the last, without the newest version that each begins with: a join of packs may raise it at any time."""
+    """Yields all pages but the last, without the current version at their start, which a repack may raise at any time."""
     for since in range(0, changes - PAGE, PAGE):
         with urlopen(f"{cluster.node(1).url}/repos/{NAME}/history?since={since}&limit={PAGE}", timeout=60) as answer:
             yield re.sub(rb'"version": ?\d+', b"", answer.read(), count=1)

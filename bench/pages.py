@@ -1,7 +1,7 @@
-"""How long pages take, what readers who do not wait can do to a node, and what pages cost pushes.
+"""Measures page times, the load caused by clients that disconnect early, and the effect of pages on pushes.
 
 Three nodes with access rights hold the repository of ``large_repository.py``. Times are a client's on the same machine, signed
-in, with gzip, from its request to the last byte. A page is new to the node by naming another commit, or after a push.
+in, with gzip, from its request to the last byte. An uncached page names another commit, or follows a push.
 
     .venv/bin/python -m bench.pages [--requests 200] [--commits 20000] [--json]
 """
@@ -49,7 +49,7 @@ IMPATIENT, PAGES_PER_S, PUSH_MORE_MS = 20, 10, 5
 
 
 class Reader:
-    """An account with its own turn at the node."""
+    """An account that reads pages. The node queues each account's requests separately."""
 
     def __init__(self, cluster: Lab, name: str) -> None:
         self.person = Person.add(cluster, name, admin=True)
@@ -62,7 +62,7 @@ class Reader:
         return closing(connection)
 
     def read(self, path: str) -> tuple[int, float]:
-        """(status, milliseconds)"""
+        """Reads a page, and returns the status and the milliseconds it took."""
         began = time.monotonic()
         with self.ask(path) as connection:
             answer = connection.getresponse()
@@ -120,7 +120,7 @@ def table(reader: Reader, pusher: Pusher, tips: list[str], wide: list[str], requ
 
 @contextmanager
 def meanwhile(*works: Callable[[], object]) -> Iterator[None]:
-    """Each is repeated in a thread of its own. Their errors are raised at the end."""
+    """Repeats each work in its own thread while the block runs. Their errors are raised at the end."""
     over = threading.Event()
 
     def repeat(work: Callable[[], object]) -> None:
@@ -138,7 +138,7 @@ def meanwhile(*works: Callable[[], object]) -> Iterator[None]:
 
 
 def beside_pages(reader: Reader, pusher: Pusher, paths: Iterator[str], pushes: int) -> dict[str, float]:
-    """Ten pushes beside a reader, then ten without one, and so on. The pushes come at no fixed time after a page."""
+    """Alternates ten pushes with a concurrent reader and ten without. Pushes are not synchronized with the pages."""
     beside, alone, pages, reading_s = list[float](), list[float](), count(), 0.0
 
     def read() -> None:
@@ -159,7 +159,7 @@ def beside_pages(reader: Reader, pusher: Pusher, paths: Iterator[str], pushes: i
 
 
 def impatient(cluster: Lab, readers: list[Reader], pusher: Pusher, paths: Iterator[str], seconds: float) -> dict[str, Any]:
-    """All readers but the first ask, read nothing, hang up after half a second, and ask again. The first one waits."""
+    """All readers but the first repeatedly send a request and disconnect after half a second. The first one waits."""
     node = processes.running(cluster.node(1))
     gits, megabytes, pushes, statuses = [0], [0], list[float](), Counter[int]()
 

@@ -24,7 +24,7 @@ from node.command.local import processes
 from tests.cluster.harness import Work
 
 READS = 20
-"""REST reads in one round, on one connection."""
+"""The number of REST reads in one round, on one connection."""
 
 NODE = """
 import os, runpy, aiohttp, broker.direct

@@ -37,12 +37,12 @@ Results = Iterator[dict[str, object]]
 
 PATIENCE_S = 600.0
 PLACED_S = 3.0
-"""By then, the files of a push are written."""
+"""The time within which the files of a push are written."""
 MIB = 1024**2
 
 
 def size(options: argparse.Namespace) -> Results:
-    """Each push goes to a voter. Heartbeats have a fixed rate, so they are given apart."""
+    """Each push goes to a voter. Heartbeats have a fixed rate, so they are reported separately."""
     for count in options.nodes:
         with lab(nodes=count) as cluster:
             voters = {name: voters_of(cluster, name)[0] for name in create(cluster, 12)}
@@ -165,7 +165,7 @@ def create(cluster: Lab, count: int) -> list[str]:
 
 
 def push(cluster: Lab, number: int, name: str) -> Pushed:
-    """Fails unless it is acknowledged."""
+    """Pushes a new branch, and fails unless the push is acknowledged."""
     word = os.urandom(8).hex()
     with closing(cluster.client(number, name)) as client:
         pushed = client.push(f"refs/heads/{word}", ZERO, *commit(ZERO, word))
@@ -195,7 +195,7 @@ def median_ms(pushes: Sequence[Pushed]) -> float:
 
 
 def counters(cluster: Lab) -> Counter[str]:
-    """Summed over all nodes."""
+    """Returns the message counters, summed over all nodes."""
     series = {
         "prepares": "asked_total",
         "votes": "votes_total",

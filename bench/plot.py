@@ -3,7 +3,7 @@
 from collections.abc import Iterator, Mapping
 
 Chart = Mapping[str, Mapping[int, float]]
-"""By the name of a curve: its milliseconds at each point."""
+"""Maps each curve's name to its milliseconds at each point."""
 
 WIDTH, HEIGHT = 460, 280
 LEFT, RIGHT, TOP, BOTTOM = 60, 370, 30, 230
@@ -12,7 +12,7 @@ STEPS_MS = (1, 2, 5, 10, 20, 50, 100, 200, 500, 1000, 10_000)
 
 
 def svg(charts: Mapping[str, Chart]) -> str:
-    """``charts`` by the name of their horizontal axis."""
+    """Draws ``charts``, which are keyed by the name of their horizontal axis."""
     size = f'width="{WIDTH * len(charts)}" height="{HEIGHT}"'
     lines = [f'<svg xmlns="http://www.w3.org/2000/svg" {size} font-family="sans-serif" font-size="12">']
     lines.append(f'<rect {size} fill="white"/>')

@@ -1,8 +1,8 @@
 """What a linearizable read costs over a local one: wall time of ``git ls-remote``, and of the bare requests, interleaved.
 
-One cluster of three on this machine; each round runs both kinds, in turn first. Printed for both protocols of git: medians of
-each kind, the median of the differences of pairs, and their quartiles. The same for one bare ``GET /repos/…`` over a kept
-connection, where no process is started and the question's own cost shows.
+It uses one three-node cluster on this machine. Each round runs both kinds, alternating which goes first. For both git protocols
+it prints the median of each kind, and the median and quartiles of the paired differences. It does the same for a bare ``GET
+/repos/…`` on a persistent connection, which starts no process and so shows the cost of the quorum check itself.
 
     .venv/bin/python -m bench.reads --rounds 200
 """
@@ -52,7 +52,7 @@ def main() -> int:
 
 
 def compare(read: Callable[[str], None], rounds: int) -> dict[str, float]:
-    """Both kinds, in pairs; the first pair is not counted."""
+    """Times both kinds of read in pairs. The first pair is not counted."""
     local: list[float] = []
     linearizable: list[float] = []
     for number in range(rounds + 1):
@@ -80,7 +80,7 @@ def ls_remote(folder: Path, url: str, header: str, protocol: int) -> None:
 
 
 class Rest:
-    """One connection, kept."""
+    """Makes REST reads on one persistent connection."""
 
     def __init__(self, url: str) -> None:
         host, _, path = url.removeprefix("http://").partition("/")

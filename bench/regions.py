@@ -38,7 +38,7 @@ CLONE_RATIO_MAX, NEARBY_RATIO_MAX, LAG_S_MAX, NODE_MIB_MAX = 0.5, 1.2, 1.0, 200
 BOUNDED = {"X-Gitquorum-Consistency": "bounded=10"}
 POLL_S = 0.01
 SETTLE_S = 0.5
-"""Before an asynchronous push is timed, the one before goes home. Otherwise the next contender would pay for that."""
+"""The pause that lets the previous asynchronous push reach home, so that it does not slow the next measurement."""
 IDLE_S = 30.0
 """An idle cluster sends fewer heartbeats."""
 BRANCHES = 50
@@ -157,7 +157,7 @@ def distance(cluster: Deployment, options: Options) -> Result:
 
 
 def backlog(cluster: Deployment, options: Options) -> Result:
-    """During a cut the outpost takes the pushes. Home takes a tenth as many, to a fifth of the same branches."""
+    """Pushes to the outpost during a partition. Home gets a tenth as many pushes, to a fifth of the same branches."""
     ledger = Ledger(cluster.outpost("backlog", "always"), cluster.headers)
     for node in cluster.nodes:
         _proc(node, "clear_refs").write_text("5")  # resets the peak; see proc(5)

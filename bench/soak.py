@@ -1,4 +1,4 @@
-"""Memory under lasting load. Prints what each node holds, and its git processes together, as the minutes pass.
+"""Measures memory under sustained load. Periodically prints the use of each node, and the total of its git processes.
 
 Each second brings pushes to a hundred repositories, a creation, a deletion and a clone, through all nodes in turn. Every tenth
 second brings a push of 1 MB by git. Exits 1 if a node needs more than ``LIMIT_MIB``. No request may fail.
@@ -83,7 +83,7 @@ def seconds(cluster: Lab, server: Server, pushes: int) -> Iterator[list[Work]]:
 
 
 def _mib(node: psutil.Process) -> tuple[float, float]:
-    """Resident: the node, and its git processes. One that has not become git yet shares the node's memory."""
+    """Returns the resident memory of the node and of its git processes. Children before their exec share the node's memory."""
     gits = 0
     for child in node.children(recursive=True):
         with suppress(psutil.NoSuchProcess):

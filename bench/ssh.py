@@ -70,7 +70,7 @@ class Bench:
         return took_s
 
     def signing_in(self) -> dict[str, float]:
-        """A child's processor time is read when it has signed in, and stays connected."""
+        """Measures the cost of signing in. A child's CPU time is read once it has signed in, while it is still connected."""
         first_s, greetings = self.greet(), [self.greet() for _ in range(ROUNDS)]
         (fork_server,) = (each for each in self.node.children() if "node.ssh.process" in each.cmdline())
         alone_mb, before = fork_server.memory_full_info().pss / 1e6, sum(self.node.cpu_times()[:2])
@@ -144,7 +144,7 @@ class Bench:
         }
 
     def beside(self, door: str) -> float:
-        """A small push over HTTP during four clones."""
+        """Returns the median time of a small push over HTTP during four clones."""
         with ThreadPoolExecutor(4) as pool:
             clones, pushes = [pool.submit(self.clone, door) for _ in range(4)], []
             while not any(each.done() for each in clones):

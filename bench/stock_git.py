@@ -12,7 +12,7 @@ TIMEOUT_S = 60
 
 
 def git(home: Path, folder: Path, *arguments: str) -> None:
-    """Git as if nobody had configured it; what it says is shown only if it fails."""
+    """Runs git without user configuration. Its error output is shown only if it fails."""
     run(["git", *arguments], git_environment(home), subprocess.DEVNULL, folder)
 
 
@@ -23,8 +23,8 @@ def run(
     folder: Path | None = None,
     timeout_s: float = TIMEOUT_S,
 ) -> None:
-    """Until it ends, and no longer: ``subprocess.run`` with a time limit looks for the end after 0.5, 1.5, 3.5, 7.5, 15.5, 31.5
-    and 63.5 ms, then every 50 ms, and that is what a measurement would measure.
+    """Runs a command and returns as soon as it exits. ``subprocess.run`` with a timeout polls after 0.5, 1.5, 3.5, 7.5, 15.5,
+    31.5 and 63.5 ms, then every 50 ms, which would distort the measurements.
 
     Raises:
         CalledProcessError: it failed, or was killed because it took too long.

@@ -1,7 +1,7 @@
-"""What counting costs a push, and what a scrape costs a node, in processor time.
+"""Measures the CPU time that metrics add to a push, and the CPU time of a scrape.
 
-Two runs of a benchmark of pushes differ by more than all of this. So the calls that one small push makes for metrics, logs and
-its story are replayed alone, on the real classes. ``bench.calls`` counts the same calls on a running cluster.
+This cost is smaller than the noise between two push benchmarks. So the calls that one small push makes for metrics, logs and
+its transaction record are replayed in isolation, on the real classes. ``bench.calls`` counts them on a running cluster.
 
     .venv/bin/python -m bench.telemetry [--json]
 """
@@ -38,7 +38,7 @@ class Replay:
     def __init__(self) -> None:
         self.visits, self.report, self.syncs = RequestLog(), Report(), Histogram()
         self.outcome = Outcome(OutcomeKind.COMMITTED, TxnId("20261226-0123456789abcdef0123"))
-        self.prepare = object.__new__(Prepare)  # a yes reads nothing of it
+        self.prepare = object.__new__(Prepare)  # a yes vote reads none of its fields
         self.vote = Vote(*[None] * 4, VoteKind.YES, *[None] * 3, held_ms=1.0, disk_ms=0.5)
 
     def request(self, route: str) -> None:
@@ -80,7 +80,7 @@ def scrape() -> None:
 
 
 def microseconds(work: Callable[[], None], count: int) -> float:
-    """The median of the rounds."""
+    """Returns the CPU microseconds per call, as the median of the rounds."""
 
     def one_round() -> float:
         began = time.process_time()

@@ -21,7 +21,7 @@ class Remote:
 
     @property
     def git_options(self) -> list[str]:
-        """For stock git, which then sends the token unasked too."""
+        """The options that make stock git send the same headers, including the token, up front."""
         return [word for name, value in self.headers.items() for word in ("-c", f"http.extraHeader={name}: {value}")]
 
     def push(self, refs: Sequence[str], old: str, new: str, pack: bytes) -> None:

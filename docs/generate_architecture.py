@@ -23,7 +23,7 @@ def layers() -> list[list[str]]:
 
 
 def unassigned() -> set[str]:
-    """What belongs to no layer."""
+    """Returns the modules that belong to no layer."""
     known = {module for layer in layers() for module in layer}
     found = {f"node.{path.stem}" for path in (*(ROOT / "node").glob("*.py"), *(ROOT / "node").glob("*/"))}
     return found - known - {"node.__init__", "node.__pycache__"}

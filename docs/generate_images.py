@@ -80,7 +80,7 @@ def history() -> History:
 
 
 def fill(cluster: Lab, work: Path) -> tuple[Person, Person, str]:
-    """(an admin, a colleague, the id of a push)"""
+    """Creates the accounts and repositories. Returns an admin, a colleague and the ID of a push."""
     alice, bob = Person.add(cluster, "alice", admin=True), Person.add(cluster, "bob")
     edit(cluster, {"acme": {"kind": "group", "members": {"alice": "admin", "bob": "write"}}})
     for name, about in ABOUT.items():
@@ -92,7 +92,7 @@ def fill(cluster: Lab, work: Path) -> tuple[Person, Person, str]:
 
 
 def take(page: Page, name: str, path: str, scheme: str = "light") -> None:
-    """As high as the page, up to ``HEIGHT``; with as many colours as fit."""
+    """Saves a screenshot of the page, up to ``HEIGHT``, with as many colors as fit in ``BYTES_MAX``."""
     page.emulate_media(color_scheme=scheme)
     assert page.goto(path).ok, path
     height = min(HEIGHT, page.evaluate("document.querySelector('main').getBoundingClientRect().bottom"))

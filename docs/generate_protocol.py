@@ -1,7 +1,7 @@
 """Fills the generated parts of ``docs/protocol.md``: state diagrams from the machines' tables, numbers from ``quorum.py``.
 
-``python docs/generate_protocol.py`` rewrites them; ``tests/tidy/test_protocol_docs.py`` compares. What stands between a pair of
-markers is generated.
+``python docs/generate_protocol.py`` rewrites them, and ``tests/tidy/test_protocol_docs.py`` checks them. The text between each
+pair of markers is generated.
 """
 
 import re
@@ -48,7 +48,7 @@ def source_of(module: ModuleType) -> str:
 
 
 def quorums() -> str:
-    """N = 1…7."""
+    """Returns the table of quorum sizes for 1 to 7 voters."""
     lines = ["| Voters | Majority | Blocking set | Failures tolerated |", "|---|---|---|---|"]
     lines += (f"| {voters} | {majority(voters)} | {blocking(voters)} | {voters - majority(voters)} |" for voters in range(1, 8))
     return "\n".join(lines)
@@ -70,7 +70,7 @@ def parts() -> dict[str, str]:
 
 
 def filled(text: str) -> str:
-    """``text`` with every generated part as it should be.
+    """Returns ``text`` with every generated part brought up to date.
 
     Raises:
         ValueError: if a part has no markers.

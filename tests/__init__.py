@@ -1,6 +1,6 @@
-"""The tests of every kind. ``docs/contributing.md`` tells what each folder is for."""
+"""All tests. ``docs/contributing.md`` explains what each folder is for."""
 
 from pathlib import Path
 
 ROOT = Path(__file__).parents[1]
-"""The repository, wherever a test that reads its files moves."""
+"""The repository's root, so that tests that read its files can be moved freely."""

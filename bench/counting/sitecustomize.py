@@ -18,7 +18,7 @@ from types import CodeType, FrameType
 FILE = os.path.abspath("calls.json")
 
 functions: dict[int, tuple[str, CodeType]] = {}
-"""By the id of its code: the module, and the code, which is kept so that no other one gets the same id."""
+"""The module name and code object, by the code's ``id``. Keeping the object alive prevents reuse of its ``id``."""
 calls: defaultdict[int, int] = defaultdict(int)
 
 
@@ -32,7 +32,7 @@ def count(frame: FrameType, event: str, argument: object) -> None:
 
 
 def tell(number: int, frame: FrameType | None) -> None:
-    """Whole or not at all: the file appears under its name when it is complete."""
+    """Writes the counts to ``FILE`` atomically."""
     told: defaultdict[str, int] = defaultdict(int)
     for key, times in dict(calls).items():
         module, code = functions[key]
@@ -43,7 +43,7 @@ def tell(number: int, frame: FrameType | None) -> None:
 
 
 def run_hidden() -> None:
-    """Python imports the first ``sitecustomize`` only. This one hides the system's (Debian has one), and so runs it."""
+    """Runs the system's ``sitecustomize`` (Debian has one), which this one shadows: Python imports only the first."""
     hidden = PathFinder.find_spec(__name__, [path for path in sys.path if path != os.path.dirname(__file__)])
     if hidden is not None and hidden.loader is not None:
         hidden.loader.exec_module(module_from_spec(hidden))

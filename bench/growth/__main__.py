@@ -3,7 +3,7 @@
     .venv/bin/python -m bench.growth [--only idle] [--sizes 1000,100000] [--json]
     .venv/bin/python -m bench.growth --draw
 
-The cluster lies below ``TMPDIR``. 100,000 idle repositories are 1.3 million files; ``TMPDIR=/dev/shm`` makes and removes them
+The cluster is kept in ``TMPDIR``. 100,000 idle repositories are 1.3 million files; ``TMPDIR=/dev/shm`` makes and removes them
 without the disk, in several GB of memory.
 """
 
@@ -25,7 +25,7 @@ ROOT = Path(__file__).parents[2]
 CURVES = {"pushes": pushes.CURVE, "idle": idle.CURVE, "refs": refs.CURVE, "missed": missed.CURVE}
 
 Run = dict[str, Any]
-"""Of one curve: the commit, the machine and the points."""
+"""The results of one curve: the commit, the machine and the points."""
 
 
 def main() -> int:

@@ -1,4 +1,4 @@
-"""What a curve is, and what all curves do to a cluster."""
+"""The definition of a curve, and the cluster operations that all curves share."""
 
 import os
 import sys
@@ -23,7 +23,7 @@ LANES = 8
 TIMED_PUSHES = 100
 PUSH_TIMEOUT_S = 60.0
 FAILURES_MAX = 20
-"""Of one client. On a busy machine a vote may come too late."""
+"""The failed pushes allowed per client. On a busy machine a vote may arrive too late."""
 
 
 @dataclass(frozen=True)
@@ -46,14 +46,14 @@ class Curve:
 
 
 def fill(cluster: Lab, repository: str, count: int) -> None:
-    """So many pushes of one commit each through node 1, from several clients at once."""
+    """Makes ``count`` pushes of one commit each through node 1, from several clients at once."""
     shares = [count // LANES + (lane < count % LANES) for lane in range(LANES)]
     with ThreadPoolExecutor(LANES) as pool:
         list(pool.map(lambda share: _pushes(cluster, repository, share), shares))
 
 
 def push_ms(cluster: Lab, repository: str) -> float:
-    """The median of small pushes, one after another."""
+    """Returns the median time of sequential small pushes."""
     return 1000 * median(each.took_s for each in _pushes(cluster, repository, TIMED_PUSHES))
 
 
@@ -72,7 +72,7 @@ def _pushes(cluster: Lab, repository: str, count: int) -> list[Pushed]:
 
 
 def on_disk(folder: Path) -> tuple[int, int]:
-    """(files and folders, the bytes that they take)"""
+    """Returns the number of files and folders, and the bytes that they occupy."""
     count = size = 0
     for here, _, files in os.walk(folder):
         for path in (here, *(f"{here}/{name}" for name in files)):

@@ -1,4 +1,4 @@
-"""More and more idle repositories: what a start of node 1 takes, and what each repository takes on its disk.
+"""Measures node 1's start time and disk use per repository, as the number of idle repositories grows.
 
 The repositories are written into the stopped nodes (``idlers.py``). Only node 1 gets their folders. A first start lets the
 nodes read each other's journals; a cluster that grew by pushes has done that long ago. Then node 1 is stopped and started, and
@@ -20,7 +20,7 @@ from node.config import Config
 
 TIMEOUT_S = 1800.0
 QUIET_S, QUIET_SHARE = 6.0, 0.1
-"""A node is quiet when it has used less than this share of a core for so long. That is longer than a bookmark waits."""
+"""A node is quiet once it has used less than this share of a core for this long, which exceeds a bookmark's delay."""
 
 
 def measure(cluster: Lab, sizes: Sequence[int]) -> Iterator[Point]:

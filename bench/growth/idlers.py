@@ -2,7 +2,7 @@
 
 Everything goes through the journal's own functions, without votes and without an fsync for each. The store makes the first
 folder, and the others are copies. The changes depend on the repository's number only, so all nodes get the same. Signatures are
-zeros: nobody has to learn these changes.
+zeros, since no node has to learn these changes from a peer.
 """
 
 import asyncio
@@ -64,7 +64,7 @@ async def list_idlers(config: Config, numbers: range) -> None:
 
 
 class Idlers:
-    """All have the same commit."""
+    """Creates idle repositories, which all have the same commit."""
 
     def __init__(self, voters: VoterSet) -> None:
         self._voters = voters
@@ -77,7 +77,7 @@ class Idlers:
         self._pack = PackRef(f"pack-{pack[-20:].hex()}", _digest(pack), len(pack), _digest(index), len(index))
         self._inline = InlinePack(self._pack.sha256, pack, index)
         self._files: dict[str, tuple[int, bytes | None]] = {}
-        """Of the first folder: mode and content. A folder has none."""
+        """The mode and content of each path in the first repository. Folders have no content."""
 
     async def add(self, data_dir: Path, node: NodeId, cluster: str, numbers: range, *, folders: bool = True) -> None:
         journal = SqliteJournal.open(data_dir, node=node, cluster=cluster)

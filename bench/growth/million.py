@@ -2,8 +2,8 @@
 
     .venv/bin/python -m bench.growth.million [--repositories 1000000] [--minutes 60]
 
-A million take 10 million files and folders, and 45 GB below ``TMPDIR``. Each push goes to a repository that is drawn by lot, so
-nearly none is in memory. The scrub's first pass runs meanwhile. In the end the node is killed, and must have every push.
+A million take 10 million files and folders, and 45 GB in ``TMPDIR``. Each push goes to a random repository, so almost none is
+in memory. The scrub's first pass runs meanwhile. Finally the node is killed, and must still have every push.
 """
 
 import argparse
@@ -24,9 +24,9 @@ from node.config import Config
 
 PORTION = 50_000
 PAUSE_S = 0.2
-"""Between two pushes."""
+"""The pause between pushes."""
 PARTS = 6
-"""The time is told in so many parts, so that a trend shows."""
+"""The run is reported in this many parts, so that a trend is visible."""
 
 
 def main() -> int:
@@ -34,7 +34,7 @@ def main() -> int:
     parser.add_argument("--repositories", type=int, default=1_000_000, help="(1000000)")
     parser.add_argument("--minutes", type=float, default=60.0, help="how long it serves pushes (60)")
     options = parser.parse_args()
-    with lab(nodes=1) as cluster:  # removing it takes minutes, so the result is told first
+    with lab(nodes=1) as cluster:  # removing the cluster takes minutes, so the result is printed first
         _fill(cluster, options.repositories)
         starts = {"first_start_s": ready_s(cluster), "first_stop_s": _stop_s(cluster), "start_s": ready_s(cluster)}
         say(str(starts))

@@ -1,4 +1,4 @@
-"""A node misses more and more pushes: the time from the start of its process until it has applied them all.
+"""Measures how long a node takes from its start until it has caught up, as the number of missed pushes grows.
 
 Then it starts with an empty disk. That is compared with ``cp -a`` of a peer's data, synced. A client pushes meanwhile.
 """
@@ -19,7 +19,7 @@ from node.command.local.up import why_not_ready
 AWAY = 3
 TIMEOUT_S = 1800.0
 PAUSE_S = 0.05
-"""Between two pushes meanwhile."""
+"""The pause between the pushes that run during catch-up."""
 
 
 def measure(cluster: Lab, sizes: Sequence[int]) -> Iterator[Point]:
@@ -39,7 +39,7 @@ def _version(cluster: Lab, number: int, repository: str) -> int:
 
 
 def _back_s(cluster: Lab, repository: str) -> float:
-    """Until the node takes writes, and has what node-1 had a moment before."""
+    """Starts the node, and returns the seconds until it accepts writes and has caught up with node-1."""
 
     def current() -> bool:
         target = _version(cluster, 1, repository)

@@ -1,4 +1,4 @@
-"""More and more pushes to one repository: its space, the time of a clone by stock git, the time of a push.
+"""Measures a repository's size, clone time and push time, as the number of pushes to it grows.
 
 The clone is compared with that of a second repository in the same cluster, which got the same objects after ``git repack -a``.
 """
@@ -49,7 +49,7 @@ def _clones(cluster: Lab, repository: str, size: int) -> Point:
             return time.monotonic() - began
 
         def clone(name: str, number: int) -> float:
-            fill(cluster, name, 1)  # else the node sends the answer that it has kept
+            fill(cluster, name, 1)  # otherwise the node would send a cached response
             return git("clone", "--bare", f"{url}/{name}.git", f"{name}-{number}")
 
         git("clone", "--bare", f"{url}/{repository}.git", "first")

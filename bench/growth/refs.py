@@ -1,4 +1,4 @@
-"""More and more tags in one repository: the time of a small push on the wire, without the list of refs before it."""
+"""Measures a small push on the wire, excluding the ref advertisement, as the number of tags in the repository grows."""
 
 import time
 from collections.abc import Iterator, Sequence
@@ -14,7 +14,7 @@ from node.ports.objects import EMPTY_PACK
 
 TAGS_AT_ONCE = 1000
 REST_S = 3.0
-"""The nodes write the new refs to disk meanwhile."""
+"""The pause in which the nodes write the new refs to disk."""
 
 
 def measure(cluster: Lab, sizes: Sequence[int]) -> Iterator[Point]:
@@ -30,7 +30,7 @@ def measure(cluster: Lab, sizes: Sequence[int]) -> Iterator[Point]:
 
 
 def _tag(cluster: Lab, repository: str, tip: str, numbers: range) -> None:
-    """A push whose outcome is unknown may still be committed. Then its repetition is refused, and the version has moved."""
+    """Pushes tags, with retries. A push with an unknown outcome may have committed, so a higher version counts as success."""
 
     def version() -> int:
         return int(cluster.local(1, f"/repos/{repository}").get("version", 0))

@@ -1,4 +1,4 @@
-"""The rows of the table. All servers get the same commits, and take turns in an order that is drawn for each round."""
+"""The rows of the table. All servers get the same commits, and take turns in a random order in each round."""
 
 import random
 import shutil
@@ -35,7 +35,7 @@ class Cases:
         self.meter = Meter()
 
     def first(self) -> None:
-        """The history up to the commits that the other rows need, with its tags."""
+        """Times the first push and clone: the history and its tags, without the commits that the other rows need."""
         for column, server in self._in_turn():
             self.meter.time(FIRST_PUSH, column, partial(self._push, next(server.http), self._history.base, "--follow-tags"))
             self.meter.settle(FIRST_PUSH, column)
@@ -60,7 +60,7 @@ class Cases:
         self._pushes(PROTECTED, count, lambda server: next(server.http))
 
     def shallow(self, rounds: int) -> None:
-        """Each after a push, so that no server has the answer in a cache."""
+        """Times shallow clones, each after a push, so that no server has the response cached."""
         for commit in self._history.take(rounds):
             for server in self._servers.values():
                 self._push(next(server.http), commit)
@@ -69,7 +69,7 @@ class Cases:
                 self.meter.time(SHALLOW, column, partial(self._clone, next(server.http), self._history.new_folder()))
 
     def pushers(self, rounds: int) -> None:
-        """Each pushes the same real changes, one at a time, as commits of its own."""
+        """Times concurrent pushers. Each pushes the same real changes, one at a time, as its own commits."""
         history = self._history
         tips = {history.borrower(): history.tip for _ in range(PUSHERS)}
 
@@ -87,7 +87,7 @@ class Cases:
                 self.meter.settle(CROWD, column)
 
     def fleet(self, clients: int, columns: Sequence[str]) -> dict[str, dict[str, float]]:
-        """Each clones shallowly, and pushes its commits one at a time to a new branch. Returns more figures, by column."""
+        """Each client clones shallowly, then pushes its commits one by one to a new branch. Returns extra figures by column."""
         history, row, found = self._history, f"fleet of {clients}", {}
         files = history.text_files(self._main)
         streams = [edits(files, "refs/heads/main", f"{clients}/{number}", FLEET_COMMITS) for number in range(clients)]

@@ -60,7 +60,7 @@ class History:
         return made[1:]
 
     def text_files(self, commit: str) -> dict[bytes, bytes]:
-        """Some of its files, by path."""
+        """Returns a sample of the commit's text files, by path."""
         rows = [row.split(None, 4) for row in self.output(self.source, "ls-tree", "-rlz", commit).split(b"\0") if row]
         rows = [row for row in rows if row[0] == b"100644" and int(row[3]) < FILE_BYTES_MAX and row[4].isascii()]
         chosen = Random(0).sample(rows, min(len(rows), FILES_MAX))

@@ -16,7 +16,7 @@ import psutil
 
 IDLE_S = 4.0
 QUIET_S = 0.03
-"""Voters are still busy with a push when its client has the answer."""
+"""The pause after each measurement, because voters are still busy with a push when its client gets the response."""
 SETTLE_S, SETTLE_S_MAX = 1.2, 300.0
 """A node syncs a second after a push."""
 SETTLED_CORES = 0.25
@@ -32,7 +32,7 @@ class Cell:
 class Meter:
     def __init__(self) -> None:
         self.cells: dict[str, dict[str, Cell]] = defaultdict(lambda: defaultdict(Cell))
-        """By row and column."""
+        """The measurements, by row and column."""
         self._idle_cores = min(_cores_used(IDLE_S / 2), _cores_used(IDLE_S / 2))
 
     def time(self, row: str, column: str, work: Callable[[], object]) -> None:
@@ -69,7 +69,7 @@ def _cores_used(seconds: float) -> float:
 
 
 def _machine_s() -> float:
-    """Up to a constant. The kernel measures idle time exactly, and only samples the other kinds."""
+    """Returns the machine's busy CPU time, plus a constant. It is derived from idle time, which the kernel measures exactly."""
     times = psutil.cpu_times()
     return time.monotonic() * (os.cpu_count() or 1) - float(times.idle + times.iowait + times.steal)
 

@@ -27,11 +27,11 @@ class Server:
     protect: Callable[[], object]
     """Forbids force pushes to ``main``."""
     pids: Sequence[int] = ()
-    """Of its nodes."""
+    """The process IDs of its nodes."""
 
 
 def of_backend(backend: Backend, *, password: bool) -> Server:
-    """It has no SSH server, so its time in that row is HTTP's."""
+    """Returns the column for ``git http-backend``. It has no SSH server, so it uses HTTP in the SSH row."""
     name = "bench/password" if password else "bench/plain"
     url = backend.create(name)
     url = _with_password(url.replace(backend.url, backend.password_url), PASSWORD) if password else url

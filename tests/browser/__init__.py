@@ -1,1 +1,1 @@
-"""The page in the distribution's Chromium, on three real nodes."""
+"""Tests of the web pages in the distribution's Chromium, against three real nodes."""

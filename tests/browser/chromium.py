@@ -1,4 +1,4 @@
-"""The distribution's Chromium, and tabs that note whatever a page must not do."""
+"""Launches the distribution's Chromium, and opens tabs that record forbidden page behavior."""
 
 import shutil
 from collections.abc import Iterator, Mapping
@@ -8,14 +8,14 @@ from typing import Any
 from playwright.sync_api import Browser, ConsoleMessage, Dialog, Page, Request, sync_playwright
 
 CHROMIUM = next(filter(None, map(shutil.which, ("chromium-headless-shell", "chromium", "chromium-browser"))), None)
-"""The first is the same browser without its windows, and takes less processor time."""
+"""The headless shell is preferred: it is the same browser without windows, and uses less CPU."""
 MISSING = "Chromium is not installed; run: tools/browser"
 WAIT_MS = 60_000
 
 
 @contextmanager
 def chromium(environment: Mapping[str, str] | None = None) -> Iterator[Browser]:
-    """Meanwhile this thread can run no event loop of its own."""
+    """Launches the browser. While it is open, this thread cannot run its own event loop."""
     assert CHROMIUM, MISSING
     with sync_playwright() as playwright:
         browser = playwright.chromium.launch(executable_path=CHROMIUM, args=["--disable-gpu"], env=environment)
@@ -27,12 +27,12 @@ def chromium(environment: Mapping[str, str] | None = None) -> Iterator[Browser]:
 
 @contextmanager
 def tab(browser: Browser, url: str, cookie: str = "", **options: Any) -> Iterator[Page]:
-    """Fails at its end after an error in the console, a script's alert, or a request to anywhere but ``url``."""
+    """Yields a tab. Fails on exit if there was a console error, a script's alert, or a request outside ``url``."""
     wrong: list[str] = []
 
     def logged(message: ConsoleMessage) -> None:
         own_status = message.location["url"] == page.url and message.text.startswith("Failed to load resource")
-        if message.type in ("error", "warning") and not own_status:  # whoever opens a page checks its status
+        if message.type in ("error", "warning") and not own_status:  # the caller checks the page's own status
             wrong.append(f"{page.url}: the console says {message.text} ({message.location['url']})")
 
     def asked(request: Request) -> None:

@@ -28,6 +28,6 @@ def browser(scene: Scene) -> Iterator[Browser]:
 
 @pytest.fixture
 def page(browser: Browser, scene: Scene) -> Iterator[Page]:
-    """An admin is signed in."""
+    """A tab in which an admin is signed in."""
     with tab(browser, scene.url, scene.ada.cookie(), permissions=["clipboard-read", "clipboard-write"]) as made:
         yield made

@@ -16,11 +16,11 @@ from node.command.client import request
 from tests.cluster.harness import Ran, git
 
 Files = Mapping[str, str | bytes | None]
-"""By path; ``None`` removes one. Surrogates in a path stand for bytes that are not UTF-8."""
+"""File contents by path; ``None`` removes the file. Surrogates in a path stand for bytes that are not UTF-8."""
 
 
 def edit(cluster: Lab, records: Mapping[str, object]) -> None:
-    """Access records, as an operator."""
+    """Patches access records as an operator."""
     answer = request(cluster.node(1).url, "PATCH", "/access", body=records)
     assert answer.ok, answer
 
@@ -49,7 +49,7 @@ class Person:
             connection.close()
 
     def push(self, folder: Path, repository: str, *refspecs: str, ok: bool = True) -> Ran:
-        """Without ``refspecs`` every ref."""
+        """Pushes ``refspecs``, or every ref if none is given."""
         url = self.cluster.node(1).url.replace("://", f"://{self.name}:{self.token}@")
         return git("push", f"{url}/{repository}.git", *(refspecs or ["refs/*:refs/*"]), cwd=folder, ok=ok, timeout_s=600)
 
@@ -73,11 +73,11 @@ class History:
         return self.count
 
     def tag(self, name: str) -> None:
-        """Of the last commit."""
+        """Tags the last commit."""
         self._script.append(f"reset refs/tags/{name}\nfrom :{self.count}\n\n".encode())
 
     def write(self, folder: Path) -> Path:
-        """Makes a bare repository there."""
+        """Creates a bare repository with this history in ``folder``."""
         git("init", "--quiet", "--bare", str(folder), cwd=folder.parent)
         git("fast-import", "--quiet", cwd=folder, stdin=b"".join(self._script), timeout_s=600)
         return folder

@@ -1,4 +1,4 @@
-"""What the browser looks at: an ordinary repository, an empty one, and one that was made to do harm."""
+"""The test data for the browser: an ordinary repository, an empty one, and one with malicious content."""
 
 from dataclasses import dataclass
 from pathlib import Path
@@ -67,7 +67,7 @@ class Scene:
     ada: Person
     """An admin."""
     push: str
-    """The id of one."""
+    """The transaction ID of an ordinary push."""
     hostile_push: str
 
     @property

@@ -1,4 +1,4 @@
-"""Every page: axe finds nothing, nothing scrolls sideways, Tab reaches everything, and it is whole without JavaScript.
+"""Every page passes axe, does not scroll sideways, is fully reachable by Tab, and works without JavaScript.
 
 Each tab also fails on an error in the console, an alert, or a request to elsewhere (``chromium.py``).
 """
@@ -78,7 +78,7 @@ SQUEEZED = """[...document.querySelectorAll("td")].filter((each) => {
     return width < 60 && height > 80;
 }).map((each) => `a few letters to a line: ${each.outerHTML.slice(0, 150)}`)"""
 
-# Line numbers are for the mouse: a thousand stops would bury the rest. The key "l" does what they do.
+# Line numbers are excluded, since a thousand tab stops would bury the other controls. The key "l" replaces them.
 CONTROLS = """() => {
     const controls = [...document.querySelectorAll("a[href]:not([data-n]), button, input, select, textarea, summary")];
     window.unreached = new Set(controls.filter((each) => each.checkVisibility() && !each.disabled));
@@ -92,7 +92,7 @@ CONTROLS = """() => {
 
 @pytest.fixture(scope="module")
 def tabs(browser: Browser, scene: Scene) -> Iterator[tuple[Page, Page]]:
-    """With and without JavaScript. Closing them checks all that they have seen."""
+    """Two tabs, with and without JavaScript. Closing them checks for errors on every page that they have shown."""
     with tab(browser, scene.url, reduced_motion="reduce") as one, tab(browser, scene.url, java_script_enabled=False) as other:
         yield one, other
 
@@ -123,20 +123,20 @@ def examine(page: Page, views: Sequence[tuple[int, str, object]] = VIEWS) -> Non
     assert not found, "\n".join(found)
 
 
-def test_every_address_that_shows_a_page_is_visited() -> None:
+def test_every_page_route_is_covered_by_a_visit() -> None:
     showing = {each for each in addresses.ADDRESSES if each.method == "GET" and not each.download}
     visited = {addresses.find("GET", unquote(urlsplit(each.path).path))[0] for each in VISITS.values()}
     assert {each.answer for each in showing - visited} == {contents.of_other_servers}  # it only redirects
 
 
 @pytest.mark.parametrize("name", VISITS)
-def test_a_page_is_for_everybody(tabs: tuple[Page, Page], scene: Scene, name: str) -> None:
-    """Hostile content brings no colours of its own."""
+def test_page_is_accessible(tabs: tuple[Page, Page], scene: Scene, name: str) -> None:
+    """Hostile pages skip the color-only views, because their content adds no colors."""
     visit(tabs[0], scene, VISITS[name])
     examine(tabs[0], VIEWS[::2] if "hostile" in name else VIEWS)
 
 
-def test_the_state_of_a_webhook_or_outpost_has_room(tabs: tuple[Page, Page], scene: Scene) -> None:
+def test_webhook_or_outpost_state_column_is_wide_enough(tabs: tuple[Page, Page], scene: Scene) -> None:
     """The scene has neither, so their row is added."""
     row = '<td class="file">ci</td><td class="wide">ada/*</td><td class="reason"><span>no pending events</span></td>'
     visit(tabs[0], scene, VISITS["settings"])
@@ -144,8 +144,8 @@ def test_the_state_of_a_webhook_or_outpost_has_room(tabs: tuple[Page, Page], sce
     assert not tabs[0].evaluate(SQUEEZED)
 
 
-def test_what_forms_answer_is_for_everybody(tabs: tuple[Page, Page], scene: Scene) -> None:
-    """A refusal, a new token, and a question."""
+def test_form_responses_are_accessible(tabs: tuple[Page, Page], scene: Scene) -> None:
+    """Covers an error, a new token and a confirmation."""
     page = tabs[0]
     visit(page, scene, VISITS["account"])
     for token, says in (("wrong", "✗"), (scene.ada.token, "never shown again")):
@@ -163,7 +163,7 @@ def test_what_forms_answer_is_for_everybody(tabs: tuple[Page, Page], scene: Scen
 
 
 @pytest.mark.parametrize("name", VISITS)
-def test_a_page_is_whole_without_javascript(tabs: tuple[Page, Page], scene: Scene, name: str) -> None:
+def test_page_works_without_javascript(tabs: tuple[Page, Page], scene: Scene, name: str) -> None:
     """It has all links and forms, and shows no button that would do nothing."""
     ways = []
     for page in tabs:

@@ -1,4 +1,4 @@
-"""What the script adds, worked by the keyboard alone. ``test_every_page.py`` shows that Tab reaches everything."""
+"""Tests the script's features, using the keyboard. ``test_every_page.py`` checks that Tab reaches everything."""
 
 import json
 import re
@@ -28,7 +28,7 @@ def marked(page: Page) -> list[str]:
     return page.locator(".marked").evaluate_all("(lines) => lines.map((each) => each.id)")
 
 
-def test_the_first_stop_skips_to_the_content(page: Page) -> None:
+def test_first_tab_stop_skips_to_the_content(page: Page) -> None:
     page.goto("/ada/web")
     page.keyboard.press("Tab")
     expect(page.get_by_text("Skip to the content")).to_be_in_viewport(ratio=1)
@@ -39,25 +39,25 @@ def test_the_first_stop_skips_to_the_content(page: Page) -> None:
 
 def test_slash_finds_a_repository(page: Page) -> None:
     page.goto(FILE)
-    page.keyboard.type("/empty\n")  # its t and y are letters here
+    page.keyboard.type("/empty\n")  # the t and y must not trigger shortcuts here
     expect(page).to_have_url("/?q=empty")
     expect(page.locator("main td a")).to_have_text(["ada/empty"])
 
 
-def test_t_lists_names_while_one_types_and_arrows_choose(page: Page) -> None:
+def test_t_filters_file_names_while_typing_and_arrow_keys_select_one(page: Page) -> None:
     page.goto("/ada/web/files/topic:")
     with page.expect_navigation():
         page.keyboard.press("t")
     expect(page.locator("main input")).to_be_focused()
     page.keyboard.type(".")
-    page.keyboard.insert_text("py")  # at once: ".p" finds the same, and the list after it would take the focus away
+    page.keyboard.insert_text("py")  # in one step: ".p" has the same results, and a later refresh would steal the focus
     expect(page.locator("#found a")).to_have_text(["src/new.py", "src/pkt.py"])
     for key in ("ArrowDown", "ArrowUp", "ArrowDown", "ArrowDown", "Enter"):
         page.keyboard.press(key)
     expect(page).to_have_url("/ada/web/files/topic:src/pkt.py")
 
 
-def test_l_marks_lines_and_y_keeps_them_for_good(page: Page) -> None:
+def test_l_highlights_lines_and_y_makes_a_permalink_to_them(page: Page) -> None:
     page.goto(FILE)
     page.keyboard.type("l5-3\n")
     expect(page).to_have_url(f"{FILE}#L3-L5")
@@ -67,7 +67,7 @@ def test_l_marks_lines_and_y_keeps_them_for_good(page: Page) -> None:
     assert marked(page) == ["L3", "L4", "L5"]
 
 
-def test_the_mouse_marks_lines_and_their_numbers_are_not_copied(page: Page) -> None:
+def test_clicking_highlights_lines_and_line_numbers_are_not_copied(page: Page) -> None:
     page.goto(FILE)
     page.click("#L2 > a")
     page.click("#L1 > a", modifiers=["Shift"])
@@ -76,7 +76,7 @@ def test_the_mouse_marks_lines_and_their_numbers_are_not_copied(page: Page) -> N
     assert copied.startswith('def step_0(text):\n    # One step.\n    return text + "0"\n\ndef step_1')
 
 
-def test_the_list_of_keys_switches_them_off(page: Page) -> None:
+def test_shortcuts_can_be_disabled_in_the_help_dialog(page: Page) -> None:
     page.goto(FILE)
     page.keyboard.press("?")
     expect(page.get_by_label("Enable shortcuts")).to_be_focused()
@@ -91,7 +91,7 @@ def test_the_list_of_keys_switches_them_off(page: Page) -> None:
     expect(page.get_by_label("Enable shortcuts")).to_be_visible()
 
 
-def test_the_menu_of_branches_opens_closes_and_stays_on_the_file(page: Page) -> None:
+def test_branch_menu_opens_closes_and_keeps_the_current_file(page: Page) -> None:
     page.goto(FILE)
     tab_to(page, menu := page.locator(".menu summary"))
     for key in ("Enter", "Tab", "Escape"):
@@ -104,16 +104,16 @@ def test_the_menu_of_branches_opens_closes_and_stays_on_the_file(page: Page) -> 
     expect(page).to_have_url("/ada/web/files/topic:src/pkt.py")
 
 
-def test_copy(page: Page, scene: Scene) -> None:
+def test_copy_button_copies_the_clone_command(page: Page, scene: Scene) -> None:
     page.goto("/ada/web")
     tab_to(page, page.get_by_role("button", name="Copy"))
-    page.evaluate("() => { window.setTimeout = () => 0; }")  # else "Copied" may be gone before the test looks
+    page.evaluate("() => { window.setTimeout = () => 0; }")  # otherwise "Copied" may vanish before it is checked
     page.keyboard.press("Enter")
     page.get_by_role("button", name="Copied").wait_for()
     assert page.evaluate("navigator.clipboard.readText()") == f"git clone {scene.url}/ada/web.git"
 
 
-def test_gitquorum_open_signs_in_and_leaves_its_word_in_no_address(browser: Browser, scene: Scene) -> None:
+def test_gitquorum_open_signs_in_without_leaving_its_secret_in_the_browser_history(browser: Browser, scene: Scene) -> None:
     home = scene.cluster.home.folder
     command = [sys.executable, "-m", "node", "-C", str(home), "open", "ada/empty", "--node", "1", "--json"]
     address = json.loads(run(command, git_environment(), home).out)["url"]
@@ -135,11 +135,11 @@ def test_signing_in_without_javascript_returns_to_the_page(browser: Browser, sce
         expect(page.locator("main")).to_contain_text("git push -u origin")
 
 
-def test_the_cluster_refreshes_itself_but_not_under_the_focus(page: Page, scene: Scene) -> None:
+def test_cluster_page_refreshes_itself_except_while_it_has_the_focus(page: Page, scene: Scene) -> None:
     page.goto("/-/cluster")
     tab_to(page, link := page.locator("#now a").first)
     scene.cluster.create("ada/later")
-    for _ in range(2):  # the second is asked for after the first was looked at
+    for _ in range(2):  # the second request is sent only after the first response was handled
         page.wait_for_event("requestfinished")
     expect(link).to_be_focused()
     link.blur()

@@ -22,7 +22,7 @@ from tests.cluster.harness import NODES, PATIENCE_S, Cluster, wait
 from tests.kit.github import file, files
 
 WRITES_BETWEEN = 3
-"""Acknowledged before each kill, and again while the node is down."""
+"""The number of writes that must be acknowledged before each kill, and again while the node is down."""
 
 
 class Writers:
@@ -32,7 +32,7 @@ class Writers:
         self.acknowledged, self.unknown, self.statuses = [], [], []
 
     def send(self, method, path, body=None, headers=None):
-        """To any node. Status 0: it was not sent; 1: there was no answer."""
+        """Sends a request to a random node. Status 0 means that it was not sent, and 1 that there was no response."""
         try:
             answer = self.http.request(method, self.cluster.url(random.choice(NODES)) + path, json=body, headers=headers)
             status, shown = answer.status, answer.json()

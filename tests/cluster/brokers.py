@@ -1,7 +1,7 @@
-"""Brokers for bare transports, one class a source: loaded with the real definitions, and with an administrator.
+"""Brokers for transport tests, with one class per source. Each has the real definitions and an administrator.
 
-``DockerBroker`` is testcontainers' RabbitMQ, on loopback ports that it keeps, so that one that was killed (``docker kill``)
-comes back (``docker start``) where its clients look for it. ``given_broker.py`` has the one for a URL.
+``DockerBroker`` is testcontainers' RabbitMQ on fixed loopback ports, so that it returns at the same address after ``docker
+kill`` and ``docker start``. ``given_broker.py`` has the class for a broker given by URL.
 """
 
 import gc
@@ -31,7 +31,7 @@ START_TIMEOUT_S = 180.0
 
 
 def broker_definitions(queue_type: QueueType = "classic") -> dict[str, Any]:
-    """The real ones, without the ghost's queues, and with an administrator who cleans up between tests."""
+    """Returns the real definitions, without the ghost's queues and with an administrator for cleaning up between tests."""
     data = definitions(MEMBERS, PASSWORDS, 1000, queue_type=queue_type)
     ghostly = {inbox(GHOST), replies(GHOST)}
     data["queues"] = [queue for queue in data["queues"] if queue["name"] not in ghostly]
@@ -66,7 +66,7 @@ def rabbitmqctl(folder: Path, *arguments: str) -> str:
 
 
 class Broker(ABC):
-    """One that runs, with ``broker_definitions`` in its vhost ``gitquorum``."""
+    """A running broker, with ``broker_definitions`` in its vhost ``gitquorum``."""
 
     def __init__(self, host: str, amqp_port: int, management_url: str) -> None:
         self.host = host
@@ -75,14 +75,14 @@ class Broker(ABC):
 
     @abstractmethod
     def close(self) -> None:
-        """End it, and leave nothing."""
+        """Stops the broker, or removes what the tests added to it."""
 
     def kill(self) -> None:
-        """SIGKILL."""
+        """Kills the broker with SIGKILL."""
         raise NotImplementedError(f"{self!r} is not ours to kill")
 
     def start(self) -> None:
-        """What was killed, where it was, with the data it had."""
+        """Restarts a killed broker at the same address, with its data."""
         raise NotImplementedError(f"{self!r} is not ours to start")
 
     def __repr__(self) -> str:
@@ -102,13 +102,13 @@ class Broker(ABC):
         return self.management(user).api(path, method, body)
 
     def look(self, queue: str, count: int = 1000, user: str = OPERATOR) -> list[dict[str, Any]]:
-        """What lies in a queue, which keeps it."""
+        """Returns the messages in a queue without removing them."""
         body = {"count": count, "ackmode": "ack_requeue_true", "encoding": "auto"}
         found: list[dict[str, Any]] = self.api(f"queues/{VHOST}/{queue}/get", user=user, method="POST", body=body)
         return found
 
     def purge(self, queue_type: QueueType = "classic") -> None:
-        """As ``broker_definitions`` say, and empty, whatever a test did."""
+        """Resets the queues to ``broker_definitions`` and empties them, whatever a test did."""
         wanted = broker_definitions(queue_type)
         arguments = {queue["name"]: queue["arguments"] for queue in wanted["queues"]}
         for queue in self.api(f"queues/{VHOST}?columns=name,arguments"):
@@ -122,13 +122,13 @@ class Broker(ABC):
         self.api("definitions", method="POST", body=data)
 
     def await_ready(self) -> None:
-        """AMQP and the management UI answer."""
+        """Waits until AMQP and the management UI respond."""
         give_up_at = time.monotonic() + START_TIMEOUT_S
         while True:
             try:
                 if speaks_amqp(self.host, self.amqp_port, 1.0) and self.version:
                     return
-            except OSError as error:  # not there yet, or (HTTPError) not with its users yet
+            except OSError as error:  # it is not listening yet, or (HTTPError) has not loaded its users
                 last: object = error
             else:
                 last = "no AMQP"
@@ -137,7 +137,7 @@ class Broker(ABC):
 
 
 class LocalBroker(Broker):
-    """The machine's rabbitmq-server, private in ``folder``."""
+    """A private instance of the machine's rabbitmq-server, in ``folder``."""
 
     def __init__(self, folder: Path) -> None:
         self._server = PrivateRabbitmq(folder)
@@ -165,7 +165,7 @@ class DockerBroker(Broker):
         self.container = _container(folder, image, amqp, management)
         try:
             with warnings.catch_warnings():
-                # testcontainers asks until the broker answers; pika leaves the sockets of those attempts to the collector.
+                # testcontainers polls until the broker responds, and pika leaves those sockets to the garbage collector.
                 warnings.simplefilter("ignore", ResourceWarning)
                 self.container.start()
                 gc.collect()
@@ -186,7 +186,7 @@ class DockerBroker(Broker):
 
 
 def _container(folder: Path, image: str, amqp_port: int, management_port: int) -> Any:
-    """Not started. It logs in as the administrator to see whether it is ready; there is no guest."""
+    """Returns an unstarted container. Its readiness check logs in as the administrator, since there is no guest user."""
     with warnings.catch_warnings():
         # testcontainers' own module still uses a decorator that testcontainers deprecates.
         warnings.filterwarnings("ignore", r"The @wait_container_is_ready decorator is deprecated", DeprecationWarning)
@@ -195,7 +195,7 @@ def _container(folder: Path, image: str, amqp_port: int, management_port: int) -
 
     # Its reaper is one more image to pull; the fixtures end what they started, also after a failure.
     testcontainers_config.ryuk_disabled = True
-    # In a container itself it would look at the bridge's gateway; the ports are on this loopback address alone.
+    # Inside a container, testcontainers would use the bridge's gateway, but the ports are bound only to loopback.
     testcontainers_config.connection_mode_override = ConnectionMode.docker_host
     testcontainers_config.tc_host_override = "127.0.0.1"
     testcontainers_config.sleep_time = 0.2
@@ -203,7 +203,7 @@ def _container(folder: Path, image: str, amqp_port: int, management_port: int) -
     (folder / "gitquorum.json").write_text(json.dumps(broker_definitions()))
     (folder / "90-gitquorum.conf").write_text(_CONF)
     made: Any = RabbitMqContainer(image, username=ADMIN, password=PASSWORDS[ADMIN], vhost=VHOST)
-    # testcontainers' own words for this would listen on all addresses; docker-py takes an address, too.
+    # testcontainers' own API would listen on all addresses; docker-py also accepts a bind address.
     made.ports = {"5672/tcp": ("127.0.0.1", amqp_port), "15672/tcp": ("127.0.0.1", management_port)}
     made.with_kwargs(labels={"org.gitquorum.tests": "transport"})
     made.with_copy_into_container(folder / "gitquorum.json", "/etc/rabbitmq/gitquorum.json", 0o644)

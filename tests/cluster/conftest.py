@@ -1,6 +1,6 @@
-"""One cluster per transport, whole again before every test that asks for it; each test has repositories of its own.
+"""One shared cluster per transport, healed before each test that uses it. Each test has its own repositories.
 
-RabbitMQ comes from where ``sources.py`` finds it, and the run says from where.
+``sources.py`` chooses where RabbitMQ comes from, and the run prints that choice.
 """
 
 import os
@@ -30,22 +30,22 @@ _FAILED = pytest.StashKey[bool]()
 
 @pytest.hookimpl(wrapper=True)
 def pytest_runtest_makereport(item: pytest.Item, call: pytest.CallInfo[None]) -> Iterator[None]:
-    """Remembers a failure for the fixture that can tell why."""
+    """Records a failure, so that the cluster fixture can print the logs."""
     report = yield
     item.stash[_FAILED] = item.stash.get(_FAILED, False) or report.failed  # type: ignore[attr-defined]
     return report
 
 
 _LENT = {"rabbitmq": "rabbitmq", "own_rabbitmq": "rabbitmq", "direct": "direct", "ssh": "ssh", "brokers": "brokers"}
-"""By fixture: what it lends, one for the whole run."""
+"""Maps each fixture to the resource that it shares across the whole run."""
 
 _CLUSTERS = [pytest.param(name, marks=pytest.mark.lent(name)) for name in ("rabbitmq", "direct")]
 _DOORS = [pytest.param(name, marks=pytest.mark.lent(name), id=door) for name, door in (("rabbitmq", "http"), ("ssh", "ssh"))]
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """Tests that are lent the same cluster run in one process, one after another; other processes run other tests meanwhile.
-    Those that run alone are a group of their own: at the end of another group they would keep its process waiting."""
+    """Groups the tests that share a cluster, so that they run sequentially in one process while others run elsewhere. Tests
+    marked ``alone`` form their own group, because at the end of another group they would keep its process waiting."""
     for item in items:
         lent = {_LENT[name] for name in getattr(item, "fixturenames", ()) if name in _LENT}
         lent |= {mark.args[0] for mark in item.iter_markers("lent")}
@@ -54,7 +54,7 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
 
 
 class _AfterGroups:
-    """Tests that share something come first. Left running afterwards, its processes would slow down all others."""
+    """Closes a shared resource after the grouped tests, which run first. Its processes would slow down the remaining tests."""
 
     def __init__(self, close: Callable[[], None]) -> None:
         self._close = close
@@ -77,7 +77,7 @@ class _AfterGroups:
 
 @pytest.fixture(scope="session")
 def clusters(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Clusters]:
-    """By name: ``rabbitmq``, ``own`` (its RabbitMQ may be killed), ``direct`` and ``ssh``. Started when first asked for."""
+    """Returns a cluster by name, started on first use: ``rabbitmq``, ``own`` (killable broker), ``direct`` or ``ssh``."""
     started: dict[str, Cluster] = {}
 
     def get(name: str) -> Cluster:
@@ -105,7 +105,7 @@ def clusters(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFa
 
 @pytest.fixture(scope="session")
 def brokers(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Brokers]:
-    """The one broker that all tests of bare transports share; started when first asked for."""
+    """The broker that all transport tests share, started on first use."""
     started: list[Broker] = []
 
     def get() -> Broker:
@@ -126,7 +126,7 @@ def brokers(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFac
 
 @pytest.fixture
 def broker(brokers: Brokers) -> Broker:
-    """It must be as it was when a test ends."""
+    """The shared broker. A test must leave it as it found it."""
     return brokers()
 
 
@@ -159,31 +159,31 @@ def _lent(request: pytest.FixtureRequest, cluster: Cluster) -> Iterator[Cluster]
 
 @pytest.fixture(params=_CLUSTERS)
 def cluster(request: pytest.FixtureRequest, clusters: Clusters) -> Iterator[Cluster]:
-    """Three nodes, all well."""
+    """Three healthy nodes, once for each transport."""
     yield from _lent(request, clusters(request.param))
 
 
 @pytest.fixture
 def rabbitmq(request: pytest.FixtureRequest, clusters: Clusters) -> Iterator[Cluster]:
-    """The one with a broker."""
+    """The shared cluster that uses RabbitMQ."""
     yield from _lent(request, clusters("rabbitmq"))
 
 
 @pytest.fixture
 def own_rabbitmq(request: pytest.FixtureRequest, clusters: Clusters) -> Iterator[Cluster]:
-    """One whose broker the cluster runs itself: with a user for each node, and it may be killed."""
+    """A cluster that runs its own broker, which has a user for each node and may be killed."""
     yield from _lent(request, clusters("own"))
 
 
 @pytest.fixture
 def direct(request: pytest.FixtureRequest, clusters: Clusters) -> Iterator[Cluster]:
-    """The one without: for what has nothing to do with the transport."""
+    """The shared cluster without a broker, for tests that do not depend on the transport."""
     yield from _lent(request, clusters("direct"))
 
 
 @pytest.fixture
 def ssh(request: pytest.FixtureRequest, clusters: Clusters, monkeypatch: pytest.MonkeyPatch) -> Iterator[Cluster]:
-    """A closed one. The addresses of its repositories are SSH's, and ``ssh`` signs in as its admin."""
+    """A closed cluster whose repository URLs use SSH. ``ssh`` signs in as its admin."""
     need("ssh")
     cluster = clusters("ssh")
     monkeypatch.setenv("PATH", f"{cluster.folder / 'bin'}{os.pathsep}{os.environ['PATH']}")
@@ -193,7 +193,7 @@ def ssh(request: pytest.FixtureRequest, clusters: Clusters, monkeypatch: pytest.
 
 @pytest.fixture(params=_DOORS)
 def served(request: pytest.FixtureRequest) -> Cluster:
-    """Over HTTP, and over SSH."""
+    """A cluster that is reached once over HTTP and once over SSH."""
     found: Cluster = request.getfixturevalue(request.param)
     return found
 

@@ -1,7 +1,7 @@
-"""A broker that was given by URL: somebody else's, and left as it was found.
+"""Uses an external broker that was given by URL, and leaves it as it was found.
 
-``GivenBroker`` makes the vhost ``gitquorum`` and the nodes' users there, refuses if there are any that no test made, and takes
-them away again. ``GivenVhost`` is the place of a whole cluster, whose nodes share the URL's user.
+``GivenBroker`` creates the vhost ``gitquorum`` and the nodes' users, and removes them afterwards. It refuses to run if they
+exist and were not created by a test. ``GivenVhost`` hosts a whole cluster, whose nodes share the URL's user.
 """
 
 from contextlib import closing
@@ -38,7 +38,7 @@ class GivenBroker(Broker):
         self.load(broker_definitions())
 
     def load(self, data: dict[str, Any]) -> None:
-        # The vhost is there, and keeps the description that says whose it is.
+        # The vhost exists already, and must keep the description that marks it as ours.
         self._master.api("definitions", "POST", {name: value for name, value in data.items() if name != "vhosts"})
 
     def close(self) -> None:
@@ -48,8 +48,8 @@ class GivenBroker(Broker):
 
 
 class GivenVhost:
-    """Where a whole cluster is on a broker that was given by URL: in a vhost of its own if the URL's user may make one, else in
-    the URL's, which must be empty of ours and is so again afterwards."""
+    """The vhost for a whole cluster on a broker given by URL. It is a new one if the URL's user may create it. Otherwise it is
+    the URL's own, which must have no gitquorum queues, and is cleaned up afterwards."""
 
     NAME = "gitquorum-test-cluster"
 
@@ -88,10 +88,10 @@ class GivenVhost:
 
 
 def make_vhost(master: Management, name: str) -> None:
-    """An empty one; one that an earlier run left is made again.
+    """Creates an empty vhost, replacing one that an earlier run left behind.
 
     Raises:
-        SourceRefused: there is one that no test made.
+        SourceRefused: the vhost exists, and was not created by a test.
     """
     if is_ours(master, name):
         drop_vhost(master, name)

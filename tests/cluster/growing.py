@@ -163,7 +163,7 @@ class Scene:
 
     @contextmanager
     def out_of_rotation(self, node):
-        """As a load balancer does. The clients of a single node have to wait."""
+        """Takes a node out of rotation, as a load balancer does. If it is the only node, the clients wait."""
         others = tuple(each for each in self.serving if each.id != node.id)
         self.serving = others or self.serving
         with ExitStack() as held:
@@ -221,7 +221,7 @@ class Scene:
         self.report("checked")
 
     def check_clones(self, node, tips):
-        """Each push is an ancestor of its client's last one."""
+        """Checks that clones have each client's last push. Its earlier pushes are ancestors of that one."""
         found, header = set(), f"http.extraHeader=Authorization: {authorization(node.url)['Authorization']}"
         for name in self.repositories:
             self.git("clone", "--mirror", "-c", header, f"{node.url}/{name}.git", mirror := self.folder / "mirror.git")

@@ -36,14 +36,14 @@ DEADLINE_S = 2.0
 """``Config.prepare_timeout_s``, which the tests do not change."""
 
 ABORT_S = 0.6
-"""``Config.abort_timeout_s``."""
+"""The default of ``Config.abort_timeout_s``."""
 
 NODES = (1, 2, 3)
 READY_TIMEOUT_S = 60.0
 PATIENCE_S = 60.0
-"""For what must only happen eventually. A bound that the product promises is asserted by itself."""
+"""The timeout for things that only have to happen eventually. Time limits that the product promises are asserted separately."""
 UP_TIMEOUT_S = 300.0
-"""Longer than ``up`` itself waits for broker and nodes, so that it is the one to say what was wrong."""
+"""Longer than the timeouts of ``up`` itself, so that ``up`` reports what went wrong."""
 LOCAL = {"X-Gitquorum-Consistency": "local"}
 
 GIT = os.environ.get("GITQUORUM_TEST_GIT", "git")
@@ -82,7 +82,7 @@ class Ran:
 def run(
     command: list[str], env: Mapping[str, str], cwd: Path, timeout_s: float = 90.0, ok: bool = True, stdin: bytes = b""
 ) -> Ran:
-    """Runs a program to its end. ``ok``: anything but success fails the test, with the program's output."""
+    """Runs a program to completion. If ``ok`` is set, a nonzero exit code fails the test and shows the output."""
     began = time.monotonic()
     done = subprocess.run(command, env=dict(env), cwd=cwd, input=stdin, capture_output=True, check=False, timeout=timeout_s)
     seconds = time.monotonic() - began
@@ -178,7 +178,7 @@ class Work:
 
 @dataclass
 class Cluster:
-    """Nodes 1, 2, 3 in ``folder/.gitquorum``. Numbers name nodes."""
+    """A cluster of three nodes in ``folder/.gitquorum``. Methods identify a node by its number: 1, 2 or 3."""
 
     folder: Path
     broker: str
@@ -213,7 +213,7 @@ class Cluster:
         return ran
 
     def _wish(self) -> tuple[str, ...]:
-        """The broker for ``up``. It is always named, so that a broker that does not start is never replaced by another."""
+        """Returns the broker options for ``up``. They are explicit, so that it never falls back to another broker."""
         if self.source is None:
             return ("--broker", "direct")
         if self.source.kind == "url":
@@ -226,7 +226,7 @@ class Cluster:
         return docker.Container(self.home / "broker")
 
     def close(self) -> None:
-        """Ends everything. No process may be left, and no log may have a secret, or a field of another type than usual."""
+        """Stops everything. Fails if a process is left, or if a log has a secret or a field of an unexpected type."""
         try:
             self._end_processes()
         finally:
@@ -304,7 +304,7 @@ class Cluster:
         kept = {name: value for name, value in os.environ.items() if not name.startswith("GITQUORUM_")}
         command = [sys.executable, "-P", "-m", "node", "-C", str(self.home), *arguments]
         given = {"COLUMNS": "200", "GITQUORUM_ACCESS": "open", "GITQUORUM_PLAINTEXT": "true"}  # a given broker may be elsewhere
-        given["GITQUORUM_JOIN_PACKS"] = "0"  # a join in an earlier test's repository would set off a later test's fault point
+        given["GITQUORUM_JOIN_PACKS"] = "0"  # a repack left by one test would trigger a later test's fault point
         given["GITQUORUM_TRASH_DAYS"] = "0"  # tests expect a deletion to free the disk
         return run(command, {**kept, **given, **self.settings, **(env or {})}, self.folder, timeout_s, ok)
 
@@ -320,7 +320,7 @@ class Cluster:
     # ------------------------------------------------------------ failures
 
     def tainted(self, node: int) -> None:
-        """A test killed the node by other means."""
+        """Records that a test killed the node by other means."""
         self._tainted[node] = "killed"
 
     def kill(self, *nodes: int) -> None:
@@ -359,7 +359,7 @@ class Cluster:
         return self.log(node).count(f"fault {fault} fired")
 
     def pause(self, node: int) -> None:
-        """SIGSTOP."""
+        """Pauses the node with SIGSTOP."""
         self._tainted[node] = "paused"
         os.kill(self.pid(node), signal.SIGSTOP)
 
@@ -368,7 +368,7 @@ class Cluster:
         self._tainted.pop(node, None)
 
     def knocking(self, node: int) -> int:
-        """On how many connections this process has sent bytes that the node has not read. Those of its peers do not count."""
+        """Counts the connections on which this process has sent bytes that the node has not read. Peers do not count."""
         port, mine = self.base_port + node - 1, {each.laddr.port for each in psutil.Process().net_connections("tcp")}
         rows = (line.split() for line in Path("/proc/net/tcp").read_text().splitlines()[1:])
         return sum(
@@ -499,7 +499,7 @@ class Cluster:
                 [(change["version"], change["digest"], txns_of(change)) for change in self.history(node, name)]
                 for node in asked
             ]
-            longest = max(histories, key=len)  # a change may be decided between two of these questions
+            longest = max(histories, key=len)  # a change may be decided between two of these requests
             assert all(history == longest[: len(history)] for history in histories), histories
             return all(history == longest for history in histories)
 
@@ -518,14 +518,14 @@ class Cluster:
     # ------------------------------------------------------------ the disk
 
     def bare(self, node: int, name: str) -> Path:
-        """The folder follows a push within a second (F2). A running node is made to write it now: it tells its size."""
+        """Returns the repository's folder, which may lag by a second (F2). Querying its size makes a running node write it."""
         if self._tainted.get(node) != "paused":
             with suppress(NodeSilent):
                 self.local(node, f"/repos/{name}")
         return self.folder_of(node, name)
 
     def folder_of(self, node: int, name: str) -> Path:
-        """The same folder, and nothing is asked of the node."""
+        """Like ``bare``, but without contacting the node."""
         return self.home / f"node-{node}" / "data" / f"{name}.git"
 
     def disk_refs(self, node: int, name: str) -> dict[str, str]:
@@ -547,8 +547,8 @@ class Cluster:
 
     @contextmanager
     def leaving_nothing(self, *, stage: bool = True, timeout_s: float = 20.0) -> Iterator[None]:
-        """The block must leave no file behind on any node, except those in the repositories. The patience is well below the
-        minute after which the stage drops a pack by itself."""
+        """Checks that the block leaves no file on any node, except in the repositories. The timeout is well below the minute
+        after which the stage drops a pack by itself."""
         before = {node: self.leftovers(node, stage=stage) for node in NODES}
         yield
         for node in NODES:

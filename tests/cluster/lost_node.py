@@ -26,7 +26,7 @@ SETTINGS = {"GITQUORUM_REPLICAS": "3", "GITQUORUM_REPLACE_AFTER_S": str(REPLACE_
 
 
 class Repository:
-    """It has a large pack, small ones and a large file."""
+    """A repository with a large pack, small packs and a large file."""
 
     def __init__(self, cluster, node):
         self.cluster, self.name = cluster, cluster.create(node)
@@ -38,7 +38,7 @@ class Repository:
         ).close()
 
     def push(self, node, size=200):
-        """Returns what git said if it failed."""
+        """Pushes a commit. Returns git's error output if that failed."""
         self.work.commit(size=size)
         ran = self.work.git("push", self.cluster.url(node, self.name), "HEAD:refs/heads/main", ok=False)
         return ran.err if ran.code else ""

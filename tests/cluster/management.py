@@ -1,4 +1,4 @@
-"""RabbitMQ's management UI's API, as one user sees it."""
+"""A client for RabbitMQ's management API, acting as one user."""
 
 import json
 from base64 import b64encode
@@ -13,19 +13,19 @@ TIMEOUT_S = 60.0
 
 
 class ManagementSilent(Exception):
-    """Nobody answers there, or not to this user."""
+    """The management API did not respond, or responded with an unexpected error."""
 
 
 @dataclass(frozen=True, slots=True)
 class Management:
-    """``url`` is the UI's."""
+    """A client of the management API. ``url`` is the address of the management UI."""
 
     url: str
     user: str
     password: str = field(repr=False)
 
     def api(self, path: str, method: str = "GET", body: Any = None) -> Any:
-        """Raises ``HTTPError`` for what is refused."""
+        """Calls the API. Raises ``HTTPError`` if the request is refused."""
         request = Request(
             f"{self.url.rstrip('/')}/api/{path}",
             method=method,
@@ -44,7 +44,7 @@ class Management:
         return json.loads(text) if text else None
 
     def tags(self) -> list[str]:
-        """Of the user; one without any is not let in. RabbitMQ 3.10 and 4.x both give a list."""
+        """Returns the user's tags; a user without any cannot sign in. RabbitMQ 3.10 and 4.x both return a list."""
         try:
             found = self.api("whoami")["tags"]
         except HTTPError as error:
@@ -66,5 +66,5 @@ class Management:
 
 
 def word(name: str) -> str:
-    """A name as a part of a path."""
+    """Quotes a name for use in a URL path."""
     return quote(name, safe="")

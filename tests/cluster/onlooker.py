@@ -1,10 +1,10 @@
-"""What the page tells somebody of repositories that he may not read, while at least 50 pushes a second go into them.
+"""Checks that pages reveal nothing about private repositories, while those receive at least 50 pushes a second.
 
     .venv/bin/python -m tests.cluster.onlooker [PUSHES]
 
-An account that may read one public repository, and a stranger, ask three real nodes for every address, again and again. They
-also guess right: the names of the private repositories, and the ids of their pushes. No answer may contain such a name, and the
-answer to a right guess has to equal that to a wrong one. The times of both are printed.
+An account that may read one public repository, and an anonymous visitor, repeatedly request every page from three real nodes.
+They also try the real names of the private repositories and the IDs of their pushes. No response may contain such a name, and
+the response to a correct guess must equal the response to a wrong one. The times of both are printed.
 """
 
 import argparse
@@ -31,10 +31,10 @@ from node.command.client import request
 from node.command.drill.push import ZERO, Fate, commit
 
 PER_S = 55
-"""The pushers never run ahead of this, so it lies above the 50 that are to be reached."""
+"""The pushers never exceed this rate, so it is set above the target of 50."""
 PRIVATE = 6
 PUSHERS = 4 * PRIVATE
-"""Each waits for its answer. With so many, the rate holds while a push takes up to 0.4 s."""
+"""Each pusher waits for its response. With this many, the rate holds while a push takes up to 0.4 s."""
 REFUSED_EVERY = 10
 PUBLIC = "town/square"
 OWN = "viewer/own"
@@ -61,11 +61,11 @@ class Got:
 
     @property
     def stable(self) -> object:
-        """All but what differs between any two answers."""
+        """The response without the headers that differ between any two responses."""
         return self.status, self.body, {k: v for k, v in self.headers.items() if k not in ("date", "x-request-id")}
 
     def without(self, txn: str) -> "Got":
-        """For a page that repeats the id that was asked for."""
+        """Masks the transaction ID, for a page that echoes the requested ID."""
         headers = {name: value for name, value in self.headers.items() if name not in ("etag", "content-length")}
         return replace(self, headers=headers, body=self.body.replace(txn.encode(), b"ID"))
 
@@ -108,7 +108,7 @@ class Tally:
     mark: str = field(default_factory=lambda: f"x{secrets.token_hex(6)}")
     committed: list[str] = field(default_factory=list)
     refused: list[str] = field(default_factory=list)
-    """Ids. git is not told that of a refused push, so only one is known."""
+    """The IDs of refused pushes. git does not receive these, so only one is known."""
     refusals: int = 0
     pushed_s: float = 0.0
     answers: int = 0
@@ -131,7 +131,7 @@ class Tally:
         return got
 
     def guess(self, browser: Browser, node: int, what: str, right: str, wrong: str) -> None:
-        """Which is asked first changes from time to time. A busy node may refuse one of the two."""
+        """Compares the responses to a right and a wrong guess, sent in random order. A busy node may refuse either."""
         got = {path: self.look(browser, node, path) for path in (right, wrong)[:: secrets.choice((1, -1))]}
         if 503 not in (got[right].status, got[wrong].status):
             self.pairs += 1
@@ -141,7 +141,7 @@ class Tally:
 
 
 def watch(cluster: Lab, pushes: int, per_s: float = PER_S) -> Tally:
-    """The pushes go on until there are so many, and every address has been asked for."""
+    """Pushes until the count is reached and every page has been requested."""
     tally, viewers = Tally(), {"account": account(cluster, "viewer"), "stranger": Browser(cluster)}
     admin = account(cluster, "chief", admin=True)
     _edit(cluster, {"town": {"kind": "group"}, tally.mark: {"kind": "group"}})
@@ -195,7 +195,7 @@ def _round(tally: Tally, who: str, browser: Browser, turn: int, name: str, own: 
 
 
 def _push(cluster: Lab, pusher: int, name: str, tally: Tally, done: Event, per_s: float) -> None:
-    """Now and then one that is refused: the cluster's page lists those too. Pushers take turns; one that is late catches up."""
+    """Pushes on a schedule, catching up when late. Some pushes are meant to be refused: the cluster page lists those too."""
     ref, old, began_at = f"refs/heads/{tally.mark}-{pusher}", ZERO, time.monotonic()
     with closing(cluster.client(1 + pusher % 3, name, 60)) as client:
         for number in count():

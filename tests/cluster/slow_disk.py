@@ -1,6 +1,6 @@
-"""``python slow_disk.py SECONDS PROGRAM…``: becomes that program, and the kernel holds each of its fsyncs for so long.
+"""``python slow_disk.py SECONDS PROGRAM…`` executes the program, and has the kernel delay each of its fsyncs by SECONDS.
 
-A child of the program lets them go on (``tests/crash/seccomp.py``). It ends with the program.
+A child process resumes the delayed calls (``tests/crash/seccomp.py``), and exits with the program.
 """
 
 import os

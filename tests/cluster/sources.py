@@ -1,14 +1,14 @@
 """Where the cluster tests take their RabbitMQ from: a URL that is given, a Docker engine, or this machine's rabbitmq-server.
 
-Decided once for a run, in that order, and said in a line of the run's own. A URL that is given and cannot be used is an error;
-the others are passed over with the reason. Tests kill brokers, and look into them as their administrator: what a URL cannot
-serve takes its broker from the next source, and the line says so.
+The source is chosen once per run, in that order, and printed. A given URL that cannot be used is an error; the other sources
+are skipped with a reason. Some tests kill the broker or inspect it as an administrator. If the URL does not allow that, they
+use the next source, which is printed too.
 
     GITQUORUM_TEST_BROKER_URL              amqp://user:password@host:port/vhost
     GITQUORUM_TEST_BROKER_MANAGEMENT_URL   its management UI, if it is not http://host:15672
     GITQUORUM_TEST_RABBITMQ_IMAGE          what the Docker engine shall run
 
-Its partner ``node/command/local/brokers.py`` runs what is decided here.
+``node/command/local/brokers.py`` runs the broker that is chosen here.
 """
 
 import os
@@ -30,7 +30,7 @@ URL = "GITQUORUM_TEST_BROKER_URL"
 MANAGEMENT_URL = "GITQUORUM_TEST_BROKER_MANAGEMENT_URL"
 IMAGE = "GITQUORUM_TEST_RABBITMQ_IMAGE"
 IMAGES = (docker.IMAGE, "local/rabbitmq:3-management")
-"""The first that is here is taken: what a person gets, and a stand-in for a machine without a registry."""
+"""The first available image is used: the one that users get, or a substitute for machines without a registry."""
 
 REGISTRY = "https://registry-1.docker.io/v2/"
 REGISTRY_TIMEOUT_S = 2.0
@@ -50,9 +50,9 @@ class Source:
     title: str
     image: str = ""
     url: str = field(default="", repr=False)
-    """With a password."""
+    """The broker's URL, including the password."""
     management: Management | None = None
-    """Of a URL whose user is an administrator."""
+    """The management API, if the URL's user is an administrator."""
 
     @property
     def mortal(self) -> bool:
@@ -65,18 +65,18 @@ class Sources:
     """What this run uses."""
 
     first: Source | None
-    """For everything that it can serve."""
+    """The preferred source, used by every test that it can serve."""
     own: Source | None
-    """For tests that kill the broker."""
+    """The source for tests that kill the broker."""
     passed_over: tuple[str, ...]
 
     @property
     def users(self) -> Source | None:
-        """For tests that need an administrator: they make users and look into queues."""
+        """The source for tests that need an administrator, to create users and inspect queues."""
         return self.first if self.first and (self.first.mortal or self.first.management) else self.own
 
     def missing(self) -> str:
-        """Why there is none, for a skip."""
+        """Returns why there is no source, as the reason for skipping a test."""
         return "no RabbitMQ: " + "; ".join(self.passed_over)
 
     def lines(self) -> list[str]:
@@ -93,12 +93,12 @@ class Sources:
 
 @cache
 def sources() -> Sources:
-    """Of this run."""
+    """Returns the sources of this run."""
     return find(os.environ)
 
 
 def find(environ: Mapping[str, str]) -> Sources:
-    """Look at each source, in order, until there is one that may be killed.
+    """Tries each source in order, until it finds one whose broker may be killed.
 
     Raises:
         SourceRefused: a URL is given that cannot be used.
@@ -159,7 +159,7 @@ def _is_here(image: str) -> bool:
 
 
 def _not_pulled(image: str) -> str:
-    """Pull it; empty, or why that was not done."""
+    """Pulls the image. Returns why that failed, or an empty string."""
     if not registry_answers():
         return f"the image {image} is not here, and no registry answers within {REGISTRY_TIMEOUT_S:g} s"
     try:
@@ -170,7 +170,7 @@ def _not_pulled(image: str) -> str:
 
 
 def registry_answers() -> bool:
-    """Whether a pull has any chance: Docker would try for a minute and more."""
+    """Returns whether the registry is reachable. Otherwise Docker would retry a pull for over a minute."""
     try:
         with urlopen(Request(REGISTRY, method="HEAD"), timeout=REGISTRY_TIMEOUT_S):
             return True

@@ -22,7 +22,7 @@ def rows(management: Management, path: str) -> list[dict[str, Any]]:
     return found
 
 
-def test_every_queue_is_an_inbox_or_replies_of_a_node_or_for_people(own_rabbitmq: Cluster) -> None:
+def test_broker_has_only_the_node_queues_and_the_inspect_and_dead_letter_queues(own_rabbitmq: Cluster) -> None:
     queues = {each["name"]: each for each in rows(Management(own_rabbitmq), f"queues/{VHOST}")}
     of_nodes = {queue(node) for node in NAMES for queue in (inbox, replies)}
     assert set(queues) == of_nodes | {INSPECT_QUEUE, DEAD_QUEUE}
@@ -42,7 +42,7 @@ def test_every_node_has_one_pair_of_connections_with_its_name_and_its_own_user(o
 
     def named() -> Counter[tuple[str, str]]:
         found = rows(Management(own_rabbitmq), "connections")
-        # The UI itself has none, or unnamed ones while somebody looks into a queue.
+        # The UI opens no connections, except unnamed ones while a user inspects a queue.
         return Counter(
             (each["client_properties"]["connection_name"], each["user"])
             for each in found

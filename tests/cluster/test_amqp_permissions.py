@@ -1,7 +1,7 @@
-"""What a node's broker user may not do: every attempt is made, by plain AMQP, and refused with the code that is expected.
+"""Tries each operation that a node's broker user is denied, over plain AMQP, and checks the error code.
 
-Per-node users cannot read each other's queue or publish in another's name. What they can do all the
-same is tried, too. The tables in ``docs/broker.md`` name the same attempts.
+A node's user cannot read another node's queue or publish in its name. Operations that are still allowed are tested too. The
+tables in ``docs/broker.md`` list the same operations.
 """
 
 import asyncio
@@ -100,7 +100,7 @@ ALLOWED: dict[str, Act] = {
     "reject what it sent to itself": lambda c: reject_own(c),
     "let its own inbox dead-letter in another's name": lambda c: dead_letter_as(c, routing_key(THREE, TWO, KIND)),
 }
-"""What might be thought to be refused, and is not; the page says what follows."""
+"""Operations that one might expect to be refused, but are allowed. ``docs/broker.md`` explains the consequences."""
 GUEST = "log in as guest"
 MANAGEMENT = "ask the management UI"
 
@@ -110,7 +110,7 @@ def connect(broker: Broker, user: str) -> pika.BlockingConnection:
 
 
 def refusal(broker: Broker, user: str, act: Act) -> tuple[int, str]:
-    """The code and the words with which the broker closes the channel; 0 when it lets ``user`` do this."""
+    """Returns the code and text with which the broker closes the channel, or code 0 if it lets ``user`` do this."""
     with closing(connect(broker, user)) as connection:
         channel = connection.channel()
         channel.confirm_delivery()
@@ -127,7 +127,7 @@ def reject_own(channel: Any) -> None:
 
 
 def reject_one(channel: Any) -> None:
-    """The next of node-1's inbox, to wherever that dead-letters."""
+    """Rejects the next message in node-1's inbox, which sends it to that queue's dead-letter exchange."""
     give_up_at = time.monotonic() + PATIENCE_S
     while (method := channel.basic_get(inbox(ONE))[0]) is None:
         assert time.monotonic() < give_up_at, "nothing came"
@@ -135,7 +135,7 @@ def reject_one(channel: Any) -> None:
 
 
 def dead_letter_as(channel: Any, key: str, arguments: Mapping[str, Any] | None = None) -> None:
-    """Node-1's inbox made again, so that what is rejected in it goes to all nodes' exchange by ``key``."""
+    """Recreates node-1's inbox so that rejected messages go to the shared exchange with routing key ``key``."""
     forging = {"x-dead-letter-exchange": EXCHANGE, "x-dead-letter-routing-key": key}
     channel.queue_delete(inbox(ONE))
     channel.queue_declare(inbox(ONE), durable=True, arguments={**(arguments or {}), **forging})
@@ -148,7 +148,7 @@ def told(broker: Broker, what: str, code: int, words: str) -> None:
 
 
 @pytest.mark.parametrize("what", REFUSED)
-def test_a_nodes_broker_user_may_not(broker: Broker, what: str) -> None:
+def test_broker_refuses_a_forbidden_operation_of_a_node_user(broker: Broker, what: str) -> None:
     code, words = refusal(broker, ONE, REFUSED[what])
     told(broker, what, code, words)
     assert code == ACCESS_REFUSED, words
@@ -164,7 +164,7 @@ def test_a_forged_user_id_is_refused(broker: Broker) -> None:
 
 
 @pytest.mark.parametrize("user", [ONE, OPERATOR])
-def test_what_was_refused_to_node_1_is_not_refused_to_everybody(broker: Broker, user: str) -> None:
+def test_same_operations_succeed_for_a_user_with_permission(broker: Broker, user: str) -> None:
     """The attempts fail for want of a permission, not because they are wrong."""
     allowed = (
         {
@@ -182,8 +182,8 @@ def test_what_was_refused_to_node_1_is_not_refused_to_everybody(broker: Broker, 
 
 
 @pytest.mark.parametrize("what", ALLOWED)
-def test_a_nodes_broker_user_may_also(broker: Broker, what: str) -> None:
-    """So that nobody believes otherwise."""
+def test_broker_allows_the_documented_exceptions_to_a_node_user(broker: Broker, what: str) -> None:
+    """Records that these operations are allowed, so that they are not assumed to be blocked."""
     try:
         assert refusal(broker, ONE, ALLOWED[what]) == (0, "")
     finally:
@@ -194,10 +194,8 @@ def test_a_nodes_broker_user_may_also(broker: Broker, what: str) -> None:
 
 
 @pytest.mark.parametrize("queue_type", ["classic", "quorum"])
-async def test_no_node_believes_a_routing_key_in_anothers_name_made_by_dead_lettering(
-    broker: Broker, queue_type: QueueType
-) -> None:
-    """RabbitMQ asks no topic permission of what a queue dead-letters. It keeps ``user_id``, and nobody can sign for another."""
+async def test_routing_key_forged_by_dead_lettering_does_not_impersonate_a_node(broker: Broker, queue_type: QueueType) -> None:
+    """RabbitMQ checks no topic permission on dead-lettering. But it keeps ``user_id``, and signatures cannot be forged."""
     key = routing_key(THREE, TWO, "claim")
     captured = codec(THREE).seal(TWO, TaggedMessage("1", claim("node-3"))).data
     signed_by_one = json.loads(codec(ONE).seal(TWO, TaggedMessage("1", claim("node-3"))).data)
@@ -226,10 +224,10 @@ async def test_no_node_believes_a_routing_key_in_anothers_name_made_by_dead_lett
     await asyncio.to_thread(broker.purge)
 
 
-def test_the_operator_may_look_at_the_shelves_and_do_nothing_else(broker: Broker) -> None:
+def test_operator_may_only_read_the_inspect_and_dead_letter_queues(broker: Broker) -> None:
     shelves = {"get from gitquorum.inspect", "get from gitquorum.dead-letters", "purge gitquorum.inspect"}
     for what, act in REFUSED.items():
-        expected = 0 if what in shelves else ACCESS_REFUSED  # who may read a queue may empty it
+        expected = 0 if what in shelves else ACCESS_REFUSED  # permission to read a queue includes purging it
         assert refusal(broker, OPERATOR, act)[0] == expected, what
 
 
@@ -271,7 +269,7 @@ for connection in held:
 
 @contextmanager
 def holding(url: str, connections: int) -> Iterator[None]:
-    """That many at once, by a process of its own."""
+    """Holds that many connections open at once, in a separate process."""
     command = [sys.executable, "-c", HOLD, url, str(connections)]
     with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as holder:
         assert holder.stdin is not None
@@ -285,8 +283,8 @@ def holding(url: str, connections: int) -> Iterator[None]:
 
 
 def in_the_end(attempt: Callable[[], str], wanted: str) -> str:
-    """What an attempt is told once RabbitMQ has counted: it counts what was opened and closed a moment later. ``wanted`` is a
-    part of it, or empty if nothing is refused."""
+    """Retries until the attempt's error contains ``wanted``, or until there is no error if that is empty. RabbitMQ updates its
+    counts of connections and channels with a delay."""
     give_up_at = time.monotonic() + PATIENCE_S
     while True:
         words = attempt()
@@ -295,7 +293,7 @@ def in_the_end(attempt: Callable[[], str], wanted: str) -> str:
         time.sleep(0.5)
 
 
-def test_there_is_no_guest_and_a_node_is_nobody_in_the_management_ui(broker: Broker) -> None:
+def test_guest_user_does_not_exist_and_node_users_cannot_use_the_management_ui(broker: Broker) -> None:
     if not (source := sources().users) or not source.mortal:
         pytest.skip("who else has an account on a broker that was given is not ours to say")
     words = refused_when_opening(f"amqp://guest:guest@{broker.host}:{broker.amqp_port}/{VHOST}")
@@ -324,7 +322,7 @@ async def test_a_node_connects_although_passive_declares_need_the_configure_perm
 
 
 def test_a_node_that_leaks_connections_or_channels_is_stopped_and_its_peers_are_not(broker: Broker) -> None:
-    """The ghost leaks: no other test has its user, whose connections and channels are counted for a moment after their end."""
+    """Uses the ghost's user, which no other test uses, because closed connections and channels are still counted briefly."""
     refused, leaks = f"({NOT_ALLOWED})", broker.url(GHOST)
     assert in_the_end(lambda: refused_when_opening(leaks, channels=NODE_CHANNELS_MAX), "") == ""
     words = in_the_end(lambda: refused_when_opening(leaks, channels=NODE_CHANNELS_MAX + 1), refused)
@@ -340,7 +338,7 @@ def test_a_node_that_leaks_connections_or_channels_is_stopped_and_its_peers_are_
         assert refused_when_opening(broker.url(TWO), channels=room) == ""
 
 
-def test_the_vhost_takes_some_queues_by_hand_and_then_no_more(broker: Broker) -> None:
+def test_vhost_accepts_a_few_extra_queues_up_to_its_limit(broker: Broker) -> None:
     limit = vhost_limits(MEMBERS).queues
     assert limit is not None
 
@@ -367,8 +365,8 @@ def test_the_live_broker_has_the_limits_that_the_topology_states(broker: Broker)
         assert limits[node] == {"max-connections": NODE_CONNECTIONS_MAX, "max-channels": NODE_CHANNELS_MAX}
 
 
-async def test_an_inspect_queue_that_a_node_deletes_is_no_loss_to_the_others(broker: Broker) -> None:
-    """The one thing of everybody's that a node may delete, since its length is a node's setting."""
+async def test_deleting_the_inspect_queue_does_not_affect_other_nodes(broker: Broker) -> None:
+    """It is the only shared resource that a node may delete, because its length is a node's setting."""
     async with amqp_cluster(broker) as cluster:
         two, three = await cluster.start(TWO), await cluster.start(THREE)
         assert await asyncio.to_thread(refusal, broker, ONE, lambda c: c.queue_delete(INSPECT_QUEUE)) == (0, "")
@@ -380,7 +378,7 @@ async def test_an_inspect_queue_that_a_node_deletes_is_no_loss_to_the_others(bro
         assert INSPECT_QUEUE in {queue["name"] for queue in await asyncio.to_thread(broker.api, f"queues/{VHOST}")}
 
 
-def test_the_manual_names_every_attempt() -> None:
+def test_broker_docs_list_every_tested_operation() -> None:
     page = PAGE.read_text()
     missing = [what for what in (*REFUSED, *ALLOWED, FORGED, GUEST, MANAGEMENT) if what not in page]
     assert not missing

@@ -1,6 +1,6 @@
-"""Quorum queues, on one live broker: every argument is legal there, and the transport keeps what it promises.
+"""Tests quorum queues on one live broker: it accepts every queue argument, and the transport keeps its guarantees.
 
-What they are for, outliving a broker of a RabbitMQ cluster, needs several brokers; see ``docs/broker.md``.
+Their purpose, surviving the loss of one broker in a RabbitMQ cluster, needs several brokers; see ``docs/broker.md``.
 """
 
 import asyncio
@@ -29,8 +29,8 @@ async def cluster(broker: Broker) -> AsyncIterator[AmqpCluster]:
         yield started
 
 
-async def test_the_broker_takes_every_argument_and_has_the_queues_that_were_declared(cluster: AmqpCluster) -> None:
-    """Made by the nodes themselves: a broker that did not know an argument would close their channel."""
+async def test_broker_accepts_every_queue_argument_and_creates_the_declared_queues(cluster: AmqpCluster) -> None:
+    """The nodes declare the queues themselves. A broker that did not know an argument would close their channel."""
     wanted = {queue["name"]: queue["arguments"] for queue in broker_definitions("quorum")["queues"]}
     for name in wanted:
         await asyncio.to_thread(cluster.broker.api, f"queues/{VHOST}/{name}", method="DELETE")
@@ -51,8 +51,8 @@ async def test_requests_are_answered_and_seen_and_a_missing_peer_is_unreachable_
         assert sorted(each["properties"]["type"] for each in found) == ["gitquorum.prepare.v1", "gitquorum.refused.v1"]
 
 
-async def test_looking_at_inspect_more_often_than_a_delivery_limit_loses_nothing(cluster: AmqpCluster) -> None:
-    """RabbitMQ 4 would drop a message after 20 looks by default."""
+async def test_reading_the_inspect_queue_beyond_the_delivery_limit_loses_nothing(cluster: AmqpCluster) -> None:
+    """By default, RabbitMQ 4 would drop a message after 20 deliveries."""
     one, _ = await cluster.start(ONE), await cluster.start(TWO)
     await one.ask(TWO, claim())
     for _ in range(DELIVERIES_MAX + 5):
@@ -66,7 +66,7 @@ async def test_inspect_keeps_the_last_messages_only(cluster: AmqpCluster) -> Non
     assert len(await seen(cluster.broker, INSPECT_QUEUE, lambda messages: len(messages) == 5)) == 5
 
 
-async def test_what_is_no_envelope_goes_to_the_dead_letters(cluster: AmqpCluster) -> None:
+async def test_malformed_message_is_dead_lettered(cluster: AmqpCluster) -> None:
     one, two = await cluster.start(ONE), await cluster.start(TWO)
     await asyncio.to_thread(publish, cluster.broker, ONE, routing_key(ONE, TWO, "prepare"), b"no envelope")
     await until(lambda: dead_lettered(two) == 1, two)
@@ -76,11 +76,11 @@ async def test_what_is_no_envelope_goes_to_the_dead_letters(cluster: AmqpCluster
     assert tagged["properties"]["headers"]["x-first-death-reason"] == "rejected"
 
 
-async def test_a_request_that_always_comes_back_is_dead_lettered_in_the_end(cluster: AmqpCluster) -> None:
-    """One that ends its node each time must not do so for ever."""
+async def test_repeatedly_requeued_request_is_eventually_dead_lettered(cluster: AmqpCluster) -> None:
+    """A request that crashes its node on every delivery must not do so forever."""
 
     def take(channel: Any, *, expected: bool) -> int | None:
-        """A delivery's tag; none if nothing comes in time: a quorum queue gives back what it agreed on."""
+        """Returns the next delivery's tag, or ``None`` on a timeout. A quorum queue requeues only after consensus."""
         give_up_at = time.monotonic() + (PATIENCE_S if expected else 5.0)
         while time.monotonic() < give_up_at:
             method, _, _ = channel.basic_get(inbox(TWO))
@@ -90,7 +90,7 @@ async def test_a_request_that_always_comes_back_is_dead_lettered_in_the_end(clus
         return None
 
     def come_back() -> int:
-        """Take it and put it back, as a node does that dies over it; how often that went."""
+        """Gets and requeues the message, like a node that crashes on it. Returns the number of deliveries."""
         with closing(pika.BlockingConnection(pika.URLParameters(cluster.broker.url(ADMIN)))) as connection:
             channel = connection.channel()
             channel.confirm_delivery()
@@ -104,7 +104,7 @@ async def test_a_request_that_always_comes_back_is_dead_lettered_in_the_end(clus
     assert await asyncio.to_thread(come_back) == DELIVERIES_MAX + 1, "the first delivery, and as many returns"
 
 
-async def test_a_queue_of_the_other_kind_is_told_by_name_and_not_touched(cluster: AmqpCluster) -> None:
+async def test_queue_of_the_wrong_type_is_reported_by_name_and_left_alone(cluster: AmqpCluster) -> None:
     cluster.queue_type = "classic"
     with pytest.raises(AssertionError, match="not within"):
         await cluster.start(ONE, timeout_s=1.0)

@@ -1,6 +1,6 @@
-"""A URL with several brokers: one that is dead is passed over, and the next is taken when the one in use dies.
+"""Tests a URL with several brokers: a dead one is skipped, and the next is used when the current one dies.
 
-Two brokers that know nothing of each other stand in for a RabbitMQ cluster: enough for what a node does, which is to connect.
+Two independent brokers stand in for a RabbitMQ cluster. That is enough, since a node only has to connect.
 """
 
 import asyncio
@@ -20,19 +20,19 @@ pytestmark = pytest.mark.cluster
 
 @pytest.fixture(autouse=True)
 def no_time_limit_ends(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A node that waits for one fails the test. A broker that is merely slow is not passed over."""
+    """Raises the timeouts, so that a node that waits for one fails the test, and a slow broker is not skipped."""
     for name in ("CONNECT_TIMEOUT_S", "HANDSHAKE_TIMEOUT_S"):
         monkeypatch.setattr(f"broker.connection.{name}", 4 * PATIENCE_S)
 
 
 def url_of(user: str, *brokers: Broker | int) -> str:
-    """Of the brokers in this order; a number is a port where none is."""
+    """Returns a URL that lists the brokers in order. A number stands for a port without a broker."""
     first = next(each for each in brokers if isinstance(each, Broker))
     dead = first.url(user).replace(f"{first.host}:{first.amqp_port}", "127.0.0.1:{}")
     return ",".join(each.url(user) if isinstance(each, Broker) else dead.format(each) for each in brokers)
 
 
-async def test_a_dead_first_broker_is_passed_over_at_once(broker: Broker) -> None:
+async def test_dead_first_broker_is_skipped_immediately(broker: Broker) -> None:
     (dead,) = free_ports(1)
     async with amqp_cluster(broker) as cluster:
         one, _ = [await cluster.start(node, url=url_of(node, dead, broker)) for node in (ONE, TWO)]
@@ -42,7 +42,7 @@ async def test_a_dead_first_broker_is_passed_over_at_once(broker: Broker) -> Non
 
 
 @pytest.mark.slow
-async def test_the_next_broker_is_taken_when_the_one_in_use_dies(broker: Broker, mortal_broker: Broker) -> None:
+async def test_next_broker_is_used_when_the_current_one_dies(broker: Broker, mortal_broker: Broker) -> None:
     async with amqp_cluster(broker) as cluster:
         one, two = [await cluster.start(node, url=url_of(node, mortal_broker, broker)) for node in (ONE, TWO)]
         assert isinstance(await one.ask(TWO, claim()), Refused)

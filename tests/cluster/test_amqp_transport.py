@@ -1,4 +1,4 @@
-"""What is RabbitMQ's own: permissions, dead letters, the inspect queue, and a broker that dies and comes back."""
+"""Tests behavior specific to RabbitMQ: permissions, dead letters, the inspect queue, and broker restarts."""
 
 import asyncio
 import json
@@ -35,8 +35,8 @@ async def cluster(broker: Broker) -> AsyncIterator[AmqpCluster]:
         yield started
 
 
-async def test_a_prepare_can_be_fetched_from_inspect_read_and_is_still_there(cluster: AmqpCluster) -> None:
-    """M6."""
+async def test_prepare_can_be_read_from_the_inspect_queue_repeatedly(cluster: AmqpCluster) -> None:
+    """The headers describe the message for inspection, and the reply names its request (M6)."""
     one, _ = await cluster.start(ONE), await cluster.start(TWO)
     await one.ask(TWO, prepare(pack_bytes=100))
     for _ in range(2):
@@ -65,8 +65,8 @@ def of(message: dict[str, Any]) -> tuple[list[dict[str, Any]], str]:
     return envelope["letters"], envelope["sender"]
 
 
-async def test_several_letters_in_one_envelope_can_be_read_by_people(cluster: AmqpCluster) -> None:
-    """M6: the headers count the kinds and name the repositories, and say which requests are answered."""
+async def test_envelope_with_several_messages_has_readable_headers(cluster: AmqpCluster) -> None:
+    """The headers count the message kinds, and list the repositories and the answered requests (M6)."""
     one, _ = await cluster.start(ONE), await cluster.start(TWO)
     others = [replace(claim(), repository=RepoId(f"alice/number-{number}")) for number in range(20)]
     await asyncio.gather(*one.post(TWO, prepare(), claim(), prepare(txn="tx-2"), *others))
@@ -104,7 +104,7 @@ def dead_lettered(peer: Correspondent) -> int:
     return counters(peer)["dead lettered"]
 
 
-async def test_what_is_no_envelope_goes_to_the_dead_letters_and_traffic_goes_on(cluster: AmqpCluster) -> None:
+async def test_malformed_message_is_dead_lettered_and_traffic_continues(cluster: AmqpCluster) -> None:
     one, two = await cluster.start(ONE), await cluster.start(TWO)
     key = routing_key(ONE, TWO, "prepare")
     await asyncio.to_thread(publish, cluster.broker, ONE, key, b"\xff not an envelope")
@@ -115,7 +115,7 @@ async def test_what_is_no_envelope_goes_to_the_dead_letters_and_traffic_goes_on(
     assert dead["properties"]["headers"]["x-first-death-reason"] == "rejected"
 
 
-async def test_a_true_message_carried_by_another_broker_user_is_not_taken(cluster: AmqpCluster) -> None:
+async def test_valid_message_published_by_another_broker_user_is_rejected(cluster: AmqpCluster) -> None:
     two = await cluster.start(TWO)
     sealed = codec(ONE).seal(TWO, TaggedMessage("1", claim()))
     await asyncio.to_thread(publish, cluster.broker, "node-3", "node-3.node%2E2.claim", sealed.data)
@@ -123,8 +123,8 @@ async def test_a_true_message_carried_by_another_broker_user_is_not_taken(cluste
     assert not two.deliveries
 
 
-async def test_mail_from_an_older_life_is_no_dead_letter(cluster: AmqpCluster) -> None:
-    """R4: an honest node sends it, and restarts before it arrives."""
+async def test_message_from_an_older_epoch_is_not_dead_lettered(cluster: AmqpCluster) -> None:
+    """A correct node may send a message and restart before it arrives (R4)."""
     before, now = (codec(ONE, epoch=JournalEpoch(1, "journal", boot, f"start-{boot}", 5, 5)) for boot in (1, 2))
     one, two = await cluster.start(ONE, its_codec=now), await cluster.start(TWO)
     assert isinstance(await one.ask(TWO, claim()), Refused)
@@ -134,7 +134,7 @@ async def test_mail_from_an_older_life_is_no_dead_letter(cluster: AmqpCluster) -
     assert (len(two.requests), dead_lettered(two)) == (1, 0)
 
 
-async def test_connections_bear_readable_names_and_are_two_per_node(cluster: AmqpCluster) -> None:
+async def test_each_node_has_two_connections_with_readable_names(cluster: AmqpCluster) -> None:
     await cluster.start(ONE)
 
     def names() -> set[str]:
@@ -157,8 +157,8 @@ async def test_a_deleted_queue_is_declared_again(cluster: AmqpCluster) -> None:
     assert isinstance(await one.ask(TWO, claim()), Refused)
 
 
-async def test_nodes_that_share_a_user_declare_by_themselves_exactly_what_definitions_say(cluster: AmqpCluster) -> None:
-    """On a broker that only a URL is known of, nobody loads definitions."""
+async def test_nodes_sharing_a_user_declare_the_same_topology_as_the_definitions(cluster: AmqpCluster) -> None:
+    """Definitions are not loaded into a broker that is given only by its URL."""
 
     def shape() -> tuple[dict[str, Any], set[tuple[str, str, str]], dict[str, str]]:
         queues = {q["name"]: q["arguments"] for q in cluster.broker.api(f"queues/{VHOST}")}
@@ -183,7 +183,7 @@ async def test_nodes_that_share_a_user_declare_by_themselves_exactly_what_defini
     assert isinstance(await one.ask(TWO, claim()), Refused)
 
 
-async def test_nodes_do_without_the_dead_letters_where_they_may_not_make_them(cluster: AmqpCluster) -> None:
+async def test_nodes_work_without_a_dead_letter_queue_that_they_may_not_create(cluster: AmqpCluster) -> None:
     await asyncio.to_thread(cluster.broker.api, f"queues/{VHOST}/{DEAD_QUEUE}", method="DELETE")
     one, two = await cluster.start(ONE), await cluster.start(TWO)
     await asyncio.to_thread(publish, cluster.broker, ONE, routing_key(ONE, TWO, "prepare"), b"no envelope")
@@ -192,7 +192,7 @@ async def test_nodes_do_without_the_dead_letters_where_they_may_not_make_them(cl
     await asyncio.to_thread(cluster.broker.purge)  # the next test may need the queue, and start no cluster
 
 
-async def test_another_inspect_length_makes_the_queue_again_and_zero_removes_it(cluster: AmqpCluster) -> None:
+async def test_changing_inspect_length_recreates_the_queue_and_zero_removes_it(cluster: AmqpCluster) -> None:
     def lengths() -> list[int]:
         queues = cluster.broker.api(f"queues/{VHOST}")
         return [q["arguments"]["x-max-length"] for q in queues if q["name"] == INSPECT_QUEUE]
@@ -216,7 +216,7 @@ async def test_inspect_keeps_the_last_messages_only(cluster: AmqpCluster) -> Non
     await cluster.start(NodeId("node-3"))
 
 
-async def test_all_deliveries_are_acknowledged_and_what_is_refused_keeps_none_of_them(cluster: AmqpCluster) -> None:
+async def test_all_valid_deliveries_are_acknowledged_despite_rejected_ones_between_them(cluster: AmqpCluster) -> None:
     """One acknowledgement covers several deliveries; a bad one between them is rejected by itself."""
     two = await cluster.start(TWO)
     good = [codec(ONE).seal(TWO, tagged).data for tagged in tag_all(*(claim(round_=number) for number in range(1, 601)))]
@@ -238,7 +238,7 @@ async def test_all_deliveries_are_acknowledged_and_what_is_refused_keeps_none_of
 LOOK = {"count": 10, "ackmode": "ack_requeue_true", "encoding": "auto"}
 
 
-async def test_a_lost_connection_is_made_again_and_mail_goes_on(cluster: AmqpCluster) -> None:
+async def test_lost_connection_is_reopened_and_messages_flow_again(cluster: AmqpCluster) -> None:
     one, two = await cluster.start(ONE), await cluster.start(TWO)
     for link in (consumer(two), publisher(two), consumer(one), publisher(one)):
         before = link.reconnects
@@ -257,7 +257,7 @@ def publisher(peer: Correspondent) -> Link:
     return peer.transport._publisher.link
 
 
-async def test_an_exception_in_a_callback_does_not_cost_the_connection(
+async def test_exception_in_a_callback_does_not_close_the_connection(
     cluster: AmqpCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     one, two = await cluster.start(ONE), await cluster.start(TWO)
@@ -285,12 +285,12 @@ async def test_a_blocked_publisher_fails_fast_and_says_why(cluster: AmqpCluster)
     assert isinstance(await one.ask(TWO, claim()), Refused)
 
 
-async def test_a_broker_that_does_not_read_is_given_no_more(cluster: AmqpCluster, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_publisher_stops_when_the_broker_does_not_read(cluster: AmqpCluster, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("broker.publisher.UNSENT_BYTES_MAX", 1024 * 1024)
     one, _ = await cluster.start(ONE), await cluster.start(TWO)
     replies = []
     with pytest.raises(PeerUnreachable, match="the broker reads too slowly"):  # noqa: PT012
-        while len(replies) < 100:  # the loop, which writes, has no turn meanwhile
+        while len(replies) < 100:  # without an await, the event loop cannot write anything
             replies += one.post(TWO, prepare(pack_bytes=500_000))
     assert len(replies) >= 2
     async with asyncio.timeout(PATIENCE_S):
@@ -298,7 +298,7 @@ async def test_a_broker_that_does_not_read_is_given_no_more(cluster: AmqpCluster
     assert isinstance(await one.ask(TWO, claim()), Refused)
 
 
-async def test_a_broker_that_is_not_there_is_told_in_one_line_without_the_password() -> None:
+async def test_unreachable_broker_is_reported_without_the_password() -> None:
     url = f"amqp://node-1:{'geheim'}@127.0.0.1:1/gitquorum"
     transport = AmqpTransport(codec(ONE), url=url, members=[ONE, TWO], inspect_length=10)
     one = Correspondent(ONE, transport, yes)
@@ -312,7 +312,7 @@ async def test_a_broker_that_is_not_there_is_told_in_one_line_without_the_passwo
     await transport.stop()
 
 
-async def test_a_wrong_password_is_told(broker: Broker) -> None:
+async def test_wrong_broker_password_is_reported(broker: Broker) -> None:
     url = broker.url(ONE).replace("password%20of", "wrong")
     transport = AmqpTransport(codec(ONE), url=url, members=[ONE, TWO], inspect_length=10)
     await transport.start(Correspondent(ONE, transport, yes))
@@ -321,7 +321,7 @@ async def test_a_wrong_password_is_told(broker: Broker) -> None:
 
 
 @pytest.mark.slow
-async def test_a_killed_broker_fails_mail_fast_and_traffic_is_back_soon_after_it(mortal_broker: Broker) -> None:
+async def test_sends_fail_fast_while_the_broker_is_dead_and_resume_after_its_restart(mortal_broker: Broker) -> None:
     async with amqp_cluster(mortal_broker) as cluster:
         one, _ = await cluster.start(ONE), await cluster.start(TWO)
         await one.ask(TWO, prepare())
@@ -334,7 +334,7 @@ async def test_a_killed_broker_fails_mail_fast_and_traffic_is_back_soon_after_it
         assert isinstance(await one.ask(TWO, prepare()), Refused)
 
 
-async def test_the_operator_sees_the_management_ui_and_nothing_of_the_inboxes(broker: Broker) -> None:
+async def test_operator_can_use_the_management_ui_but_not_read_inboxes(broker: Broker) -> None:
     assert PASSWORDS[OPERATOR]
     overview = await asyncio.to_thread(broker.api, "overview", user=OPERATOR)
     assert overview["rabbitmq_version"]

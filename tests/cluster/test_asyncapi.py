@@ -1,6 +1,6 @@
-"""Real messages, taken from gitquorum.inspect, are what docs/asyncapi.json says: payload, headers and properties.
+"""Real messages from gitquorum.inspect match docs/asyncapi.json in payload, headers and properties.
 
-From queues of both kinds: a quorum queue adds headers of its own to what was looked at before.
+Both queue types are tested, because a quorum queue adds its own headers to a redelivered message.
 """
 
 import asyncio
@@ -30,7 +30,7 @@ SAMPLES: dict[Any, Any] = {BY_MESSAGE[type(message)]: message for message in EVE
 
 
 def checked(messages: list[dict[str, Any]]) -> Counter[str]:
-    """How many messages there were by the last word of their keys, all of them as described."""
+    """Validates the messages against the document, and counts them by the last word of their routing keys."""
     page, found = document(), Counter[str]()
     for each in messages:
         properties, word = each["properties"], each["routing_key"].split(".")[-1]
@@ -55,7 +55,7 @@ async def cluster(request: pytest.FixtureRequest, broker: Broker) -> AsyncIterat
         yield started
 
 
-async def test_a_message_of_every_kind_through_a_real_broker_is_as_described(cluster: AmqpCluster) -> None:
+async def test_every_message_kind_matches_the_document_through_a_real_broker(cluster: AmqpCluster) -> None:
     answers = cycle(SAMPLES[kind] for kind in TRANSPORT_REPLIES)
     one = await cluster.start(ONE)
     await cluster.start(TWO, lambda sender, message: None if isinstance(message, Commit) else next(answers))
@@ -72,7 +72,7 @@ async def test_a_message_of_every_kind_through_a_real_broker_is_as_described(clu
     assert ("x-delivery-count" in added) == (cluster.queue_type == "quorum")
 
 
-async def test_a_dead_letter_that_was_a_message_keeps_its_headers_beside_rabbitmqs(cluster: AmqpCluster) -> None:
+async def test_dead_lettered_message_keeps_its_headers_alongside_those_of_rabbitmq(cluster: AmqpCluster) -> None:
     one, _ = await cluster.start(ONE, its_codec=codec(ONE, "another cluster")), await cluster.start(TWO)
     one.post(TWO, claim())
     (tagged,) = await seen(cluster.broker, DEAD_QUEUE, bool)
@@ -83,14 +83,14 @@ async def test_a_dead_letter_that_was_a_message_keeps_its_headers_beside_rabbitm
         validator(word, "payload").validate(json.loads(tagged["payload"]))
 
 
-def test_what_a_living_cluster_says_is_as_described(own_rabbitmq: Cluster, work: Work) -> None:
-    """Three nodes take pushes in turn, two of them are away for one: all but a refusal happens, whatever the timing."""
+def test_messages_of_a_running_cluster_match_the_document(own_rabbitmq: Cluster, work: Work) -> None:
+    """Three nodes take turns, and two are paused for one push. This causes the checked message kinds, whatever the timing."""
     name = own_rabbitmq.create(label="asyncapi")
     for node in (1, 2, 3, 1):
         work.commit()
         work.git("push", own_rabbitmq.url(node, name), "HEAD:main")
     work.commit()
-    work.hook("pre-push", own_rabbitmq.will_be_paused(2, 3))  # once node 1 misses them, it sends nothing that it could abort
+    work.hook("pre-push", own_rabbitmq.will_be_paused(2, 3))  # pause late: once it suspects them, node 1 sends nothing to abort
     work.git("push", own_rabbitmq.url(1, name), "HEAD:main", ok=False)
     own_rabbitmq.resume(2)
     own_rabbitmq.resume(3)

@@ -165,7 +165,7 @@ def test_a_clone_with_an_older_bundle_has_every_push(site, tmp_path):
     assert site.listed("moving") == file
 
 
-def test_a_private_bundle_needs_rights_and_enters_no_cache(site, tmp_path):
+def test_private_bundle_requires_access_and_is_not_cached(site, tmp_path):
     work = site.create("closed", public=False)
     file = site.bundle("closed", "ada")
     assert site.get("closed", file, "ada").headers["cache-control"] == "private, no-store"

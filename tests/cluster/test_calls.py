@@ -8,12 +8,12 @@ from tests.cluster.sources import sources
 pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 
 IDLE = 960
-"""A second, with access rights. About 250 of them probe the broker."""
+"""The expected calls per second, with access control on. About 250 of them probe the broker."""
 GROWTH_MAX = 1.10
 """Runs on a busy machine differ by 4 %."""
 
 
-def test_an_idle_node_makes_no_more_calls_than_it_did() -> None:
+def test_idle_node_stays_within_its_call_budget() -> None:
     source = sources().own
     if source is None:
         pytest.skip(sources().missing())

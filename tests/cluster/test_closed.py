@@ -1,4 +1,4 @@
-"""A closed cluster, as ``gitquorum up`` makes it: all commands work for whoever runs it, and none for a stranger."""
+"""Tests a closed cluster, as ``gitquorum up`` creates it: all commands work for its operator, and none anonymously."""
 
 import re
 from collections.abc import Iterator
@@ -26,7 +26,7 @@ def closed(tmp_path: Path) -> Iterator[Cluster]:
 
 
 @pytest.mark.slow
-def test_every_command_works_for_an_operator_and_none_for_a_stranger(closed: Cluster) -> None:
+def test_every_command_works_for_an_operator_and_none_anonymously(closed: Cluster) -> None:
     closed.cli("selfcheck")
     assert closed.status()["ready"]
     for command in ("doctor", "verify", "dataloss", "repo list", "user list", "repair gitquorum/selfcheck --node 2"):
@@ -47,7 +47,7 @@ def test_every_command_works_for_an_operator_and_none_for_a_stranger(closed: Clu
 
 @pytest.mark.slow
 def test_the_folder_of_one_node_is_enough_to_act_as_operator(closed: Cluster) -> None:
-    """As in a container, where it is all that there is."""
+    """This is the situation in a container, which has only its own node's folder."""
     one = ("-C", str(closed.home / "node-2"))
     assert "Username: bob" in closed.cli(*one, "user", "add", "bob", "--admin").out
     assert closed.cli(*one, "status", "--json").json()["ready"]
@@ -57,7 +57,7 @@ def test_the_folder_of_one_node_is_enough_to_act_as_operator(closed: Cluster) ->
 
 
 @pytest.mark.slow
-def test_git_forgets_a_wrong_password_and_keeps_a_right_one_that_nobody_can_check(closed: Cluster) -> None:
+def test_git_forgets_a_wrong_password_but_keeps_one_that_the_node_cannot_verify(closed: Cluster) -> None:
     store, url = closed.folder / "passwords", closed.url(1, "ada/web")
     helper = ("-c", "credential.helper=", "-c", f"credential.helper=store --file={store}")
     closed.cli("repo", "create", "ada/web")
@@ -89,8 +89,8 @@ def test_git_forgets_a_wrong_password_and_keeps_a_right_one_that_nobody_can_chec
 
 
 @pytest.mark.slow
-def test_an_operator_saves_what_a_lonely_node_has(closed: Cluster) -> None:
-    """Longer than that node may decide by the rights that it knows. Git alone could not: it shows no password unasked."""
+def test_operator_can_mirror_a_repository_from_an_isolated_node(closed: Cluster) -> None:
+    """This works even after the node's access rights have expired. Plain git fails, as it sends a password only after a 401."""
     closed.cli("repo", "create", "ada/web")
     work, copy = Work.init(closed.folder / "work"), closed.folder / "web.git"
     work.commit("first")

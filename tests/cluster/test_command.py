@@ -31,7 +31,7 @@ with socket.create_server(("127.0.0.1", int(sys.argv[1]))):
 
 
 def told(ran: Ran, code: Exit) -> str:
-    """The one line that ends a command which did not do what was asked; no traceback, nothing on stdout."""
+    """Returns the error line of a failed command, after checking that there is no traceback and nothing on stdout."""
     assert ran.code == code, ran.said
     assert ran.out == ""
     assert "Traceback" not in ran.err
@@ -108,8 +108,8 @@ def test_up_down_up_and_purge(own: Cluster, work: Work) -> None:
     assert own.cli("down", "--purge").code == 0, "nothing to do is no error"
 
 
-def test_up_names_who_holds_its_port_and_leaves_nothing_half_done(direct: Cluster, own: Cluster) -> None:
-    """The session's cluster is in the way."""
+def test_up_names_the_process_that_holds_its_port_and_leaves_nothing_behind(direct: Cluster, own: Cluster) -> None:
+    """The shared cluster occupies the ports."""
     own.folder.mkdir()
     line = told(_cli(own, "up", "--base-port", str(direct.base_port - 1), "--broker", "direct"), Exit.FAILED)
     assert f"{direct.base_port}" in line
@@ -120,7 +120,7 @@ def test_up_names_who_holds_its_port_and_leaves_nothing_half_done(direct: Cluste
 
 
 @pytest.mark.slow
-def test_the_port_of_a_killed_node_taken_by_a_stranger_is_named_by_start_and_doctor(direct: Cluster) -> None:
+def test_start_and_doctor_name_the_process_that_took_the_port_of_a_killed_node(direct: Cluster) -> None:
     direct.kill(3)
     port = str(direct.base_port + 2)
     stranger = psutil.Popen([sys.executable, "-c", STRANGER, port], stdout=subprocess.PIPE)
@@ -174,7 +174,7 @@ def test_kill_and_start_are_seen_by_status_and_doctor(rabbitmq: Cluster, work: W
     rabbitmq.agree(name)
 
 
-def test_status_tells_people_and_programs_the_same(own_rabbitmq: Cluster) -> None:
+def test_status_text_and_json_agree(own_rabbitmq: Cluster) -> None:
     state, text = own_rabbitmq.status(), own_rabbitmq.cli("status").out
     for node in state["nodes"]:
         assert re.search(rf"{node['id']} +{node['url']} +{node['pid']} +ready", text)
@@ -187,7 +187,7 @@ def test_status_tells_people_and_programs_the_same(own_rabbitmq: Cluster) -> Non
 
 
 def test_a_second_serve_on_a_running_nodes_data_is_refused_with_one_clear_line(direct: Cluster) -> None:
-    """On a port of its own, so that it is the data directory's lock that refuses."""
+    """It uses another port, so that the refusal comes from the data directory's lock."""
     name = direct.create(label="command")
     environment = {**os.environ, "GITQUORUM_PORT": str(free_port_range(1))}
     command = [sys.executable, "-P", "-m", "node", "serve", "--config", str(direct.home / "node-2" / "node.toml")]
@@ -253,7 +253,7 @@ def told_last(ran: Ran, code: Exit) -> str:
         (("up", "--broker", "http://x"), Exit.USAGE, "broker"),
     ],
 )
-def test_what_cannot_be_done_is_said_in_one_line_with_its_exit_code(
+def test_errors_are_reported_in_one_line_with_the_right_exit_code(
     direct: Cluster, arguments: tuple[str, ...], code: Exit, words: str
 ) -> None:
     assert re.search(words, told(_cli(direct, *arguments), code))
@@ -261,15 +261,15 @@ def test_what_cannot_be_done_is_said_in_one_line_with_its_exit_code(
 
 @pytest.mark.slow
 @pytest.mark.alone
-def test_exit_codes_tell_aborted_from_unknown(direct: Cluster, work: Work, capsys: pytest.CaptureFixture[str]) -> None:
-    """5: sent, and not known; ``tx show`` tells, once the others are back. 4: certainly not done.
+def test_exit_codes_distinguish_aborted_from_unknown(direct: Cluster, work: Work, capsys: pytest.CaptureFixture[str]) -> None:
+    """Exit code 5 means sent with an unknown outcome, which ``tx show`` reports later. 4 means certainly not done.
 
-    Node 1 owns the ballot of a name that it wrote before (C2): it sends its prepare at once, and hears nothing.
+    Node 1 owns the ballot of a repository that it wrote before (C2), so it sends its prepare at once, and gets no reply.
     """
     name = f"command/doubt-{time.monotonic_ns()}"
 
     def edit_here() -> Ran:
-        """In this process: a new one may take longer to start than node 1 takes to miss its peers, and then nothing is sent."""
+        """Runs in this process. By the time a new one has started, node 1 may suspect its peers and send nothing."""
         capsys.readouterr()
         with timed() as seconds:
             code = main(["-C", str(direct.home), "repo", "edit", name, "--default-branch", "main", "--node", "1"])
@@ -315,7 +315,7 @@ def test_the_installed_script_is_the_same_command(direct: Cluster) -> None:
 
 
 def _cli(cluster: Cluster, *arguments: str) -> Ran:
-    """The command, whatever it returns."""
+    """Runs the command without checking its exit code."""
     cluster.folder.mkdir(parents=True, exist_ok=True)
     return cluster.cli(*arguments, ok=False)
 
@@ -327,7 +327,7 @@ def _resume(cluster: Cluster) -> None:
 
 
 def _settled(cluster: Cluster, txn: str) -> dict[str, Any]:
-    """What ``tx show`` says once it is certain; empty before."""
+    """Returns the output of ``tx show`` if the outcome is decided, or an empty dict."""
     ran = _cli(cluster, "tx", "show", txn, "--node", "1", "--json")
     shown: dict[str, Any] = ran.json() if ran.code == 0 else {}
     return shown if shown.get("outcome") in ("committed", "aborted") else {}

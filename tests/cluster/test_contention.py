@@ -1,6 +1,6 @@
 """Two clones push different commits to the same branch through two nodes in the same moment.
 
-Exactly one wins every round, the other hears git's own words, and nobody waits longer than the deadline. The number of rounds
+Exactly one wins every round, the other gets git's usual error, and nobody waits longer than the deadline. The number of rounds
 is ``GITQUORUM_TEST_ROUNDS``; figures are printed with ``-s``.
 """
 
@@ -23,17 +23,17 @@ pytestmark = pytest.mark.cluster
 ROUNDS = int(os.environ.get("GITQUORUM_TEST_ROUNDS", "20"))
 
 GIT_S = 1.0
-"""What git itself, twice at once on a small machine, may add to a wait."""
+"""The time that two concurrent git processes may add to a wait on a small machine."""
 
 STALE = re.compile(r"fetch first|stale info|non-fast-forward|remote rejected.*(fetch first|stale|changed|moved)")
 
 
 @dataclass
 class Tally:
-    """What the rounds brought."""
+    """The results of all rounds."""
 
     waits: list[float] = field(default_factory=list)
-    """Of every push, in seconds."""
+    """The duration of every push, in seconds."""
     wins: list[int] = field(default_factory=list)
     """The node through which each round was won."""
     words: dict[str, int] = field(default_factory=dict)
@@ -83,7 +83,7 @@ def test_of_two_pushes_to_one_branch_exactly_one_wins_every_round(cluster: Clust
 
 
 def begin_round(clone: Work, number: int) -> str:
-    """On top of what the last round left, a commit that the other does not have."""
+    """Creates a commit that the other clone does not have, on top of the last round's result."""
     clone.git("fetch", "--quiet", "origin")
     clone.git("reset", "--quiet", "--hard", "origin/main")
     return clone.commit(f"round {number} by {clone.path.name}")
@@ -92,7 +92,7 @@ def begin_round(clone: Work, number: int) -> str:
 @pytest.mark.slow
 @pytest.mark.alone
 def test_pushes_to_different_branches_through_all_nodes_all_win(cluster: Cluster, tmp_path: Path) -> None:
-    """They meet in one register, and must not refuse each other: nobody's old value was touched."""
+    """The pushes share one register, but must not conflict, since none changes another's ref."""
     name = cluster.create()
     works = [Work.init(tmp_path / f"work-{number}") for number in range(6)]
     for work in works:
@@ -133,7 +133,7 @@ def test_creations_of_one_name_through_all_nodes_have_one_winner(cluster: Cluste
         assert cluster.agree(name) == 1
 
 
-def test_readers_under_a_stream_of_pushes_never_go_back_in_time(cluster: Cluster, work: Work) -> None:
+def test_reads_are_monotonic_across_nodes_during_pushes(cluster: Cluster, work: Work) -> None:
     """Each read on any node sees at least what the read before it saw, on whatever node that was."""
     name = cluster.create()
     order = [work.commit(f"commit {number}") for number in range(15)]
@@ -150,7 +150,7 @@ def test_readers_under_a_stream_of_pushes_never_go_back_in_time(cluster: Cluster
             for node in (2, 3, 1):
                 answer = cluster.get(node, f"/repos/{name}/refs")
                 if answer.status == 503 and answer.body["type"] == "/problems/read-unavailable":
-                    refused += 1  # the node, or both of its peers, stood still for a second
+                    refused += 1  # the node, or both of its peers, stalled for a second
                     assert refused <= 3, answer
                     cluster.wait_ready()
                     continue
@@ -163,7 +163,7 @@ def test_readers_under_a_stream_of_pushes_never_go_back_in_time(cluster: Cluster
 
 
 @pytest.mark.slow
-def test_a_killed_client_leaves_its_push_whole_or_absent(cluster: Cluster, work: Work) -> None:
+def test_push_of_a_killed_client_is_applied_fully_or_not_at_all(cluster: Cluster, work: Work) -> None:
     name = cluster.create()
     first = work.commit()
     work.git("push", cluster.url(1, name), "HEAD:main")

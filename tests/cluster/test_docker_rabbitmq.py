@@ -1,4 +1,4 @@
-"""The command's own container, on a real Docker engine: on loopback only, back on its ports after a kill, gone at the end."""
+"""Tests the broker container on a real Docker engine: it binds to loopback, keeps its ports after a kill, and is removed."""
 
 import subprocess
 from collections.abc import Iterator

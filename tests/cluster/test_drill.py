@@ -1,4 +1,4 @@
-"""``gitquorum drill`` on a real cluster, as an operator types it: what it says, what it undoes, what it leaves alone."""
+"""Tests ``gitquorum drill`` on a real cluster: what it reports, what it undoes, and what it leaves alone."""
 
 import json
 import signal
@@ -24,13 +24,13 @@ def staging(tmp_path: Path) -> Iterator[Cluster]:
     cluster.base_port = free_port_range(len(NODES))
     ports = ("--base-port", str(cluster.base_port))
     cluster.cli("up", *ports, "--broker", "direct", timeout_s=UP_TIMEOUT_S, env={"GITQUORUM_DRILLS": "true"})
-    cluster.wait_ready()  # a drill refuses a cluster that is not well
+    cluster.wait_ready()  # a drill refuses an unhealthy cluster
     yield cluster
     cluster.close()
 
 
 @pytest.mark.slow
-def test_a_drill_proves_what_was_acknowledged_and_leaves_everything_as_it_was(staging: Cluster, work: Work) -> None:
+def test_drill_verifies_acknowledged_pushes_and_leaves_the_cluster_unchanged(staging: Cluster, work: Work) -> None:
     name = staging.create()
     work.commit()
     work.git("push", staging.url(1, name), "HEAD:main")
@@ -57,7 +57,7 @@ def test_a_drill_proves_what_was_acknowledged_and_leaves_everything_as_it_was(st
     for node in NODES:
         environ = psutil.Process(staging.pid(node)).environ()
         assert environ["GITQUORUM_DRILLS"] == "true", "a killed node is started as it was"
-    # What passes depends on the machine's speed; that the verdict fits what was seen does not.
+    # Which rounds pass depends on the machine's speed, but the verdict must always match them.
     assert (ran.code == Exit.OK) == seen["ok"] == all(each["ok"] for each in seen["rounds"])
     staging.wait_ready()
     assert [each["repo_id"] for each in staging.cli("repo", "list", "--json").json()] == [name]
@@ -85,7 +85,7 @@ def test_a_drill_that_is_interrupted_undoes_its_fault(staging: Cluster) -> None:
     assert staging.cli("repo", "list", "--json").json() == []
 
 
-def test_a_drill_spares_a_cluster_that_allows_none_and_one_that_is_not_well(direct: Cluster) -> None:
+def test_drill_refuses_a_cluster_that_forbids_drills_or_is_unhealthy(direct: Cluster) -> None:
     refused = direct.cli("drill", "--yes", "--only", "partition", ok=False)
     assert refused.code == Exit.USAGE, refused.said
     assert "drills = true" in refused.err

@@ -39,11 +39,11 @@ GIT_S = 1.0
 """What git itself and a busy machine may add to a wait."""
 
 OLD_SINS = [word for sin in IGNORED for word in ("-c", f"fsck.{sin}=ignore")]
-"""What old histories may carry (docs/git.md); other tests' repositories do."""
+"""Options that ignore the fsck errors allowed in old histories (docs/git.md). Other tests' repositories have them."""
 
 
 def clear(ran: Ran) -> str:
-    """The line with which a refused push was explained: one, in words, with a reason."""
+    """Returns the line that explains a refused push, after checking that there is one and no traceback."""
     assert ran.code != 0, ran.said
     assert "Traceback" not in ran.said
     lines = [line for line in ran.err.splitlines() if "remote rejected" in line or line.startswith("remote: ")]
@@ -84,7 +84,7 @@ def where(cluster: Cluster, name: str, oid: str) -> set[int]:
 
 @pytest.mark.slow
 @pytest.mark.alone
-def test_two_of_three_go_on_one_alone_refuses_and_both_come_back_by_themselves(cluster: Cluster, work: Work) -> None:
+def test_two_nodes_accept_pushes_one_refuses_and_restarted_nodes_catch_up(cluster: Cluster, work: Work) -> None:
     name = cluster.create()
     url = cluster.url(1, name)
     work.commit()
@@ -128,8 +128,8 @@ def test_two_of_three_go_on_one_alone_refuses_and_both_come_back_by_themselves(c
     assert re.search("committed on|Everything up-to-date", work.git("push", url, "HEAD:main").err)
 
 
-def test_peers_that_fall_silent_cost_one_deadline_and_no_more(cluster: Cluster, work: Work) -> None:
-    """Frozen before git reads the refs: that look must not be paid for on top of the deadline."""
+def test_push_with_unresponsive_peers_fails_after_one_deadline(cluster: Cluster, work: Work) -> None:
+    """The peers are paused before git reads the refs. That read must not add its own wait to the deadline."""
     name = cluster.create()
     url = cluster.url(1, name)
     work.commit()
@@ -147,9 +147,9 @@ def test_peers_that_fall_silent_cost_one_deadline_and_no_more(cluster: Cluster, 
     cluster.agree(name)
 
 
-def test_a_push_through_a_node_that_wakes_up_behind_is_taken(cluster: Cluster, work: Work) -> None:
-    """A load balancer showed the client the refs of node 1; its push waits at node 2, which is frozen meanwhile and lacks the
-    commit that the push builds on when it looks at it."""
+def test_push_through_a_resumed_lagging_node_is_accepted(cluster: Cluster, work: Work) -> None:
+    """A load balancer showed the client the refs of node 1, and sends its push to node 2, which is paused. When node 2 resumes
+    and checks the push, it lacks the commit that the push builds on."""
     name = cluster.create()
     work.commit("on all nodes")
     work.git("push", cluster.url(1, name), "HEAD:main")
@@ -204,7 +204,7 @@ def test_a_push_that_loses_its_quorum_on_the_way_is_answered_in_time_and_settled
 
 
 def settled(cluster: Cluster, txn: str, node: int) -> dict[str, object]:
-    """What ``tx show`` says, once it is certain. Until then the replicas may agree on the version before."""
+    """Waits until ``tx show`` reports a decided outcome. Until then the replicas may agree on the previous version."""
 
     def certain() -> dict[str, object] | None:
         shown = cluster.tx_show(txn, node)
@@ -217,9 +217,7 @@ def settled(cluster: Cluster, txn: str, node: int) -> dict[str, object]:
     ("cluster", "fate"), [("rabbitmq", "goes on"), ("direct", "goes on"), ("rabbitmq", "restarts")], indirect=["cluster"]
 )
 @pytest.mark.slow
-def test_a_push_that_nobody_answers_is_unknown_then_settled_and_tx_show_tells_how(
-    cluster: Cluster, work: Work, fate: str
-) -> None:
+def test_unanswered_push_is_unknown_until_settled_and_tx_show_reports_how(cluster: Cluster, work: Work, fate: str) -> None:
     """Both peers are frozen when the prepare is sent; then they thaw, or die and start again."""
     name = cluster.create()
     url = cluster.url(1, name)
@@ -275,10 +273,8 @@ def test_a_push_that_nobody_answers_is_unknown_then_settled_and_tx_show_tells_ho
     [("rabbitmq", "before-decision"), ("direct", "before-decision"), ("rabbitmq", "before-commit-sent")],
     indirect=["cluster"],
 )
-def test_a_coordinator_that_dies_between_votes_and_commit_is_finished_by_another(
-    cluster: Cluster, work: Work, fault: str
-) -> None:
-    """A quorum holds the change, so whoever settles must finish it (C3): it is never aborted."""
+def test_peers_commit_a_change_whose_coordinator_died_after_the_votes(cluster: Cluster, work: Work, fault: str) -> None:
+    """A quorum has accepted the change, so the node that settles it must commit it, never abort it (C3)."""
     name = cluster.create()
     first = work.commit()
     work.git("push", cluster.url(2, name), "HEAD:main")
@@ -291,7 +287,7 @@ def test_a_coordinator_that_dies_between_votes_and_commit_is_finished_by_another
     assert cluster.fired(1, fault) == 1, "the fault did not fire"
     wait(lambda: all(len(cluster.history(node, name)) == 3 for node in (2, 3)), PATIENCE_S, "the others settle")
     learned = [datetime.fromisoformat(cluster.history(node, name)[2]["committed_at"]) for node in (2, 3)]
-    settled_s = max(learned).timestamp() - died_at  # by the nodes' records: this process may look late
+    settled_s = max(learned).timestamp() - died_at  # use the nodes' timestamps, since this process may poll late
     print(f"\n{cluster.broker}, {fault}: settled {settled_s:.2f} s after the coordinator's death")  # noqa: T201
     assert settled_s < 2 * DEADLINE_S
     cluster.agree(name, 2, 3)
@@ -309,8 +305,8 @@ def test_a_coordinator_that_dies_between_votes_and_commit_is_finished_by_another
 
 
 @pytest.mark.slow
-def test_voters_that_die_after_a_yes_leave_a_doubt_that_their_return_settles(rabbitmq: Cluster, work: Work) -> None:
-    """Both peers have accepted durably and told nobody: the coordinator may not say aborted, and the three must agree."""
+def test_push_in_doubt_after_both_voters_die_is_settled_when_they_return(rabbitmq: Cluster, work: Work) -> None:
+    """Both peers accepted durably but never replied. The coordinator must not report an abort, and all three must agree."""
     cluster = rabbitmq
     name = cluster.create()
     first = work.commit()
@@ -332,7 +328,7 @@ def test_voters_that_die_after_a_yes_leave_a_doubt_that_their_return_settles(rab
 
 
 @pytest.mark.slow
-def test_one_voter_that_dies_after_its_yes_is_not_missed(direct: Cluster, work: Work) -> None:
+def test_push_commits_when_one_voter_dies_after_accepting(direct: Cluster, work: Work) -> None:
     name = direct.create()
     work.commit()
     work.git("push", direct.url(1, name), "HEAD:main")
@@ -357,7 +353,7 @@ class Pusher(threading.Thread):
         self.branch = f"refs/heads/from-{node}"
         self.work = work
         self.acknowledged: list[tuple[float, str]] = []
-        """(when, commit)."""
+        """The time and commit of each acknowledged push."""
         self.refused: list[tuple[float, Ran]] = []
         self._url = cluster.url(node, name)
         self._ended = threading.Event()
@@ -379,7 +375,7 @@ class Pusher(threading.Thread):
 
 
 @pytest.mark.slow
-def test_a_broker_killed_during_pushes_costs_no_push(own_rabbitmq: Cluster, tmp_path: Path) -> None:
+def test_no_push_fails_when_the_broker_is_killed(own_rabbitmq: Cluster, tmp_path: Path) -> None:
     cluster = own_rabbitmq
     name = cluster.create()
     pushers = [Pusher(cluster, node, name, Work.init(tmp_path / f"work-{node}")) for node in (1, 2)]
@@ -419,7 +415,7 @@ def test_a_broker_killed_during_pushes_costs_no_push(own_rabbitmq: Cluster, tmp_
 
 
 @pytest.mark.slow
-def test_what_was_acknowledged_survives_the_death_of_all_nodes_at_once(cluster: Cluster, work: Work, tmp_path: Path) -> None:
+def test_acknowledged_pushes_survive_killing_all_nodes_at_once(cluster: Cluster, work: Work, tmp_path: Path) -> None:
     names = [cluster.create(node) for node in NODES]
     expected: dict[str, dict[str, str]] = {name: {} for name in names}
     for number in range(9):
@@ -443,7 +439,7 @@ def test_what_was_acknowledged_survives_the_death_of_all_nodes_at_once(cluster: 
 
 
 def synced_version(cluster: Cluster, node: int, name: str, copy: Path) -> int:
-    """By the journal of a dead node. A copy is read, for SQLite would tidy the files."""
+    """Returns the synced version in a dead node's journal. It reads a copy, because SQLite would checkpoint the files."""
     shutil.copytree(cluster.home / f"node-{node}" / "data" / ".journal", copy)
     with closing(sqlite3.connect(copy / "journal.sqlite")) as journal:
         return int(journal.execute("SELECT synced FROM registers WHERE repository = ?", (name,)).fetchone()[0])

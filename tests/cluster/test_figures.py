@@ -1,6 +1,6 @@
-"""The measurements of ``bench/`` measure what they say: a small run of each, looked at for what must be right at any speed.
+"""Runs each benchmark of ``bench/`` at a small size, and checks the results that must hold at any speed.
 
-No time is judged here; the figures come from full runs.
+No timing is checked here; the published figures come from full runs.
 """
 
 import json
@@ -29,7 +29,7 @@ def bench(name: str, *arguments: str) -> dict[str, Any]:
     return found
 
 
-def test_every_kill_leaves_a_doubt_that_is_settled_as_it_must_be() -> None:
+def test_in_doubt_benchmark_settles_the_push_of_every_killed_coordinator() -> None:
     seen = bench("in_doubt", "--kills", "3")
     assert seen["kills"] >= 3
     for way in ("before-decision", "before-commit-sent"):
@@ -39,7 +39,7 @@ def test_every_kill_leaves_a_doubt_that_is_settled_as_it_must_be() -> None:
 
 
 @pytest.mark.alone
-def test_a_crowd_is_served_and_a_clone_of_it_costs_nothing(work: Work) -> None:
+def test_crowd_benchmark_serves_all_clones_with_few_git_processes(work: Work) -> None:
     (work.path / "noise").write_bytes(os.urandom(4 * 1024**2))
     work.git("add", "noise")
     work.commit("noise")
@@ -51,7 +51,7 @@ def test_a_crowd_is_served_and_a_clone_of_it_costs_nothing(work: Work) -> None:
     assert len(seen["cluster"]) == len(seen["http_backend"]) == 1
 
 
-def test_every_attempt_counts_for_the_availability() -> None:
+def test_availability_benchmark_counts_every_attempt() -> None:
     seen = bench("availability", "--pushes", "20", "--case", "dead coordinator")
     case = seen["cases"]["dead coordinator"]
     assert case["attempts"] >= 20
@@ -60,7 +60,7 @@ def test_every_attempt_counts_for_the_availability() -> None:
     assert case["lost"] == 0
 
 
-def test_no_fault_of_the_broker_refuses_a_push() -> None:
+def test_broker_faults_benchmark_refuses_and_loses_no_push() -> None:
     source = sources().own
     if source is None:
         pytest.skip(sources().missing())
@@ -72,7 +72,7 @@ def test_no_fault_of_the_broker_refuses_a_push() -> None:
         assert (seen[fault]["refused"], seen[fault]["lost"]) == (0, 0)
 
 
-def test_every_row_of_the_real_work_is_measured_for_every_server(tmp_path: Path) -> None:
+def test_real_benchmark_measures_every_row_for_every_server(tmp_path: Path) -> None:
     work = Work.init(tmp_path / "work")
     for _ in range(10):
         work.commit()

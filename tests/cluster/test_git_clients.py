@@ -1,6 +1,6 @@
 """What stock git (and dulwich, a second implementation) can do with a cluster that has no broker.
 
-``test_git_features`` and ``test_rest`` do the like around RabbitMQ, and more; here the direct transport carries it.
+``test_git_features`` and ``test_rest`` cover this and more over RabbitMQ; these tests use the direct transport.
 """
 
 import re
@@ -125,7 +125,7 @@ def test_refs_outside_the_writable_namespaces_are_refused_and_move_nothing(fille
     assert ref not in cluster.disk_refs(2, name)
 
 
-def test_push_options_are_taken_and_notes_are_pushed(filled: Filled) -> None:
+def test_push_options_are_accepted_and_notes_are_pushed(filled: Filled) -> None:
     cluster, name, work = filled
     work.git("notes", "add", "-m", "seen")
     work.git("push", "-o", "reviewer=bob", "-o", "ci.skip", "origin", "refs/notes/commits")
@@ -158,14 +158,14 @@ def test_a_mirror_push_makes_the_repository_equal_and_deletes_what_is_not_there(
     cluster, name, work = filled
     work.git("branch", "-D", "side")
     work.git("branch", "other")
-    work.git("push", "--mirror", cluster.url(2, name), ok=False)  # refs/remotes/… is refused, and said
+    work.git("push", "--mirror", cluster.url(2, name), ok=False)  # refs/remotes/… is refused with an error
     work.git("remote", "remove", "origin")
     work.git("push", "--mirror", cluster.url(2, name))
     for node in NODES:
         assert cluster.ls_remote(node, name) == work.refs()
 
 
-def test_a_directory_cannot_stand_where_a_branch_stands(filled: Filled) -> None:
+def test_ref_cannot_be_created_below_an_existing_branch(filled: Filled) -> None:
     cluster, name, work = filled
     refused = work.git("push", "origin", "main:refs/heads/main/sub", ok=False)
     assert refused.code != 0
@@ -223,7 +223,7 @@ def test_an_empty_repository_is_cloned_and_its_branch_name_learned(direct: Clust
 # ---------------------------------------------------------------- creation, deletion
 
 
-def test_a_repository_is_deleted_and_made_again_with_its_history_kept(direct: Cluster, work: Work) -> None:
+def test_deleted_repository_can_be_recreated_and_its_versions_continue(direct: Cluster, work: Work) -> None:
     name = direct.create()
     oid = work.commit()
     work.git("push", direct.url(1, name), "HEAD:main")
@@ -246,7 +246,7 @@ def test_a_repository_is_deleted_and_made_again_with_its_history_kept(direct: Cl
 @pytest.mark.slow
 @pytest.mark.alone
 def test_a_creation_without_a_quorum_is_503_and_a_write_in_doubt_202_with_a_location(direct: Cluster, work: Work) -> None:
-    """In doubt is only what was sent: node 1 owns the ballot of a name that it wrote before (C2), so it prepares at once."""
+    """Only a sent write can be in doubt. Node 1 wrote this repository before and owns its ballot, so it sends at once (C2)."""
     name = direct.create(1, "doubt")
     work.commit()
     work.git("push", direct.url(1, name), "HEAD:main")

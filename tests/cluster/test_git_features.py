@@ -1,6 +1,6 @@
-"""Real git clients push to one node and look from another: every protocol, shape of push, refusal and size.
+"""Real git clients push to one node and read from another, covering every protocol, kind of push, refusal and size.
 
-With the fixture ``served`` a test runs over HTTP and over SSH, and both must say the same.
+With the fixture ``served`` a test runs over HTTP and over SSH, and must behave the same on both.
 """
 
 import io
@@ -62,12 +62,12 @@ def pushed(served: Cluster, work: Work) -> str:
 
 @pytest.fixture
 def filled(rabbitmq: Cluster, work: Work) -> str:
-    """For what only HTTP has."""
+    """A repository with five commits, for tests of HTTP-only behavior."""
     return five_commits(rabbitmq, work)
 
 
 def same_everywhere(cluster: Cluster, name: str) -> dict[str, str]:
-    """The refs, on which every node's API, git door and disk agree."""
+    """Returns the refs, after checking that every node's REST API, git endpoint and disk agree on them."""
     cluster.agree(name)
     refs = cluster.refs(1, name)
     for node in NODES:
@@ -138,7 +138,7 @@ def test_a_clone_without_blobs_fetches_them_later_from_another_node(
     assert copy.git(*version, "cat-file", "-p", "main~2:file").out == "line 2\n"
 
 
-def test_a_push_from_a_shallow_clone_is_whole_on_every_node(served: Cluster, pushed: str, tmp_path: Path) -> None:
+def test_push_from_a_shallow_clone_has_full_history_on_every_node(served: Cluster, pushed: str, tmp_path: Path) -> None:
     copy = served.clone(3, pushed, tmp_path / "copy", "--depth=1")
     oid = copy.commit("from the shallows")
     copy.git("push", "--quiet", served.url(2, pushed), "main")
@@ -149,7 +149,7 @@ def test_a_push_from_a_shallow_clone_is_whole_on_every_node(served: Cluster, pus
         assert git("fsck", "--strict", cwd=served.bare(node, pushed)).code == 0
 
 
-def test_a_commit_is_fetched_by_its_name_alone(served: Cluster, pushed: str, work: Work, tmp_path: Path) -> None:
+def test_commit_can_be_fetched_by_its_object_id(served: Cluster, pushed: str, work: Work, tmp_path: Path) -> None:
     old = work.tip("main~3")
     for protocol in PROTOCOLS:
         one = Work.init(tmp_path / f"one-{protocol}")
@@ -182,8 +182,8 @@ def test_an_atomic_push_with_one_bad_ref_changes_nothing_on_any_node(served: Clu
     assert served.agree(pushed) == version + 1, "one change"
 
 
-def test_an_atomic_push_with_one_stale_ref_fails_as_a_whole_by_hand_too(rabbitmq: Cluster, filled: str, work: Work) -> None:
-    """git finds a stale ref by itself; a client that does not is told by the server."""
+def test_server_rejects_a_whole_atomic_push_with_one_stale_ref(rabbitmq: Cluster, filled: str, work: Work) -> None:
+    """git detects a stale ref itself, so this test sends the request directly to check the server."""
     old, new = work.tip("main~1"), work.tip("main")
     commands = [(ZERO, new, "refs/heads/good"), (old, new, "refs/heads/main")]
     capabilities = "report-status side-band-64k atomic object-format=sha1"
@@ -198,7 +198,7 @@ def test_an_atomic_push_with_one_stale_ref_fails_as_a_whole_by_hand_too(rabbitmq
     assert same_everywhere(rabbitmq, filled) == {"refs/heads/main": new, "refs/heads/good": new}
 
 
-def test_push_options_are_taken_by_every_node(served: Cluster, pushed: str, work: Work) -> None:
+def test_push_options_are_accepted_by_every_node(served: Cluster, pushed: str, work: Work) -> None:
     for node in NODES:
         work.git("push", "-o", "ci.skip", "-o", "note=ü", served.url(node, pushed), f"main:by-{node}")
     assert {f"refs/heads/by-{node}" for node in NODES} < same_everywhere(served, pushed).keys()
@@ -325,7 +325,7 @@ def test_a_name_that_differs_by_case_is_the_same_repository(served: Cluster, pus
     assert same_everywhere(served, pushed) == {"refs/heads/main": work.tip()}
 
 
-def test_a_directory_and_a_file_cannot_have_one_ref_name(served: Cluster, pushed: str, work: Work) -> None:
+def test_ref_name_cannot_be_both_a_directory_and_a_file(served: Cluster, pushed: str, work: Work) -> None:
     refused = work.git("push", served.url(2, pushed), "main:refs/heads/main/below", ok=False)
     assert "cannot create 'refs/heads/main/below': 'refs/heads/main' exists" in refused.err
     work.git("push", "--quiet", served.url(2, pushed), "main:a/b")
@@ -338,7 +338,7 @@ def test_a_directory_and_a_file_cannot_have_one_ref_name(served: Cluster, pushed
 
 
 class Memory:
-    """Resident memory of each node, sampled; with that of its git processes, too."""
+    """Samples the resident memory of each node, with and without its git processes."""
 
     def __init__(self, cluster: Cluster) -> None:
         self._nodes = {node: psutil.Process(cluster.pid(node)) for node in NODES}
@@ -361,12 +361,12 @@ class Memory:
                 memory = child.memory_info()
             except psutil.Error:
                 continue
-            # A pack mapped from the page cache is no memory that git asked for.
+            # Exclude packs that are mapped from the page cache, since git did not allocate that memory.
             total += memory.rss - memory.shared
         return total
 
     def growth(self, peak: dict[int, int]) -> dict[int, float]:
-        """MiB."""
+        """Returns each node's growth in MiB."""
         return {node: round((peak[node] - self.before[node]) / MIB, 1) for node in NODES}
 
 
@@ -391,7 +391,7 @@ def watched(cluster: Cluster) -> Iterator[Memory]:
 
 @pytest.mark.slow
 @pytest.mark.alone
-def test_a_pack_of_a_hundred_megabytes_costs_no_node_its_memory(
+def test_pushing_and_cloning_100_mib_keeps_node_memory_bounded(
     rabbitmq: Cluster, filled: str, work: Work, tmp_path: Path
 ) -> None:
     with open(work.path / "noise", "wb") as file:
@@ -412,7 +412,7 @@ def test_a_pack_of_a_hundred_megabytes_costs_no_node_its_memory(
     assert max(with_git.values()) < 160, with_git
     assert Work(tmp_path / "copy").tip("main") == work.tip()
     assert same_everywhere(rabbitmq, filled) == {"refs/heads/main": work.tip()}
-    rabbitmq.cli("repo", "delete", filled, "--yes")  # 300 MB that nobody needs any more
+    rabbitmq.cli("repo", "delete", filled, "--yes")  # frees 300 MB
 
 
 @pytest.mark.slow

@@ -1,1 +1,1 @@
-"""Proofs on a real cluster in two regions, with the link of ``gitquorum up --regions`` between them. One file for each."""
+"""End-to-end checks on a real cluster in two regions, linked by ``gitquorum up --regions``. Each check has one file."""

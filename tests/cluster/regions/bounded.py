@@ -1,4 +1,4 @@
-"""Bounded reads in Europe while the link is cut and the clocks jump: no answer is older than its bound, or than it says.
+"""Checks that no bounded read in Europe is older than its bound or its reported age, during partitions and clock jumps.
 
 An answer's true age is the time from the acknowledgement of the first push that it lacks to the start of its request.
 """
@@ -22,9 +22,9 @@ from tests.nemesis.history import ZERO
 HOUR_S = 3600
 PUSH_PAUSE_S = 0.1
 READ_TIMEOUT_S = 8.0
-"""Longer than a node tries. With the rate, it bounds the requests in flight."""
+"""Longer than the node's own timeout. Together with the rate, it limits the requests in flight."""
 ROUNDING_S = 0.1
-"""Of ``X-Gitquorum-Age``."""
+"""The rounding error of ``X-Gitquorum-Age``."""
 
 
 @dataclass(frozen=True, slots=True)

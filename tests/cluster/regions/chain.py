@@ -16,9 +16,9 @@ class Chain:
         self.oids = [ZERO]
         self.acknowledged_at = [0.0]
         self.versions = [1]
-        """What the client was told; 0 for a push whose answer was lost."""
+        """The version reported for each push, or 0 if its response was lost."""
         self.pending: Commit | None = None
-        """A commit that was sent and not acknowledged. It is sent again until it is there."""
+        """A commit that was sent but not acknowledged. It is resent until the branch has it."""
         self._commits = Commits(f"{repository} {branch}", Random(branch))
 
     def __str__(self) -> str:
@@ -28,7 +28,7 @@ class Chain:
         return f"{url}/{self.repository}.git"
 
     async def push(self, session: GitSession, url: str) -> bool:
-        """Whether one more commit was acknowledged."""
+        """Pushes the next commit, and returns whether it was acknowledged."""
         try:
             if self.pending and await self.read(session, url) == self.pending.oid:
                 self._append(self.pending.oid, 0)
@@ -47,7 +47,7 @@ class Chain:
         return len(self.oids) if self.pending and oid == self.pending.oid else self.oids.index(oid)
 
     def age_s(self, oid: str, at: float) -> float:
-        """For how long this value had been out of date at that moment."""
+        """Returns how long ``oid`` had been out of date at time ``at``."""
         following = self.position(oid) + 1
         return max(0.0, at - self.acknowledged_at[following]) if following < len(self.oids) else 0.0
 

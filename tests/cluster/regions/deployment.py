@@ -28,7 +28,7 @@ REGIONS = {HOME: 3, FAR: 2}
 
 
 class Deployment(Lab):
-    """``headers`` have the token of an admin, which outlasts a jump of the clocks. An operator's password does not."""
+    """A two-region cluster. ``headers`` hold an admin's token, which survives clock jumps, unlike an operator's password."""
 
     def __init__(self, home: Home, environment: Mapping[str, str]) -> None:
         super().__init__(home, home.load())
@@ -87,7 +87,7 @@ class Deployment(Lab):
             self.set_cut(False)
 
     def set_clock(self, node: NodePlace, offset_s: int) -> None:
-        """Needs ``clocks``. The process has this file mapped."""
+        """Shifts the node's wall clock through a file that its process has mapped. Requires ``clocks=True``."""
         with (node.folder / "clock").open("r+b") as file:
             file.write(offset_s.to_bytes(8, sys.byteorder, signed=True))
 

@@ -20,7 +20,7 @@ from tests.nemesis.outposts import MEET_TIMEOUT_S, Ledger
 
 POLICIES = ("keep-both", "last-writer-wins", "manual")
 PUSH_TIMEOUT_S = 8.0
-"""With the rate, it bounds the requests in flight."""
+"""Together with the rate, this timeout limits the requests in flight."""
 
 
 def outposts(

@@ -1,4 +1,4 @@
-"""What a proof returns."""
+"""The result of a check: its figures and its violations."""
 
 from dataclasses import dataclass, field
 
