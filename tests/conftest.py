@@ -1,7 +1,7 @@
-"""The whole suite: its flags and logs, what may run side by side and in which order, and the last lines of a run.
+"""Configures the whole suite: options, logging, test order, parallelism and the final summary.
 
-``make test`` runs tests in several processes (pytest-xdist). Each collects all of them, and the one that prints collects none:
-what it is to print about the collection is handed to it as lines.
+``make test`` runs tests in several processes (pytest-xdist). Each worker collects all tests, but the process that prints
+collects none, so the workers send it their notes about the collection.
 """
 
 import fcntl
@@ -31,7 +31,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 
 
 def pytest_configure() -> None:
-    """Plain tracebacks: structlog's own default prints every local variable of every frame, which takes half a minute."""
+    """Uses plain tracebacks. By default structlog prints every local variable of every frame, which takes half a minute."""
     processors = structlog.get_config()["processors"]
     console = structlog.dev.ConsoleRenderer(exception_formatter=structlog.dev.plain_traceback)
     structlog.configure(processors=[*processors[:-1], console])
@@ -39,7 +39,7 @@ def pytest_configure() -> None:
 
 @pytest.hookimpl(wrapper=True)
 def pytest_collection() -> Iterator[None]:
-    """Modules and tests live until the end. Searching them for garbage cost a tenth of the unit tests' processor time."""
+    """Exempts modules and tests from garbage collection. They live until the end, and scanning them costs 10 % of CPU time."""
     gc.disable()
     try:
         return (yield)
@@ -53,14 +53,14 @@ def pytest_collection() -> Iterator[None]:
 
 @pytest.hookimpl(trylast=True)
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """The order stays random, but what takes long begins early, so that no process is left alone with it at the end."""
+    """Starts slow tests early, so that no worker is left running one at the end. Otherwise the order stays random."""
     items.sort(key=_turn)
     if twins := [nodeid for nodeid, count in Counter(item.nodeid for item in items).items() if count > 1]:
         raise pytest.UsageError(f"several tests have the id {twins[0]}, and xdist would run only one of them")
 
 
 def _turn(item: pytest.Item) -> int:
-    """Containers come last: their clusters idle from then on, and the timing of the others is not theirs to disturb."""
+    """Returns a test's rank. Container tests run last, because their idle clusters would disturb the timing of other tests."""
     marks = {mark.name for mark in item.iter_markers()}
     if marks & {"container", "alone"}:
         return 3
@@ -69,7 +69,7 @@ def _turn(item: pytest.Item) -> int:
 
 @pytest.hookimpl(wrapper=True, tryfirst=True)
 def pytest_runtest_protocol(item: pytest.Item) -> Iterator[None]:
-    """Every test holds a lock on this file, and ``alone`` excludes the others. The wait is outside of the test's timeout."""
+    """Locks this file for each test: exclusively if it is marked ``alone``. The wait does not count toward its timeout."""
     with open(__file__) as file:
         fcntl.flock(file, fcntl.LOCK_EX if item.get_closest_marker("alone") else fcntl.LOCK_SH)
         return (yield)
@@ -87,7 +87,7 @@ def pytest_deselected(items: Sequence[pytest.Item]) -> None:
 
 
 def pytest_collection_finish(session: pytest.Session) -> None:
-    """Where RabbitMQ comes from, if any test may want one."""
+    """Notes where RabbitMQ comes from, if any selected test may need it."""
     if not any(item.get_closest_marker("cluster") for item in session.items):
         return
     from tests.cluster.sources import SourceRefused, sources
@@ -99,7 +99,7 @@ def pytest_collection_finish(session: pytest.Session) -> None:
 
 
 def pytest_sessionfinish(session: pytest.Session) -> None:
-    """Where nothing is wanting (continuous integration says so), a skipped test fails the run; the last lines name it."""
+    """Fails the run if a test was skipped although CI declares that all tools are present. The summary names the test."""
     if hasattr(session.config, "workeroutput"):
         session.config.workeroutput["notes"] = list(_notes)
     reporter = session.config.pluginmanager.get_plugin("terminalreporter")
@@ -109,7 +109,7 @@ def pytest_sessionfinish(session: pytest.Session) -> None:
 
 @pytest.hookimpl(optionalhook=True)
 def pytest_testnodedown(node: Any) -> None:
-    """One of the processes has ended."""
+    """Collects the notes of a worker that has finished."""
     _notes.update(dict.fromkeys(getattr(node, "workeroutput", {}).get("notes", ())))
 
 
@@ -118,7 +118,7 @@ def skips_fail() -> bool:
 
 
 def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
-    """One line a kind, for whoever wants to see that none was left out."""
+    """Prints one line for each kind of test, which shows that no kind was left out."""
     for report in terminalreporter.getreports("skipped") if skips_fail() else ():
         reason = report.longrepr[2] if isinstance(report.longrepr, tuple) else report.longrepr
         terminalreporter.write_line(f"skipped, which is a failure here: {report.nodeid}: {reason}", red=True)
@@ -134,12 +134,12 @@ def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
 
 
 def kind(nodeid: str) -> str:
-    """The folder under ``tests``; ``compose.yaml`` is a kind of its own."""
+    """Returns a test's kind, which is its folder under ``tests``. Compose tests are a separate kind."""
     folder, file = folder_of(nodeid)
     return "compose" if file == "test_compose.py" and folder == "tests/containers" else folder.removeprefix("tests/")
 
 
 def folder_of(nodeid: str) -> tuple[str, str]:
-    """A test's folder and file; ``tests/unit`` has folders that mirror the product's, and counts as one."""
+    """Returns a test's folder and file. All subfolders of ``tests/unit`` count as one."""
     folder, _, file = nodeid.partition("::")[0].rpartition("/")
     return "tests/unit" if folder.startswith("tests/unit/") else folder, file

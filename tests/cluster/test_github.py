@@ -48,7 +48,7 @@ MODELS = {
 
 @pytest.fixture
 def unused(monkeypatch):
-    """The routes that have not answered yet."""
+    """Validates every JSON response, and returns the set of routes that have not yet answered successfully."""
     routes, send = set(ROUTES), requests.Session.send
 
     def checked(session, prepared, **options):
@@ -156,7 +156,7 @@ def test_pygithub_uses_every_endpoint(ssh, unused, tmp_path):
 
 
 @pytest.mark.slow
-def test_the_examples_of_the_manual(ssh, tmp_path):
+def test_the_examples_in_the_manual_work(ssh, tmp_path):
     env = os.environ | {"URL": ssh.url(1), "TOKEN": token_of(ssh, "alice")}
     for code in re.findall(r"```python\n(.*?)```", (ROOT / "docs/github-api.md").read_text(), re.DOTALL):
         run([sys.executable, "-c", code], env, tmp_path)
@@ -166,7 +166,7 @@ def test_the_examples_of_the_manual(ssh, tmp_path):
 
 
 @pytest.mark.slow
-def test_each_object_goes_to_another_node_and_the_first_one_dies(direct, tmp_path):
+def test_objects_created_on_different_nodes_survive_a_crash_of_the_first(direct, tmp_path):
     name, content = direct.create(), os.urandom(300_000)
     start = direct.post(1, f"/repos/{name}/commits", files({"a": "1"})).body["commit"]
     with client(direct, 1) as one, client(direct, 2) as two, client(direct, 3) as three:

@@ -1,4 +1,4 @@
-"""Webhooks as people meet them: the command, stock git, the receiver of docs/webhooks.md, metrics, doctor and the audit."""
+"""Tests webhooks end to end: the CLI, stock git, the receiver in docs/webhooks.md, metrics, doctor and the audit log."""
 
 import json
 import os
@@ -22,7 +22,7 @@ pytestmark = pytest.mark.cluster
 
 
 class People:
-    """A closed cluster with one listed target, where nothing listens yet. Bob and eve have accounts."""
+    """A cluster with access control, accounts for bob and eve, and one allowed hook target where nothing listens yet."""
 
     def __init__(self, folder: Path) -> None:
         self.cluster = Cluster(folder, "direct", base_port=free_port_range(len(NODES) + 1))
@@ -38,7 +38,7 @@ class People:
         self.tokens = {name: self.cluster.cli("user", "add", name, "--json").json()["token"] for name in ("bob", "eve")}
 
     def types(self, who: str, command: str, ok: bool = True) -> Ran:
-        """On another machine: without a node's key."""
+        """Runs a command as ``who``, as if on another machine that has no node key."""
         elsewhere = ("-C", str(self.cluster.folder / "nowhere"), *command.split(), "--node", self.cluster.url(2))
         return self.cluster.cli(*elsewhere, env={"GITQUORUM_TOKEN": self.tokens[who]}, ok=ok)
 
@@ -57,7 +57,7 @@ class People:
 
     @contextmanager
     def receiver(self, secret: str) -> Iterator[Path]:
-        """Runs the program of the documentation. Yields the file with what it prints."""
+        """Runs the example receiver from the documentation. Yields the file that collects its output."""
         program = (ROOT / "docs/webhooks.md").read_text().partition("```python\n")[2].partition("```")[0]
         printed, env = self.cluster.folder / "printed", {**os.environ, "HOOK_SECRET": secret, "PORT": str(self.port)}
         with printed.open("w") as file, subprocess.Popen([sys.executable, "-c", program], env=env, stdout=file) as process:
@@ -78,7 +78,7 @@ def people(tmp_path: Path) -> Iterator[People]:
 
 
 @pytest.mark.slow
-def test_a_hook_from_its_first_event_to_its_removal(people: People, tmp_path: Path) -> None:
+def test_a_hook_works_from_its_first_event_to_its_removal(people: People, tmp_path: Path) -> None:
     cluster, add = people.cluster, f"hook add ci {people.target}/s3cr3t --repos"
     people.types("bob", "repo create bob/web")
     refused = people.types("bob", "hook add ci http://169.254.169.254/ --repos bob/*", ok=False)

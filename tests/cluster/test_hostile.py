@@ -40,19 +40,19 @@ pytestmark = pytest.mark.cluster
 MAIN = "refs/heads/main"
 MIB = 1024**2
 LARGE = os.urandom(200_000)
-"""Makes a pack too large to ride in a message (64 KiB): it goes another way on every node."""
+"""Makes a pack too large to be sent inline (64 KiB), so that every node handles it on a different code path."""
 
 
 # ---------------------------------------------------------------- nothing is left
 
 
 def litter(cluster: Cluster) -> dict[int, set[str]]:
-    """Files of pushes under way. A warm index-pack waits in its own quarantine for the next push, which is no litter."""
+    """Returns each node's files of unfinished pushes. Ignores the quarantine of an idle, prestarted index-pack."""
     return {node: {path for path in cluster.leftovers(node) if "/.warm-" not in path} for node in NODES}
 
 
 def places(cluster: Cluster, name: str) -> dict[int, tuple[int, str, dict[str, str], list[str]]]:
-    """Version, digest, refs and packs of the repository, by each node's own knowledge."""
+    """Returns the repository's version, digest, refs and packs, as each node sees them locally."""
     found = {}
     for node in NODES:
         shown = cluster.local(node, f"/repos/{name}").body
@@ -63,7 +63,7 @@ def places(cluster: Cluster, name: str) -> dict[int, tuple[int, str, dict[str, s
 
 @contextmanager
 def moving_nothing(cluster: Cluster, name: str) -> Iterator[None]:
-    """What the block does changes the repository on no node, and leaves no file on any."""
+    """Asserts that the block neither changes the repository nor leaves a file behind on any node."""
     cluster.agree(name)
     before, littered = places(cluster, name), litter(cluster)
     yield
@@ -77,7 +77,7 @@ def moving_nothing(cluster: Cluster, name: str) -> Iterator[None]:
 
 @pytest.fixture
 def target(rabbitmq: Cluster) -> tuple[str, list[Thing]]:
-    """A repository with one small commit, current on all nodes, and what is in it."""
+    """Creates a repository with one small commit, current on all nodes. Returns its name and objects."""
     name = rabbitmq.create(label="hostile")
     things = history()
     report = push(rabbitmq.url(1), name, [(ZERO, things[-1].oid, MAIN)], pack_of(*things))
@@ -117,7 +117,7 @@ def with_dot_git(filling: bytes) -> tuple[bytes, str]:
 
 
 def delta_bomb(filling: bytes) -> tuple[bytes, str]:
-    """A few hundred bytes that become 500 MiB, or in a large pack more than git's share of memory: 2 GiB."""
+    """Builds a delta of a few hundred bytes that expands to 500 MiB, or in a large pack to 2 GiB, above git's memory limit."""
     base = blob(bytes(65536))
     copies = 8000 if len(filling) < 65536 else 32_000
     bomb = ref_delta(base, varint(65536) + varint(65536 * copies) + b"\x80" * copies)
@@ -141,7 +141,7 @@ def not_a_pack(filling: bytes) -> tuple[bytes, str]:
         (not_a_pack, "pack signature mismatch"),
     ],
 )
-def test_a_bad_pack_is_refused_in_gits_words_and_leaves_nothing(
+def test_a_bad_pack_is_refused_with_gits_message_and_leaves_no_files(
     rabbitmq: Cluster, target: tuple[str, list[Thing]], make: Callable[[bytes], tuple[bytes, str]], words: str, filling: bytes
 ) -> None:
     name, _ = target
@@ -176,7 +176,7 @@ def test_stock_git_shows_the_pusher_why_a_tree_was_refused(rabbitmq: Cluster, wo
     assert "(unpacker error)" in refused.err
 
 
-def test_a_wrong_old_value_is_refused_with_the_right_one_named(rabbitmq: Cluster, target: tuple[str, list[Thing]]) -> None:
+def test_the_refusal_of_a_wrong_old_value_names_the_right_one(rabbitmq: Cluster, target: tuple[str, list[Thing]]) -> None:
     name, things = target
     tip = things[-1]
     child = commit(things[1], tip)
@@ -200,7 +200,7 @@ def test_a_ref_to_an_object_that_was_not_sent_is_refused(rabbitmq: Cluster, targ
     assert "non-commit object" in blobs.refs["refs/heads/blob"]
 
 
-def test_a_pusher_that_vanishes_leaves_nothing(rabbitmq: Cluster, target: tuple[str, list[Thing]]) -> None:
+def test_a_client_that_disconnects_during_a_push_leaves_no_files(rabbitmq: Cluster, target: tuple[str, list[Thing]]) -> None:
     name, _ = target
     things = history(1, LARGE)
     whole = push_request(name, push_body([(ZERO, things[-1].oid, "refs/heads/gone")], pack_of(*things)))
@@ -213,7 +213,7 @@ def test_a_pusher_that_vanishes_leaves_nothing(rabbitmq: Cluster, target: tuple[
 
 
 @pytest.mark.parametrize("sin", ["badEmail", "badTimezone", "missingSpaceBeforeDate", "zeroPaddedFilemode"])
-def test_honest_old_histories_are_taken_and_cloned_from_every_node(rabbitmq: Cluster, tmp_path: Path, sin: str) -> None:
+def test_harmless_flaws_in_old_histories_are_accepted_and_can_be_cloned(rabbitmq: Cluster, tmp_path: Path, sin: str) -> None:
     name = rabbitmq.create(label="honest")
     file = blob(b"old\n")
     root = tree((b"100644", b"file", file))
@@ -242,7 +242,7 @@ def port(cluster: Cluster, node: int) -> int:
 
 
 class Crowd(Thread):
-    """Clients that send garbage, or nothing, or a byte now and then, and never go by themselves."""
+    """Simulates clients that send garbage, nothing, or an occasional byte, and never disconnect."""
 
     def __init__(self, port: int, name: str, count: int) -> None:
         super().__init__(name="crowd")
@@ -343,7 +343,7 @@ def test_a_crowd_of_two_hundred_bad_clients_does_not_delay_a_push(rabbitmq: Clus
 @pytest.mark.slow
 @pytest.mark.alone
 @pytest.mark.parametrize("content", [b"text", b"\0"], ids=["plain", "for git"])
-def test_a_hundred_pushes_at_once_to_one_repository_all_land_among_bad_clients(rabbitmq: Cluster, content: bytes) -> None:
+def test_a_hundred_concurrent_pushes_to_one_repository_succeed_despite_bad_clients(rabbitmq: Cluster, content: bytes) -> None:
     name, together = rabbitmq.create(label="rush"), Barrier(100)
     pushes = {f"refs/heads/b{number}": history(content=content + b"%d" % number) for number in range(100)}
 
@@ -365,8 +365,8 @@ def test_a_hundred_pushes_at_once_to_one_repository_all_land_among_bad_clients(r
 
 
 @pytest.mark.slow
-def test_readers_that_do_not_read_keep_nobody_from_a_clone(direct: Cluster, work: Work, tmp_path: Path) -> None:
-    """As many as there are turns for fetches; each asks for an answer that it never takes."""
+def test_stalled_readers_do_not_block_a_clone(direct: Cluster, work: Work, tmp_path: Path) -> None:
+    """Opens as many clients as there are fetch slots. Each requests a pack and never reads it."""
     name = direct.create(label="slow")
     (work.path / "noise").write_bytes(os.urandom(16 * MIB))
     work.git("add", "noise")
@@ -398,10 +398,10 @@ def test_readers_that_do_not_read_keep_nobody_from_a_clone(direct: Cluster, work
 
 
 class Forger:
-    """Speaks to nodes as other nodes do, with whatever key."""
+    """Sends peer messages to nodes, signed with a stolen or invented key."""
 
     def __init__(self, cluster: Cluster, name: str, *, key_of: int | None, cluster_name: str | None = None) -> None:
-        """``key_of``: that node's own key, stolen; ``None``: a key that the sender made up."""
+        """``key_of`` is the node whose key is stolen. With ``None``, a new key is generated."""
         self.cluster = cluster
         self.repository = RepoId(name.lower())
         config = Config.from_file(cluster.home / f"node-{key_of or 2}" / "node.toml")
@@ -417,7 +417,7 @@ class Forger:
         self.epoch: JournalEpoch | None = None
 
     def send(self, message: Message, to: int, *, claiming: int | None = None, spoil: tuple[bytes, bytes] | None = None) -> int:
-        """HTTP status of the answer; ``claiming``: the receiver that the envelope names."""
+        """Sends a message and returns the HTTP status. ``claiming`` overrides the receiver named in the envelope."""
         data = self.sealed(message, claiming or to)
         if spoil is not None:
             assert spoil[0] in data
@@ -433,7 +433,7 @@ class Forger:
         return answer
 
     def take_epoch(self) -> None:
-        """Speak from the life of the node whose key it is: every other node tells it. From another one, nothing counts."""
+        """Adopts the impersonated node's journal epoch, as a peer reports it. Messages from any other epoch are ignored."""
         (tagged,) = self.post(1, "ping", self.sealed(Ping(), 1)).json["letters"]
         self.epoch = JournalEpoch(**tagged["body"]["seen"])
 
@@ -448,7 +448,7 @@ class Forger:
         return Change(self.repository, base, ChangeKind.UPDATE, (request,))
 
     def messages(self, base: Position, oid: str) -> list[Message]:
-        """Everything that could move something, at a ballot above all others."""
+        """Returns every message that could change state, at a ballot higher than all others."""
         ballot = Ballot(10**9, self.me, 1)
         change, digest = self.change(base, oid), self.voters.digest
         votes = tuple(SignedVote(node, 1, b"\0" * 64) for node in self.voters.nodes)
@@ -473,7 +473,7 @@ def standing(cluster: Cluster, name: str) -> tuple[Position, str]:
 
 @pytest.fixture
 def aimed(cluster: Cluster, work: Work) -> tuple[Cluster, str]:
-    """A repository with one branch. With a broker, only questions are taken by HTTP; without one, everything is."""
+    """Creates a repository with one branch. With a broker, HTTP accepts only queries; without one, all messages."""
     name = cluster.create(label="forged")
     work.commit()
     work.git("push", "--quiet", cluster.url(1, name), "HEAD:main")
@@ -482,7 +482,7 @@ def aimed(cluster: Cluster, work: Work) -> tuple[Cluster, str]:
 
 
 def assert_nobody_was_moved(cluster: Cluster, name: str, work: Work) -> None:
-    """The next push needs no round above a forged one, and finds everybody where they were."""
+    """Asserts that the next push finds every node unchanged, and does not have to outbid a forged round."""
     work.commit()
     pushed = work.git("push", cluster.url(3, name), "HEAD:main")
     assert "version 3 committed on " in pushed.err  # on a busy machine a voter may be too late to be named
@@ -491,7 +491,7 @@ def assert_nobody_was_moved(cluster: Cluster, name: str, work: Work) -> None:
     assert cluster.agree(name) == 3
 
 
-def test_messages_signed_with_a_made_up_key_are_refused_and_move_nothing(aimed: tuple[Cluster, str], work: Work) -> None:
+def test_messages_signed_with_an_unknown_key_are_refused_and_change_nothing(aimed: tuple[Cluster, str], work: Work) -> None:
     cluster, name = aimed
     base, oid = standing(cluster, name)
     forger = Forger(cluster, name, key_of=None)
@@ -502,7 +502,7 @@ def test_messages_signed_with_a_made_up_key_are_refused_and_move_nothing(aimed: 
     assert_nobody_was_moved(cluster, name, work)
 
 
-def test_a_genuine_message_counts_once_unchanged_and_for_its_receiver_only(aimed: tuple[Cluster, str], work: Work) -> None:
+def test_a_genuine_message_is_accepted_only_unmodified_and_by_its_receiver(aimed: tuple[Cluster, str], work: Work) -> None:
     cluster, name = aimed
     peer = Forger(cluster, name, key_of=2)
     question = Query(peer.repository)
@@ -520,7 +520,7 @@ def test_a_genuine_message_counts_once_unchanged_and_for_its_receiver_only(aimed
     assert_nobody_was_moved(cluster, name, work)
 
 
-def test_a_commit_without_a_quorum_of_signatures_is_taken_from_no_node(direct: Cluster, work: Work) -> None:
+def test_no_node_accepts_a_commit_without_a_quorum_of_signatures(direct: Cluster, work: Work) -> None:
     """Even a member's own key cannot make the others commit what they did not vote for."""
     name = direct.create(label="forged")
     work.commit()
@@ -543,7 +543,7 @@ def refused_certificate(cluster: Cluster, node: int, name: str) -> bool:
 
 
 @pytest.mark.parametrize("word", ["mail", "query", "stage", "download", "nonsense"])
-def test_what_is_no_envelope_is_refused_in_plain_words(direct: Cluster, word: str) -> None:
+def test_a_malformed_envelope_is_refused_with_a_problem_document(direct: Cluster, word: str) -> None:
     bodies = [b"", b"null", b"{}", b"[" * 50_000, os.urandom(500), b'{"v":1e400}', json.dumps({"v": "x" * 100_000}).encode()]
     for body in bodies:
         answer = call(direct.url(2), "POST", f"/replicate/{word}", body, {"Content-Type": "application/json"})
@@ -581,7 +581,7 @@ BAD_NAMES = [
 
 
 def same_listing(cluster: Cluster) -> object:
-    """The repositories and their versions, if every node lists the same."""
+    """Returns the list of repositories and versions if it is the same on every node, otherwise ``None``."""
     first, *others = [cluster.local(node, "/repos?limit=1000").body for node in NODES]
     return first if all(other == first for other in others) else None
 

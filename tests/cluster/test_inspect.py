@@ -20,7 +20,7 @@ QUEUE = f"/api/queues/{VHOST}/gitquorum.inspect"
 
 
 class Management:
-    """The management UI's API, as its user for people sees it."""
+    """A client of RabbitMQ's management API, signed in as the operator."""
 
     def __init__(self, cluster: Cluster) -> None:
         home = Home(cluster.home)
@@ -32,7 +32,7 @@ class Management:
         return call_json(self._url, method, path, body, Authorization=self._login)
 
     def messages(self) -> list[dict[str, Any]]:
-        """All that the queue holds, put back after it was looked at: what the button of the management UI does."""
+        """Returns all messages in the queue and requeues them, as the button in the management UI does."""
         asked = {"count": 1000, "ackmode": "ack_requeue_true", "encoding": "auto"}
         answer = self.ask("POST", f"{QUEUE}/get", asked)
         assert answer.status == 200, answer
@@ -57,7 +57,7 @@ def test_a_prepare_can_be_fetched_read_and_is_still_there(own_rabbitmq: Cluster,
     txn = work.git("push", own_rabbitmq.url(1, name), "HEAD:main").transaction
 
     def of_both() -> list[dict[str, Any]]:
-        """One of them may come later, and one may be sent again."""
+        """Returns the prepares once those for both peers have arrived. One may be late, and one may be retransmitted."""
         found = [each for each in of(management.messages(), name, "gitquorum.prepare.v1") if txn in each["payload"]]
         return found if len({each["routing_key"] for each in found}) > 1 else []
 
@@ -97,7 +97,7 @@ def test_the_whole_conversation_of_a_push_can_be_followed(own_rabbitmq: Cluster,
     wait(lambda: len(of(management.messages(), name, "gitquorum.commit.v1")) >= 2, 60, "commits are seen, too")
 
     def yeses() -> list[tuple[dict[str, Any], dict[str, Any]]]:
-        """Prepares with their votes. A slow node's vote shares an envelope, and a prepare that is sent again gets two."""
+        """Pairs prepares with their votes. A slow node's vote may share an envelope, and a retransmitted prepare gets two."""
         messages = management.messages()
         return [
             (prepare, vote)
@@ -112,7 +112,7 @@ def test_the_whole_conversation_of_a_push_can_be_followed(own_rabbitmq: Cluster,
         assert vote["properties"]["user_id"] == prepare["routing_key"].split(".")[1]
 
 
-def test_looking_disturbs_nothing(own_rabbitmq: Cluster, management: Management, work: Work) -> None:
+def test_reading_the_inspect_queue_does_not_disturb_pushes(own_rabbitmq: Cluster, management: Management, work: Work) -> None:
     name = own_rabbitmq.create(label="inspect")
     for _ in range(5):
         work.commit()
@@ -146,8 +146,8 @@ def test_the_inspecting_user_cannot_publish_declare_delete_or_read_protocol_queu
 
 
 @pytest.mark.slow
-def test_a_sweep_for_a_password_empties_it_and_copies_go_on(own_rabbitmq: Cluster, management: Management, work: Work) -> None:
-    """K3."""
+def test_a_sweep_empties_the_queue_and_copying_resumes(own_rabbitmq: Cluster, management: Management, work: Work) -> None:
+    """The queue's copies of messages could still contain a password that the sweep removed (K3)."""
     name = own_rabbitmq.create(label="swept")
 
     def receivers(txn: str) -> set[str]:

@@ -1,6 +1,6 @@
-"""``data/`` or ``data/.journal`` removed, renamed or replaced by an old copy under a running node, while pushes go on: what it
-writes then can never be read again, so it votes no more, and is a member again with no command, killed first or not. One node
-after the other is struck, so that whatever an earlier one had only seemed to hold would be lost by the next.
+"""Removes or renames ``data/`` or ``data/.journal``, or replaces it with an old copy, under a running node during pushes. The
+node's later writes could never be read back, so it must stop voting and rejoin by itself, whether or not it is killed first.
+The nodes are hit in turn, so that data which one node only appeared to hold would be lost with the next.
 """
 
 import shutil
@@ -36,7 +36,7 @@ STRIKES: tuple[Strike, ...] = (removed, renamed, replaced)
 
 
 class Pushes:
-    """Made one after the other, each of a branch of its own: one that is lost is missed, whatever comes after it."""
+    """Makes sequential pushes, each to its own branch, so that later pushes cannot hide a lost one."""
 
     def __init__(self, cluster: Cluster, work: Work, name: str) -> None:
         self.acknowledged: dict[str, str] = {}
@@ -44,7 +44,7 @@ class Pushes:
         self._turn = cycle(NODES)
 
     def push(self, node: int) -> str:
-        """What the client heard."""
+        """Pushes a new branch to ``node`` and returns git's output."""
         tip, branch = self._work.commit(), f"refs/heads/{len(self.acknowledged)}-{self._work.tip()[:8]}"
         ran = self._work.git("push", self._cluster.url(node, self._name), f"{tip}:{branch}", ok=False)
         if ran.code == 0:
@@ -53,7 +53,7 @@ class Pushes:
 
     @contextmanager
     def going_on(self) -> Iterator[None]:
-        """In a thread, to each node in turn; some of them must be acknowledged."""
+        """Pushes to each node in turn from a thread while the block runs. At least one push must be acknowledged."""
         enough, before = Event(), len(self.acknowledged)
 
         def run() -> None:
@@ -71,7 +71,7 @@ class Pushes:
 
 
 def copy_in_use(what: Path, old: Path) -> None:
-    """As ``cp -r`` does: a file that the node removes meanwhile is left out."""
+    """Copies a directory that is in use. Like ``cp -r``, it skips files that the node removes meanwhile."""
     try:
         shutil.copytree(what, old, symlinks=True, ignore_dangling_symlinks=True, ignore=shutil.ignore_patterns("damaged-*"))
     except shutil.Error as error:
@@ -108,8 +108,8 @@ def struck(cluster: Cluster, pushes: Pushes, node: int, place: str, strike: Stri
 @pytest.mark.slow
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize("place", ["", ".journal"])
-def test_a_journal_that_is_gone_casts_no_vote_and_comes_back_by_itself(work: Work, tmp_path: Path, place: str) -> None:
-    """On a cluster of its own: each rejoin would learn the repositories of all earlier tests."""
+def test_a_node_without_its_journal_stops_voting_and_rejoins_by_itself(work: Work, tmp_path: Path, place: str) -> None:
+    """Uses its own cluster, because each rejoin would otherwise copy the repositories of all earlier tests."""
     with closing(Cluster(tmp_path / "cluster", "direct")) as cluster:
         cluster.up()
         pushes = Pushes(cluster, work, cluster.create())
@@ -120,7 +120,7 @@ def test_a_journal_that_is_gone_casts_no_vote_and_comes_back_by_itself(work: Wor
 
 
 @pytest.mark.slow
-def test_the_same_with_a_broker(rabbitmq: Cluster, work: Work, tmp_path: Path) -> None:
+def test_a_node_without_its_journal_also_rejoins_over_a_broker(rabbitmq: Cluster, work: Work, tmp_path: Path) -> None:
     pushes = Pushes(rabbitmq, work, rabbitmq.create())
     for node in (1, 2):
         struck(rabbitmq, pushes, node, "", removed, tmp_path / "old", kill=False)

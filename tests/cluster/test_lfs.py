@@ -51,8 +51,8 @@ def test_a_pushed_file_is_served_by_all_nodes_after_one_has_died(ssh: SshCluster
     assert [path.read_bytes() for path in tmp_path.glob("mirror.git/lfs/objects/*/*/*")] == [logo]
 
 
-def test_a_push_without_the_hook_is_refused_unless_it_says_so(direct: Cluster, work: Work) -> None:
-    """L4."""
+def test_a_push_that_lacks_a_large_file_needs_the_missing_files_option(direct: Cluster, work: Work) -> None:
+    """Skipping the pre-push hook sends a pointer without its large file, which the node must notice (L4)."""
     url = direct.url(1, direct.create())
     track(work, one=b"1" * 5000)
     work.git("push", url, "main")
@@ -67,7 +67,7 @@ def test_a_push_without_the_hook_is_refused_unless_it_says_so(direct: Cluster, w
     assert "do not have that SHA-256" in work.git("-c", "lfs.transfer.maxretries=1", "lfs", "push", url, "main", ok=False).err
 
 
-def test_a_download_that_was_cut_goes_on_and_a_rotten_copy_is_replaced(direct: Cluster, work: Work, tmp_path: Path) -> None:
+def test_an_interrupted_download_resumes_and_a_corrupt_copy_is_replaced(direct: Cluster, work: Work, tmp_path: Path) -> None:
     name, logo = direct.create(), os.urandom(2_000_000)
     track(work, logo=logo)
     work.git("push", direct.url(1, name), "main")
@@ -84,7 +84,7 @@ def test_a_download_that_was_cut_goes_on_and_a_rotten_copy_is_replaced(direct: C
     assert on_disk(direct, 3, logo).read_bytes() == logo
 
 
-def test_verify_replaces_a_rotten_copy_and_names_a_file_that_all_have_lost(direct: Cluster, work: Work) -> None:
+def test_verify_replaces_a_corrupt_copy_and_reports_a_file_lost_on_all_nodes(direct: Cluster, work: Work) -> None:
     name, logo = direct.create(), os.urandom(100_000)
     track(work, logo=logo)
     work.git("push", direct.url(1, name), "main")
@@ -122,7 +122,7 @@ def test_a_lock_stops_a_colleague_until_an_admin_removes_it(ssh: SshCluster, wor
     his.git("-c", "lfs.locksverify=true", "push")
 
 
-def test_of_twenty_who_lock_one_path_at_once_one_has_it(direct: Cluster) -> None:
+def test_exactly_one_of_twenty_concurrent_locks_on_a_path_succeeds(direct: Cluster) -> None:
     path, headers = f"/{direct.create()}.git/info/lfs/locks", {"Content-Type": "application/vnd.git-lfs+json"}
     with ThreadPoolExecutor(20) as pool:
         answers = list(pool.map(lambda n: direct.post(1 + n % 3, path, {"path": "logo.psd"}, headers), range(20)))
@@ -131,7 +131,7 @@ def test_of_twenty_who_lock_one_path_at_once_one_has_it(direct: Cluster) -> None
 
 
 @pytest.mark.parametrize("first", ["refs", "files"])
-def test_a_repository_moves_in_in_either_order(direct: Cluster, work: Work, tmp_path: Path, first: str) -> None:
+def test_refs_and_large_files_can_be_migrated_in_either_order(direct: Cluster, work: Work, tmp_path: Path, first: str) -> None:
     old, new = direct.url(1, direct.create()), direct.url(2, direct.create())
     track(work, logo=os.urandom(5000))
     track(work, logo=os.urandom(5000), film=os.urandom(90_000))

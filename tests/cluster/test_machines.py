@@ -1,4 +1,4 @@
-"""Three nodes that share nothing but the network, as ``init --url`` makes them: clients and peers use TLS."""
+"""Tests three nodes that share only the network, as ``init --url`` creates them. Clients and peers use TLS."""
 
 import json
 import os
@@ -25,7 +25,7 @@ from tests.kit.command_cluster import Recorder, base_port
 
 
 class Machines:
-    """Numbered from 0."""
+    """Node processes with separate folders, numbered from 0."""
 
     def __init__(self, folder: Path, access: str = "open", count: int = 3) -> None:
         self._access = access
@@ -103,7 +103,7 @@ def test_nodes_with_and_without_mutual_tls_work_together_while_none_is_strict(ma
 
 
 @pytest.mark.slow
-def test_a_node_whose_certificate_is_not_accepted_is_not_called_down(
+def test_a_node_with_an_untrusted_certificate_is_not_reported_as_down(
     machines: Machines, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     machines.stop(2)

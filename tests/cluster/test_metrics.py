@@ -17,14 +17,14 @@ pytestmark = pytest.mark.cluster
 
 
 def scraped(cluster: Cluster, node: int, until: Callable[[Figures], bool]) -> Figures:
-    """One text serves the scrapes of a second."""
+    """Scrapes a node until the condition holds. Nodes cache their metrics for a second."""
     url = cluster.metrics_url(node)
     return wait(lambda: now if until(now := Figures.at(url)) else None, PATIENCE_S, "the metrics show it", 0.3)
 
 
 @pytest.mark.slow
-def test_no_request_makes_a_series_or_shows_in_one(direct: Cluster) -> None:
-    """W3."""
+def test_requests_neither_create_series_nor_appear_in_labels(direct: Cluster) -> None:
+    """Client-chosen labels would leak names and create unbounded series (W3)."""
     chance, before = random.Random(1), scraped(direct, 1, lambda now: "repositories" in now)
     paths = (
         "/{}",
@@ -52,7 +52,7 @@ def test_no_request_makes_a_series_or_shows_in_one(direct: Cluster) -> None:
 
 @pytest.mark.slow
 def test_metrics_answer_while_the_clients_port_is_full_and_the_peers_are_gone(direct: Cluster) -> None:
-    """W2."""
+    """Metrics must stay available on a partitioned or overloaded node (W2)."""
     direct.start_with({"GITQUORUM_CONNECTIONS_MAX": "8"}, 1)
     direct.kill(2, 3)
     crowd = [socket.create_connection(("127.0.0.1", direct.base_port)) for _ in range(20)]
@@ -72,7 +72,7 @@ def test_metrics_answer_while_the_clients_port_is_full_and_the_peers_are_gone(di
 
 
 @pytest.mark.slow
-def test_one_id_finds_the_lines_of_three_nodes(direct: Cluster, work: Work) -> None:
+def test_a_transaction_id_finds_log_lines_on_all_three_nodes(direct: Cluster, work: Work) -> None:
     direct.start_with({"GITQUORUM_LOG_LEVEL": "debug"}, *NODES)
     name = direct.create()
     direct.agree(name)  # a node that lags would catch up, and not vote

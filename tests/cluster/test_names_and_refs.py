@@ -1,4 +1,4 @@
-"""A name with a leading dot and the refs of other tools, through everything that copies or removes data."""
+"""Runs a name with a leading dot, and the refs of other tools, through every operation that copies or removes data."""
 
 import json
 import os
@@ -11,7 +11,7 @@ from tests.cluster.test_lfs import cloned, track
 pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 
 
-def test_they_survive_gc_fork_mirror_import_and_restore(ssh, work, tmp_path):
+def test_unusual_names_and_refs_survive_gc_fork_mirror_import_and_restore(ssh, work, tmp_path):
     name, logo = "ada/.GitHub", os.urandom(1000)
     assert ssh.post(1, "/repos", {"repo_id": name}).ok
     track(work, logo=logo)

@@ -1,4 +1,4 @@
-"""The cluster's page on three real nodes. ``-s`` prints how long each piece of news took."""
+"""Tests the cluster status page on three real nodes. ``-s`` prints how long each update took to appear."""
 
 import sys
 import time
@@ -25,7 +25,7 @@ def operator(cluster: Lab) -> Browser:
 
 
 @pytest.mark.slow
-def test_it_keeps_private_names_and_tells_of_pushes_and_of_nodes_that_end() -> None:
+def test_the_page_hides_private_names_and_shows_pushes_and_failed_nodes() -> None:
     with lab(access="tokens") as cluster:
         tally = watch(cluster, 50, per_s=8)
         sys.stdout.write(f"{len(tally.committed)} pushes, {tally.answers} answers, {tally.pairs} pairs of guesses\n")
@@ -45,5 +45,5 @@ def test_it_keeps_private_names_and_tells_of_pushes_and_of_nodes_that_end() -> N
         )
         cluster.kill(2)
         says(browser, 1, "Not accepting pushes", "1 of 3 nodes is reachable, 2 are needed")
-        says(Browser(cluster), 1, "Not accepting pushes", "gitquorum open")  # by now it knows no rights
+        says(Browser(cluster), 1, "Not accepting pushes", "gitquorum open")  # by now it cannot check access
         says(operator(cluster), 1, "node-2 ✗ unreachable for", f"{PUBLIC} news ✓ committed")

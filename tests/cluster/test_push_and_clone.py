@@ -1,4 +1,4 @@
-"""A real history through the cluster: pushed to one node, cloned from the others at once."""
+"""Pushes a real history to one node, and immediately clones it from the others."""
 
 from pathlib import Path
 
@@ -10,7 +10,7 @@ pytestmark = pytest.mark.cluster
 
 
 def fsck(path: Path) -> list[str]:
-    """What ``git fsck --strict`` says of old sins; fails if it finds more than those."""
+    """Returns the sorted output of ``git fsck --strict``, which may complain about harmless flaws in old commits."""
     ran = git("fsck", "--strict", "--no-dangling", "--no-progress", cwd=path, ok=False, timeout_s=120)
     return sorted(ran.said.splitlines())
 
@@ -46,7 +46,7 @@ def test_a_second_mirror_push_changes_nothing_and_says_so(cluster: Cluster, work
 
 
 def test_every_push_is_read_from_another_node_at_once(cluster: Cluster, work: Work) -> None:
-    """Read your writes, anywhere: the read barrier, not luck."""
+    """The read barrier guarantees read-your-writes on every node."""
     name = cluster.create()
     for number in range(12):
         oid = work.commit(f"commit {number}")

@@ -1,4 +1,4 @@
-"""Strong reads on real nodes (R5) while a coordinator's work is taken over, on a node that is behind, and under a partition."""
+"""Tests strong reads on real nodes during a coordinator takeover, on a lagging node, and under a partition (R5)."""
 
 import time
 from collections.abc import Iterator
@@ -27,7 +27,7 @@ def refs(reply: Reply) -> dict[str, str]:
 
 
 def main(cluster: Cluster, node: int, name: str) -> str | None:
-    """What a strong read shows as the branch; ``None`` where it is refused for want of a majority, and nothing else is said."""
+    """Returns the branch's tip from a strong read, or ``None`` if there is no majority. Any other error fails the test."""
     answer = get(cluster, node, f"/repos/{name}/refs")
     if answer.status == 503:
         assert answer.json["type"] == "/problems/read-unavailable", answer
@@ -37,7 +37,7 @@ def main(cluster: Cluster, node: int, name: str) -> str | None:
 
 
 def served(cluster: Cluster, node: int, name: str, timeout_s: float = PATIENCE_S) -> str:
-    """What the first strong read shows that is not refused. One is refused if the peers stand still for a second."""
+    """Retries a strong read until it is served. A read is refused if the peers stall for a second."""
     return wait(lambda: main(cluster, node, name), timeout_s, f"node-{node} serves a strong read")
 
 
@@ -47,18 +47,18 @@ def served(cluster: Cluster, node: int, name: str, timeout_s: float = PATIENCE_S
     [("rabbitmq", "before-decision"), ("direct", "before-decision"), ("direct", "before-commit-sent")],
     indirect=["cluster"],
 )
-def test_strong_reads_during_a_takeover_never_go_back_and_end_with_what_was_finished(
+def test_strong_reads_during_a_takeover_never_go_back_and_end_at_the_new_value(
     cluster: Cluster, work: Work, fault: str
 ) -> None:
-    """The coordinator dies with a quorum's votes. Until another finishes its change nobody may be shown the change by one node
-    and then the value before it by the other; nor anything but what was acknowledged before, or that change."""
+    """The coordinator dies after collecting a quorum of votes. During the takeover, reads may return only the last acknowledged
+    value or the new one, and never the old value after any node has returned the new one."""
     name = cluster.create()
     first = work.commit()
     work.git("push", cluster.url(2, name), f"HEAD:{MAIN}")
     cluster.agree(name)
     cluster.arm(fault, 1)
     doubtful = work.commit()
-    # A read that begins beside the push may wait for the takeover, and see only its end. So one is made before.
+    # A read concurrent with the push may wait for the takeover and see only its result, so read once beforehand.
     seen = [served(cluster, 2, name)]
     assert seen == [first]
     with ThreadPoolExecutor(1) as pool:
@@ -75,7 +75,7 @@ def test_strong_reads_during_a_takeover_never_go_back_and_end_with_what_was_fini
 
 
 def test_a_node_that_wakes_up_behind_shows_strong_readers_what_it_missed(cluster: Cluster, work: Work) -> None:
-    """Frozen while five pushes are acknowledged; asked in the moment in which it goes on."""
+    """The node is frozen during five pushes, and receives the reads at the moment it resumes."""
     name = cluster.create()
     work.commit()
     work.git("push", cluster.url(1, name), f"HEAD:{MAIN}")
@@ -97,7 +97,7 @@ def test_a_node_that_wakes_up_behind_shows_strong_readers_what_it_missed(cluster
             wait(lambda: cluster.knocking(3) == 3, PATIENCE_S, "the reads wait at the frozen node")
             cluster.resume(3)
             local, strong, mine = (each.result() for each in asked)
-            while strong.status == 503:  # it suspects everybody for a moment: its own heartbeats had no answer in time
+            while strong.status == 503:  # it briefly suspects all peers, because its heartbeats timed out
                 assert strong.json["type"] == "/problems/read-unavailable", strong
                 time.sleep(0.05)
                 strong = get(cluster, 3, path)
@@ -113,7 +113,7 @@ def test_a_node_that_wakes_up_behind_shows_strong_readers_what_it_missed(cluster
 
 @contextmanager
 def cut_off(cluster: Cluster, node: int) -> Iterator[None]:
-    """It neither hears nor is heard by its peers; clients reach it."""
+    """Isolates a node from its peers in both directions. Clients can still reach it."""
     begun = request(cluster.url(node), "PUT", "/drill/isolation", body={"seconds": 60.0}, timeout_s=30)
     assert begun.ok, begun
     try:
@@ -124,7 +124,7 @@ def cut_off(cluster: Cluster, node: int) -> Iterator[None]:
 
 @pytest.mark.slow
 def test_under_a_partition_strong_reads_are_refused_and_local_ones_served_and_marked(cluster: Cluster, work: Work) -> None:
-    """At once, before the cut-off node suspects anybody, and later, when it does; with git as with REST."""
+    """Checks git and REST, both before and after the isolated node suspects its peers."""
     name = cluster.create()
     first = work.commit()
     work.git("push", cluster.url(1, name), f"HEAD:{MAIN}")

@@ -24,7 +24,7 @@ SECTIONS = {
 
 
 class Operator:
-    """Has a shell beside a local cluster."""
+    """An operator with a shell on the machine of a local cluster."""
 
     def __init__(self, folder):
         self.folder, self.home, self.port = folder, folder / FOLDER, free_port_range(6)
@@ -77,13 +77,13 @@ def operator(tmp_path):
         yield operator
 
 
-def test_every_section_with_commands_is_followed_here():
+def test_every_section_with_commands_has_a_test():
     assert set(SECTIONS) == set(re.findall(r'\.follow\("([^"]+)"', Path(__file__).read_text()))
 
 
 @pytest.mark.cluster
 @pytest.mark.slow
-def test_lost_disks_and_machines(operator):
+def test_recovery_from_lost_disks_and_machines(operator):
     operator.set_up("")
     operator.create("acme/web")
     operator.lose_disks("node-3")
@@ -104,7 +104,7 @@ def test_lost_disks_and_machines(operator):
 
 @pytest.mark.cluster
 @pytest.mark.slow
-def test_empty_volumes_and_backups(operator):
+def test_recovery_from_empty_volumes_and_from_backups(operator):
     operator.set_up("")
     operator.create("acme/web")
     operator.run("gitquorum backup backup && gitquorum repo delete acme/web --permanent --yes")
@@ -138,7 +138,7 @@ def test_empty_volumes_and_backups(operator):
 
 @pytest.mark.cluster
 @pytest.mark.slow
-def test_lost_voters(operator):
+def test_recovery_from_lost_voters(operator):
     def create_on(*voters):
         for number in range(40):
             operator.create(name := f"acme/{'-'.join(voters)}-{number}")
@@ -156,7 +156,7 @@ def test_lost_voters(operator):
 
 @pytest.mark.cluster
 @pytest.mark.slow
-def test_a_lost_machine(operator):
+def test_recovery_from_one_lost_machine(operator):
     operator.set_up("--nodes 4")
     operator.create("acme/web")
     operator.run("gitquorum kill node-4")
@@ -166,7 +166,7 @@ def test_a_lost_machine(operator):
 
 @pytest.mark.cluster
 @pytest.mark.slow
-def test_lost_regions(operator):
+def test_recovery_from_lost_regions(operator):
     operator.set_up("--regions us:3,eu:1,asia:1 --delay 1ms")
     operator.create("acme/web")
     operator.create("acme/far", "--home asia")

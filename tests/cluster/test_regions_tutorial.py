@@ -1,4 +1,4 @@
-"""The transcript of docs/regions-tutorial.md is typed as it stands, except that the cluster gets free ports."""
+"""Runs the transcript in docs/regions-tutorial.md verbatim, except that the cluster gets free ports."""
 
 import os
 import sys

@@ -1,5 +1,5 @@
-"""Disks that are lost, set back or doubled, under real processes (docs/rules.md, R4): noticed and repaired with no operator,
-but where a majority is gone. What each fault did is asserted (a new incarnation), so that one that did nothing fails.
+"""Loses, rolls back and clones the disks of real nodes. They must detect and repair this without an operator, unless a majority
+is gone (R4). Tests assert each fault's effect (a new incarnation), so that an ineffective fault fails the test.
 """
 
 import shutil
@@ -64,7 +64,7 @@ def test_a_wiped_node_rejoins_and_its_vote_counts_again(cluster: Cluster, work: 
     before = incarnation(cluster, 3)
     cluster.kill(3)
     shutil.rmtree(data(cluster, 3))
-    pushed(cluster, work, name)  # they go on meanwhile
+    pushed(cluster, work, name)  # the other two keep accepting pushes
     cluster.start(3)
     assert incarnation(cluster, 3) == before + 1
     whole(cluster, name)
@@ -82,7 +82,7 @@ def test_an_older_copy_of_a_data_directory_is_noticed(direct: Cluster, work: Wor
     direct.kill(3)
     shutil.copytree(data(direct, 3), tmp_path / "old", symlinks=True)
     direct.start(3)
-    direct.wait_ready()  # so that its peers hear how far its journal gets
+    direct.wait_ready()  # so that its peers learn its journal's new epoch
     before = incarnation(direct, 3)
     pushed(direct, work, name, 2)
     direct.agree(name, 1, 2, 3)
@@ -96,7 +96,7 @@ def test_an_older_copy_of_a_data_directory_is_noticed(direct: Cluster, work: Wor
 
 @contextmanager
 def double(cluster: Cluster, folder: Path, copy: Path) -> Iterator[str]:
-    """Another process of node-3, on a copy of its disk and another port."""
+    """Runs a second process as node-3, on a copy of its disk and another port."""
     port = free_port_range(1)
     shutil.copytree(cluster.home / "node-3", folder, symlinks=True, ignore=shutil.ignore_patterns("data"))
     shutil.copytree(copy, folder / "data", symlinks=True)
@@ -116,7 +116,7 @@ def double(cluster: Cluster, folder: Path, copy: Path) -> Iterator[str]:
 
 
 @pytest.mark.slow
-def test_of_a_cloned_data_directory_one_process_survives(direct: Cluster, work: Work, tmp_path: Path) -> None:
+def test_only_one_process_survives_when_a_data_directory_is_cloned(direct: Cluster, work: Work, tmp_path: Path) -> None:
     name = direct.create()
     pushed(direct, work, name)
     direct.kill(3)
@@ -132,22 +132,22 @@ def test_of_a_cloned_data_directory_one_process_survives(direct: Cluster, work: 
         wait(ends, 120.0, "one process is left")
         stopped = direct.url(3) if standing(direct, 3) == "stopped" else url
         assert "another process uses the identity node-3" in health(stopped)["problem"]
-        pushed(direct, work, name)  # two healthy nodes and one that speaks: nobody is in doubt
+        pushed(direct, work, name)  # only one process still acts as node-3, so nothing is in doubt
     if standing(direct, 3) == "stopped":
         direct.kill(3)
-        direct.start(3)  # its double is gone: it takes the next incarnation
+        direct.start(3)  # the clone is gone, so it rejoins with the next incarnation
     whole(direct, name)
 
 
 @pytest.mark.slow
-def test_a_majority_wiped_refuses_until_an_operator_says_so(direct: Cluster, work: Work) -> None:
+def test_a_wiped_majority_refuses_pushes_until_an_operator_accepts_the_loss(direct: Cluster, work: Work) -> None:
     name = direct.create()
     tip = pushed(direct, work, name)
     direct.agree(name, 1, 2, 3)
     direct.kill(2, 3)
     for node in (2, 3):
         shutil.rmtree(data(direct, node))
-        processes.start(Home(direct.home).load().node(str(node)))  # nobody waits until it serves: it will not
+        processes.start(Home(direct.home).load().node(str(node)))  # do not wait: it will not become ready
     wait(lambda: {standing(direct, 2), standing(direct, 3)} == {"rejoining"} or None, REJOIN_S, "both wait")
     work.commit()
     assert work.git("push", direct.url(1, name), "HEAD:main", ok=False).code != 0

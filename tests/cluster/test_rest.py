@@ -34,7 +34,7 @@ def get(cluster: Cluster, node: int, path: str, **headers: str) -> Reply:
 
 
 def problem(reply: Reply, status: int, slug: str) -> dict[str, Any]:
-    """The problem document, whole (RFC 9457)."""
+    """Asserts that the reply is a complete problem document (RFC 9457), and returns it."""
     assert reply.status == status, reply
     assert reply.headers["content-type"] == "application/problem+json"
     body: dict[str, Any] = reply.json
@@ -49,7 +49,7 @@ def problem(reply: Reply, status: int, slug: str) -> dict[str, Any]:
 # ---------------------------------------------------------------- create, delete
 
 
-def test_a_repository_is_created_once_by_whatever_node(rabbitmq: Cluster) -> None:
+def test_a_repository_can_be_created_only_once_across_all_nodes(rabbitmq: Cluster) -> None:
     name = fresh()
     created = create(rabbitmq, 2, name)
     assert created.status == 201
@@ -216,7 +216,7 @@ def certificate_of(shown: dict[str, Any]) -> Certificate:
     )
 
 
-def test_every_change_has_a_certificate_that_the_members_public_keys_prove_offline(rabbitmq: Cluster, work: Work) -> None:
+def test_every_change_has_a_certificate_that_can_be_verified_offline(rabbitmq: Cluster, work: Work) -> None:
     name = fresh()
     create(rabbitmq, 3, name)
     for node in NODES:
@@ -262,7 +262,7 @@ def test_history_is_paged_and_says_who_did_what(rabbitmq: Cluster, work: Work) -
 # ---------------------------------------------------------------- transactions
 
 
-def test_a_transaction_is_told_by_every_node(rabbitmq: Cluster, work: Work) -> None:
+def test_every_node_can_report_a_transaction(rabbitmq: Cluster, work: Work) -> None:
     name = fresh()
     made = create(rabbitmq, 1, name).json["transaction_id"]
     work.commit()
@@ -282,7 +282,7 @@ def test_a_transaction_is_told_by_every_node(rabbitmq: Cluster, work: Work) -> N
 # ---------------------------------------------------------------- failures
 
 
-def test_reads_and_writes_without_a_majority_say_what_they_are(cluster: Cluster, work: Work) -> None:
+def test_without_a_majority_local_reads_are_marked_and_other_requests_refused(cluster: Cluster, work: Work) -> None:
     name = cluster.create(label="rest")
     oid = work.commit()
     work.git("push", "--quiet", cluster.url(1, name), "HEAD:main")
@@ -328,7 +328,7 @@ def test_reads_and_writes_without_a_majority_say_what_they_are(cluster: Cluster,
     assert cluster.refs(1, name) == {"refs/heads/main": oid}
 
 
-def test_health_tells_of_lost_peers_and_of_their_return(rabbitmq: Cluster) -> None:
+def test_health_reports_lost_peers_and_their_return(rabbitmq: Cluster) -> None:
     def health(node: int) -> dict[str, Any]:
         body: dict[str, Any] = get(rabbitmq, node, "/health").json
         return body
@@ -357,7 +357,7 @@ def test_health_tells_of_lost_peers_and_of_their_return(rabbitmq: Cluster) -> No
 
 
 @pytest.mark.slow
-def test_health_and_doctor_tell_of_a_lost_broker_and_the_fix_works(own_rabbitmq: Cluster) -> None:
+def test_health_and_doctor_report_a_lost_broker_and_the_fix_works(own_rabbitmq: Cluster) -> None:
     own_rabbitmq.broker_kill()
     own_rabbitmq.kill(2)
     own_rabbitmq.start(2)

@@ -1,7 +1,7 @@
-"""Size is no error: large files pushed, fetched, repaired and cloned through three nodes, with the settings that everybody has.
+"""Pushes, fetches, repairs and clones large files through three nodes with default settings.
 
 The first push is one file of ``GITQUORUM_TEST_SIZE_MIB`` (256). Two more pushes of smaller files bring half as much again.
-It needs 9 times as much disk for as long as it runs: three replicas, what the client has, a copy, and one to spare.
+The test needs 9 times that much disk space: for three replicas, the client, a clone, and one spare copy.
 """
 
 import os
@@ -23,25 +23,25 @@ MIB = 1024**2
 TIMEOUT_S = 900.0
 PUSH_MIB = int(os.environ.get("GITQUORUM_TEST_SIZE_MIB", "256"))
 FILES = {1: (1, PUSH_MIB), 2: (1, PUSH_MIB // 4), 3: (4, PUSH_MIB // 16)}
-"""Of each push: how many files, and of how many MiB."""
+"""For each push, the number of files and the size of each in MiB."""
 
 COPIES = 6
-"""Of the pushed bytes that are on the disk at once: client, three replicas, one clone; and one to spare."""
+"""How many copies of the pushed bytes need disk space at once: the client, three replicas, one clone and one spare."""
 
 NODE_BYTES_MAX = 200 * MIB
 GIT_BYTES_MAX = 100 * MIB
-"""Allocated at any moment by a node, and by one of its git processes: far below one file."""
+"""Limits on the memory allocated by a node and by each of its git processes. Both are below the size of the largest file."""
 
 
 class Memory(Thread):
-    """Looks all the time at what nodes and their git processes have allocated, and remembers the most."""
+    """Samples the memory allocated by nodes and their git processes, and records the peaks."""
 
     def __init__(self, nodes: list[int]) -> None:
         super().__init__(name="memory", daemon=True)
         self._nodes = nodes
         self._ended = Event()
         self.peaks: dict[str, int] = defaultdict(int)
-        """By ``node`` or the git command, in bytes."""
+        """The peak in bytes, keyed by ``node`` or the git command."""
         self.start()
 
     def run(self) -> None:
@@ -50,7 +50,7 @@ class Memory(Thread):
                 self._look(node, "node")
 
     def _look(self, pid: int, kind: str = "") -> None:
-        with suppress(OSError):  # it ended between two questions
+        with suppress(OSError):  # the process exited between two reads
             words = Path(f"/proc/{pid}/cmdline").read_bytes().decode().split("\0")
             kind = kind or next((word for word in words[1:] if word and not word.startswith("-")), "git")
             _, found, rest = Path(f"/proc/{pid}/status").read_text().partition("RssAnon:")
@@ -66,7 +66,7 @@ class Memory(Thread):
 
 @pytest.fixture
 def roomy(tmp_path: Path) -> Iterator[Path]:
-    """A folder with room enough, which is gone afterwards, whatever happened."""
+    """Yields a folder with enough free space, and always removes it afterwards."""
     needed = COPIES * sum(files * size_mib for files, size_mib in FILES.values()) * MIB
     free = shutil.disk_usage(tmp_path).free
     assert free > needed, (
@@ -78,7 +78,7 @@ def roomy(tmp_path: Path) -> Iterator[Path]:
 
 
 def grow(source: Path, number: int) -> str:
-    """One commit more, with files that do not compress; returns it."""
+    """Adds a commit of incompressible files, and returns its ID."""
     files, size_mib = FILES[number]
     settings = ("-c", "core.compression=0", "-c", "core.bigFileThreshold=1m", "-c", "fastimport.unpackLimit=0")
     command = [GIT, *settings, "fast-import", "--quiet", "--force"]
@@ -97,7 +97,7 @@ def grow(source: Path, number: int) -> str:
 
 
 def damage(pack: Path) -> None:
-    """One bit flips in the middle of it."""
+    """Flips one bit in the middle of the pack."""
     pack.chmod(0o644)
     with pack.open("r+b") as file:
         file.seek(pack.stat().st_size // 2)

@@ -24,7 +24,7 @@ pytestmark = pytest.mark.cluster
 
 JARS = """org.eclipse.jgit org.eclipse.jgit.pgm org.eclipse.jgit.lfs org.eclipse.jgit.http.apache org.eclipse.jgit.archive
 args4j jsch slf4j-api slf4j-nop javaewah commons-compress httpclient httpcore"""
-"""Debian's script ``jgit`` forgets the third."""
+"""JGit's class path. Debian's ``jgit`` script omits the third jar."""
 
 LIBGIT2 = """
 import sys, pygit2
@@ -54,7 +54,7 @@ def name(ssh: SshCluster, work: Work) -> str:
 
 
 def diverge(ssh: SshCluster, name: str, work: Work, copy: Work) -> str:
-    """The server gets one commit and the copy a hundred, so a fetch takes several rounds. Returns the server's."""
+    """Adds one commit on the server and 100 in the copy, so that a fetch takes several rounds. Returns the server's tip."""
     own = b"commit refs/heads/main\ncommitter A <a@b.c> %d +0000\ndata 1\nx\n%b"
     lines = (own % (2_000_000_000 + number, b"" if number else b"from refs/heads/main^0\n") for number in range(100))
     git("fast-import", "--quiet", cwd=copy.path, stdin=b"".join(lines))
@@ -69,7 +69,7 @@ def check(ssh: SshCluster, name: str, copy: Work, tip: str) -> None:
     assert ssh.ls_remote(1, name)["refs/heads/theirs"] == copy.tip("main")
 
 
-def test_clones_over_both_doors_are_the_same(ssh: SshCluster, name: str, work: Work, tmp_path: Path) -> None:
+def test_clones_over_http_and_ssh_are_identical(ssh: SshCluster, name: str, work: Work, tmp_path: Path) -> None:
     work.commit("large", size=3_000_000)
     work.git("tag", "-a", "-m", "v1", "v1")
     work.git("push", ssh.url(1, name), "main", "v1", "main~1:refs/heads/old")
@@ -97,7 +97,7 @@ def test_plink_clones_fetches_and_pushes(ssh: SshCluster, name: str, work: Work,
 
 @pytest.mark.slow
 def test_libgit2_clones_fetches_and_pushes(ssh: SshCluster, name: str, work: Work, tmp_path: Path) -> None:
-    """S5."""
+    """libgit2 does not close its side before the report, so a pack must end at its checksum (S5)."""
     need("/usr/lib/python3/dist-packages/pygit2")
     command = ["/usr/bin/python3", "-c", LIBGIT2, ssh.url(2, name), ssh.url(3, name), str(ssh.folder / "id")]
     run([*command, "clone"], git_environment(), tmp_path)
@@ -108,7 +108,7 @@ def test_libgit2_clones_fetches_and_pushes(ssh: SshCluster, name: str, work: Wor
 
 @pytest.mark.slow
 def test_jgit_clones_fetches_and_pushes_with_a_deploy_key(ssh: SshCluster, name: str, work: Work, tmp_path: Path) -> None:
-    """S5. It knows only ECDSA and AES-CTR."""
+    """JGit supports only ECDSA and AES-CTR, and does not close its side before the report (S5)."""
     need("jgit", "java")
     (keys := tmp_path / ".ssh").mkdir()
     new_key(keys / "id_rsa", ec.generate_private_key(ec.SECP256R1()), PrivateFormat.TraditionalOpenSSL)
@@ -124,7 +124,7 @@ def test_jgit_clones_fetches_and_pushes_with_a_deploy_key(ssh: SshCluster, name:
 
 
 @pytest.mark.slow
-def test_openssh_with_a_full_agent_a_shared_connection_and_32_at_once(ssh: SshCluster, name: str, tmp_path: Path) -> None:
+def test_openssh_works_with_a_full_agent_a_shared_connection_and_32_clients(ssh: SshCluster, name: str, tmp_path: Path) -> None:
     need("ssh-agent")
     usual = ssh_command(ssh.folder)
     with ExitStack() as stack:
@@ -165,8 +165,8 @@ def test_keys_are_added_listed_and_removed_by_the_command(ssh: SshCluster, tmp_p
 
 
 @pytest.mark.slow
-def test_openssh_does_not_notice_a_rotation_and_a_node_with_other_keys_closes(ssh: SshCluster, tmp_path: Path) -> None:
-    """S8. OpenSSH stores new keys only if it knows the old ones by one name. Other clients get the lines again."""
+def test_key_rotation_is_seamless_and_a_node_with_wrong_keys_closes_its_port(ssh: SshCluster, tmp_path: Path) -> None:
+    """OpenSSH learns new keys only if it knows the old ones under one name. Other clients need new known_hosts lines (S8)."""
     file, known = ssh.home / "node-3" / "ssh.key", tmp_path / "known_hosts"
     known.write_text(before := "".join(f"cluster {key.public}\n" for key in read_host_keys(file)))
     by_name = f"{ssh_command(tmp_path, str(ssh.folder / 'id'))} -o HostKeyAlias=cluster -o UpdateHostKeys=yes"

@@ -1,4 +1,4 @@
-"""A password is pushed with stock git, taken back, and swept: no file of any node has it."""
+"""Pushes a password with stock git, reverts it and sweeps. Afterwards no file on any node may contain it."""
 
 import os
 import secrets
@@ -14,7 +14,7 @@ from tests.kit.wire import call
 pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 
 STORED = ("-c", "core.compression=0", "-c", "pack.compression=0", "-c", "pack.window=0")
-"""So that the password can be seen in every copy."""
+"""Disables compression, so that the password can be found in every copy."""
 
 
 def holders(cluster: Cluster, password: str) -> list[Path]:
@@ -62,7 +62,7 @@ def test_a_pushed_password_is_in_no_file_after_a_sweep(tmp_path: Path, work: Wor
 
 
 def test_a_node_that_rejoins_after_a_sweep_does_not_keep_the_password_in_its_journal(tmp_path: Path, work: Work) -> None:
-    """It learns the history, and peers still give it the replaced packs."""
+    """The rejoining node copies the history, and its peers still serve the obsolete packs."""
     with closing(Cluster(tmp_path / "cluster", "direct")) as cluster:
         cluster.up()
         name, password, good = cluster.create(), secrets.token_hex(12), work.commit("good")

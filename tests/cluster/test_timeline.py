@@ -1,4 +1,4 @@
-"""The transcripts of "A push is slow" in docs/troubleshooting.md are typed on a cluster that has those troubles."""
+"""Runs the transcripts of "A push is slow" in docs/troubleshooting.md on a cluster that has those problems."""
 
 import re
 import sys
@@ -18,7 +18,7 @@ PAGE = (
     (Path(__file__).parents[2] / "docs/troubleshooting.md").read_text().partition("### A push is slow")[2].partition("\n#")[0]
 )
 TRIES = 8
-"""On a busy machine another node may truly be the slowest, and ``tx show`` then says that."""
+"""On a busy machine another node may really be the slowest, and ``tx show`` then names that one."""
 
 
 @pytest.mark.slow
@@ -37,7 +37,7 @@ def test_tx_show_names_a_slow_disk_a_slow_line_and_a_full_disk(work: Work) -> No
 
 
 def typed(shell: Shell, block: str) -> str:
-    """How the output differs from the page, or empty. The version depends on the number of tries."""
+    """Runs a transcript and returns how its output differs, if at all. Ignores the version, which varies with retries."""
     comparer = Comparer()
     try:
         for step in steps(re.sub(r"version \d+ committed", "version … committed", block)):

@@ -21,7 +21,7 @@ def test_an_aborted_push_arrives_as_spans_with_a_link_to_its_client(direct: Clus
     work.commit()
     with receiver() as jaeger:
         tracing = {"GITQUORUM_OTLP_URL": jaeger.url, "GITQUORUM_TRACE_SHARE": "1"}
-        # However long git takes after its hook, node 3 is not suspected yet: then nothing would be sent, and nothing aborted.
+        # Do not suspect node 3 even if git is slow after its hook. Otherwise nothing would be sent, and nothing aborted.
         direct.start_with({**tracing, "GITQUORUM_QUORUM": "all", "GITQUORUM_SUSPECT_AFTER_S": "15"}, 1)
         direct.agree(name)
         created = direct.post(1, "/repos", {"repo_id": f"{name}-2"}, {"traceparent": TRACEPARENT}).body["transaction_id"]
@@ -46,7 +46,7 @@ def test_an_aborted_push_arrives_as_spans_with_a_link_to_its_client(direct: Clus
         assert [link.trace_id.hex() for link in root.links] == [CLIENTS_TRACE]
 
 
-def test_pushes_go_on_while_the_receiver_hangs_and_what_is_dropped_is_counted(direct: Cluster) -> None:
+def test_pushes_continue_while_the_receiver_hangs_and_dropped_traces_are_counted(direct: Cluster) -> None:
     """A push that waited for the receiver would take longer than its client's 8 s."""
     with receiver() as jaeger:
         jaeger.answers.clear()

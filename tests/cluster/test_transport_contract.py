@@ -52,7 +52,7 @@ async def test_many_requests_at_once_each_get_their_own_reply(cluster: Any) -> N
     assert not one.unexpected + two.unexpected
 
 
-async def test_letters_that_are_posted_together_arrive_together_up_to_64(cluster: Any) -> None:
+async def test_messages_posted_together_arrive_in_batches_of_up_to_64(cluster: Any) -> None:
     one, two = await cluster.start(ONE), await cluster.start(TWO)
     async with asyncio.timeout(PATIENCE_S):
         answers = await asyncio.gather(*one.post(TWO, *(claim(round_=number) for number in range(1, 101))))
@@ -60,7 +60,7 @@ async def test_letters_that_are_posted_together_arrive_together_up_to_64(cluster
     assert sorted(two.deliveries) == sorted(one.deliveries) == [36, 64]
 
 
-async def test_a_peer_that_was_never_there_is_told_at_once(cluster: Any) -> None:
+async def test_a_peer_that_never_started_is_reported_unreachable_at_once(cluster: Any) -> None:
     one = await cluster.start(ONE)
     one.post(GHOST, claim())
     await until(lambda: one.lost, one)
@@ -70,13 +70,13 @@ async def test_a_peer_that_was_never_there_is_told_at_once(cluster: Any) -> None
     assert "within" not in reason, "no time limit had to end"
 
 
-async def test_only_members_are_written_to(cluster: Any) -> None:
+async def test_messages_can_be_sent_only_to_members(cluster: Any) -> None:
     one = await cluster.start(ONE)
     with pytest.raises(PeerUnreachable, match="stranger"):
         one.post(NodeId("stranger"), claim())
 
 
-async def test_forged_mail_never_arrives_and_is_counted(cluster: Any) -> None:
+async def test_forged_messages_are_dropped_and_counted(cluster: Any) -> None:
     forger = codec(ONE)
     forger._signer = keyrings("node-1")[ONE]
     one, two = await cluster.start(ONE, its_codec=forger), await cluster.start(TWO)
@@ -86,7 +86,7 @@ async def test_forged_mail_never_arrives_and_is_counted(cluster: Any) -> None:
     assert not two.deliveries
 
 
-async def test_another_clusters_mail_is_refused(cluster: Any) -> None:
+async def test_messages_from_another_cluster_are_refused(cluster: Any) -> None:
     one, two = await cluster.start(ONE, its_codec=codec(ONE, "other")), await cluster.start(TWO)
     one.post(TWO, claim())
     await until(lambda: cluster.received(TWO).refused, one)
@@ -106,7 +106,7 @@ async def test_a_forged_reply_never_arrives(cluster: Any) -> None:
     assert one.deliveries == [1]
 
 
-async def test_a_megabyte_of_small_packs_rides_along(cluster: Any) -> None:
+async def test_a_message_can_carry_a_megabyte_of_inline_packs(cluster: Any) -> None:
     one, two = await cluster.start(ONE), await cluster.start(TWO)
     message = prepare(pack_bytes=1024 * 1024)
     async with asyncio.timeout(PATIENCE_S):
@@ -115,7 +115,7 @@ async def test_a_megabyte_of_small_packs_rides_along(cluster: Any) -> None:
     assert (ONE, message) in two.requests
 
 
-async def test_a_letter_above_its_bound_is_not_sent_and_its_company_is(cluster: Any) -> None:
+async def test_an_oversized_message_is_dropped_and_the_rest_of_its_batch_is_sent(cluster: Any) -> None:
     one, two = await cluster.start(ONE), await cluster.start(TWO)
     before, too_large, after = one.post(TWO, claim(), prepare(pack_bytes=12 * 1024 * 1024), claim())
     async with asyncio.timeout(PATIENCE_S):
@@ -131,7 +131,7 @@ async def test_the_same_message_may_be_sent_twice_and_both_are_answered(cluster:
     assert two.requests == [(ONE, message)] * 2
 
 
-async def test_an_unanswered_request_keeps_no_other_waiting(cluster: Any) -> None:
+async def test_an_unanswered_request_does_not_block_others(cluster: Any) -> None:
     def handler(sender: NodeId, message: TransportRequest) -> TransportReply | None:
         assert isinstance(message, Claim)
         return None if message.ballot.round % 2 else refused(message.ballot.round)
@@ -143,8 +143,8 @@ async def test_an_unanswered_request_keeps_no_other_waiting(cluster: Any) -> Non
     assert not one.lost
 
 
-async def test_mail_that_was_posted_before_the_stop_still_leaves(cluster: Any) -> None:
-    """The last votes of a node."""
+async def test_messages_posted_before_stop_are_still_sent(cluster: Any) -> None:
+    """A node's last votes must not be lost when it shuts down."""
     one, two = await cluster.start(ONE), await cluster.start(TWO, silent)
     one.post(TWO, claim())
     await one.transport.stop()

@@ -1,4 +1,4 @@
-"""The tutorial's transcript is run as it stands, and what it prints is compared word for word (tests/kit/transcript.py).
+"""Runs the tutorial's transcript verbatim, and compares the output word for word (tests/kit/transcript.py).
 
 The test differs from a first run only in these ways:
 
@@ -29,7 +29,7 @@ GITCONFIG = "[user]\n\tname = Ada\n\temail = ada@example.org\n"
 
 @pytest.fixture
 def clone(tmp_path: Path) -> Iterator[Path]:
-    """The folder; what was started from it is ended, whatever happened."""
+    """Yields a folder that mirrors the checkout, and always stops the cluster started from it."""
     up_to_date = run(["make", "-q", ".venv/.installed"], _environment(tmp_path, 0), ROOT, ok=False)
     assert up_to_date.code == 0, "requirements.lock or pyproject.toml changed since the environment was made: make setup"
     folder = tmp_path / "gitquorum"
@@ -63,8 +63,8 @@ def test_the_tutorial_prints_what_it_shows(clone: Path) -> None:
         shell.close()
 
 
-def test_the_tutorial_has_a_transcript_that_says_what_is_printed() -> None:
-    """So that the other test cannot pass for want of anything to compare."""
+def test_the_tutorials_transcript_includes_expected_output() -> None:
+    """Keeps the other test from passing merely because there is nothing to compare."""
     found = steps((ROOT / "docs/tutorial.md").read_text())
     commands = [step.command for step in found]
     assert commands[0] == "make up"
@@ -75,7 +75,7 @@ def test_the_tutorial_has_a_transcript_that_says_what_is_printed() -> None:
 
 
 def _environment(folder: Path, base_port: int) -> dict[str, str]:
-    """A clean environment: nothing of pytest's, of make's or of another cluster's."""
+    """Returns a clean environment, without variables from pytest, make or another cluster."""
     return {
         "PATH": f"{folder / 'bin'}{os.pathsep}{os.environ['PATH']}",
         "LC_ALL": "C.UTF-8",

@@ -27,7 +27,7 @@ from tests.kit.broker_samples import keyrings, refused
 
 RINGS = keyrings(*MEMBERS)
 PATIENCE_S = 60.0
-"""For what must happen in the end, however busy the machine is."""
+"""The timeout for events that must eventually happen, however busy the machine is."""
 
 Handler = Callable[[NodeId, TransportRequest], TransportReply | None]
 """Answers a request, or leaves it unanswered."""
@@ -38,7 +38,7 @@ def codec(node: NodeId, cluster: str = "test", epoch: JournalEpoch | None = None
 
 
 def yes(sender: NodeId, message: TransportRequest) -> TransportReply:
-    """The simplest peer: refuses, and says by its round what it was asked."""
+    """Refuses every request, and echoes its round so that the reply can be matched."""
     return refused(message.ballot.round if hasattr(message, "ballot") else 0)
 
 
@@ -51,20 +51,20 @@ async def nothing(sender: NodeId, message: object) -> None:
 
 
 class Correspondent:
-    """A node that has nothing but messages: answers by its handler, and waits for the replies to its own requests.
+    """A node reduced to messaging. It answers requests with its handler, and waits for the replies to its own.
 
-    Like a real node, it answers in the turn after a delivery, all batch of that delivery together."""
+    Like a real node, it answers all messages of a delivery together, in the next iteration of the event loop."""
 
     def __init__(self, node: NodeId, transport: Transport, handler: Handler) -> None:
         self.node = node
         self.transport = transport
         self.requests: list[tuple[NodeId, TransportRequest]] = []
         self.deliveries: list[int] = []
-        """How many messages each of them had."""
+        """The number of messages in each delivery."""
         self.unexpected: list[TaggedMessage] = []
-        """Replies that nobody waits for."""
+        """Replies that match no pending request."""
         self.lost: list[tuple[NodeId, str]] = []
-        """Told by the transport: to whom messages did not arrive, and why."""
+        """The receiver and the reason of each delivery failure that the transport reported."""
         self._handler = handler
         self._replies: dict[str, asyncio.Future[TransportReply]] = {}
         self._numbers = count(1)
@@ -99,7 +99,7 @@ class Correspondent:
             self.transport.post(sender, replies)
 
     def post(self, to: NodeId, *messages: TransportRequest) -> "list[asyncio.Future[TransportReply]]":
-        """Send these together. Their replies will be the results."""
+        """Sends the messages in one batch. Returns a future for each reply."""
         loop = asyncio.get_running_loop()
         batch = [TaggedMessage(f"{self.node}-{next(self._numbers)}", message) for message in messages]
         self.transport.post(to, batch)
@@ -107,7 +107,7 @@ class Correspondent:
         return [self._replies[tagged.id] for tagged in batch]
 
     async def ask(self, to: NodeId, message: TransportRequest, *, timeout_s: float = PATIENCE_S) -> TransportReply:
-        """Raises ``TimeoutError``."""
+        """Sends a request and returns its reply. Raises ``TimeoutError``."""
         (reply,) = self.post(to, message)
         async with asyncio.timeout(timeout_s):
             return await reply
@@ -181,8 +181,8 @@ class DirectCluster:
 
 @asynccontextmanager
 async def direct_cluster() -> AsyncIterator[DirectCluster]:
-    """No time limit of messages ends within a test: what waits for one fails, and a machine that stands still changes
-    nothing."""
+    """Yields a cluster whose message timeouts are longer than any test. A test that depends on a timeout therefore fails, and a
+    stalled machine does not affect the result."""
     ports = free_ports(len(MEMBERS))
     cluster = DirectCluster(urls={node: f"http://127.0.0.1:{port}" for node, port in zip(MEMBERS, ports, strict=True)})
     with patch.multiple("broker.direct", HOLD_S=2 * PATIENCE_S, SEND_TIMEOUT_S=3 * PATIENCE_S):
@@ -213,7 +213,7 @@ class AmqpCluster:
         url: str | None = None,
         timeout_s: float = PATIENCE_S,
     ) -> Correspondent:
-        """``url`` if it is not the broker's, with this node's user."""
+        """Starts a node's transport. ``url`` overrides the broker's URL for this node's user."""
         used = its_codec or codec(node)
         self.codecs[node] = used
         transport = AmqpTransport(
@@ -247,8 +247,8 @@ async def amqp_cluster(broker: Broker, queue_type: QueueType = "classic") -> Asy
 
 
 async def seen(broker: Broker, queue: str, enough: Callable[[list[dict[str, Any]]], bool]) -> list[dict[str, Any]]:
-    """What lies in a queue, once that is ``enough``: copies and dead letters come, and what was looked at is put back, a moment
-    after the broker told whoever waits for the message itself."""
+    """Polls a queue until its messages satisfy ``enough``, and returns them. Copies, dead letters and requeued messages appear
+    shortly after the broker has delivered the original."""
     loop = asyncio.get_running_loop()
     end = loop.time() + PATIENCE_S
     while not enough(found := await asyncio.to_thread(broker.look, queue)):
@@ -258,7 +258,7 @@ async def seen(broker: Broker, queue: str, enough: Callable[[list[dict[str, Any]
 
 
 async def until(condition: Any, what: object, timeout_s: float = PATIENCE_S) -> None:
-    """Wait for a condition, or say what it was that did not become so."""
+    """Waits for a condition. On timeout, fails with ``what`` in the message."""
     loop = asyncio.get_running_loop()
     end = loop.time() + timeout_s
     while not condition():

@@ -22,7 +22,7 @@ DELAY_S = 0.05
 
 
 def restart(cluster: Lab, number: int, before: Sequence[str] = (), **environ: str) -> None:
-    """``before``: a program that starts the node."""
+    """Restarts a node. ``before`` is a command prefix that wraps the node's process."""
     node = cluster.node(number)
     cluster.kill(number)
     processes.start(node, [*before, *processes.node_command(node)], {**os.environ, **environ})
@@ -38,7 +38,7 @@ def slow_disk(cluster: Lab) -> Iterator[None]:
 
 @contextmanager
 def slow_line(cluster: Lab) -> Iterator[None]:
-    """Without a broker."""
+    """Delays the traffic between node-1 and node-2. Works only without a broker."""
     before = {number: cluster.node(number).config.read_text() for number in (1, 2)}
     with closing(Distance()) as distance:
         distance.round_trip_s = DELAY_S
@@ -69,11 +69,11 @@ TROUBLES: Mapping[str, tuple[Callable[[Lab], AbstractContextManager[None]], str]
     "slow line": (slow_line, "for node-2: the way to node-2 and back took"),
     "full disk": (full_disk, "node-3 refused it: disk full"),
 }
-"""How it is caused, and the words that name it."""
+"""For each problem, the context manager that causes it and the words that ``tx show`` should print."""
 
 
 def told(cluster: Lab, pushes: int, words: str, name: str) -> dict[str, object]:
-    """How many pushes have these words in their first sentence; and all sentences of the others."""
+    """Pushes, and counts how often the diagnosis has ``words``. Also returns the diagnoses that do not begin with them."""
     txns = []
     with closing(cluster.client(1, cluster.create(name))) as client:
         for number in range(pushes):

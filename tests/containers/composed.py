@@ -1,4 +1,4 @@
-"""The real ``compose.yaml`` in a folder and under a project name of its own, driven by Compose v2 or docker-compose 1."""
+"""Runs the real ``compose.yaml`` in its own folder and project, with Compose v2 or docker-compose 1."""
 
 import json
 import os
@@ -17,7 +17,7 @@ UP_TIMEOUT_S = 240.0
 
 
 class Composed:
-    """A project. Numbers name nodes; ``with`` ends it, volumes included, whatever happened."""
+    """A Compose project whose nodes are addressed by number. Leaving the ``with`` block removes it and its volumes."""
 
     def __init__(self, engine: Engine, image: str, command: str, folder: Path, *options: str) -> None:
         self._command = shlex.split(command)
@@ -43,7 +43,7 @@ class Composed:
         self("down", "--volumes", "--timeout", "20", ok=False)
 
     def __call__(self, *arguments: str, ok: bool = True, timeout_s: float = 120.0) -> Ran:
-        """``docker compose …`` in the project's folder."""
+        """Runs ``docker compose …`` in the project's folder."""
         return run([*self._command, *arguments], self._environment(), self.folder, timeout_s, ok)
 
     def _environment(self) -> Mapping[str, str]:
@@ -51,14 +51,14 @@ class Composed:
         return {**kept, "COMPOSE_PROJECT_NAME": self.project, "GITQUORUM_IMAGE": self._image}
 
     def up(self) -> float:
-        """``up -d``, and wait until every container says that it is healthy; the seconds from one to the other."""
+        """Runs ``up -d`` and waits until every container is healthy. Returns the elapsed seconds."""
         began = time.monotonic()
         self("up", "--detach", timeout_s=UP_TIMEOUT_S)
         wait(lambda: set(self.health().values()) == {"healthy"}, UP_TIMEOUT_S, "every container is healthy", 0.2)
         return time.monotonic() - began
 
     def wait_writable(self) -> None:
-        """A healthy node can read. It may still be looking for the broker."""
+        """Waits until all nodes report "ok". A healthy container can serve reads, but may still be connecting to the broker."""
 
         def writable() -> bool:
             try:
@@ -69,26 +69,26 @@ class Composed:
         wait(writable, UP_TIMEOUT_S, "every node has its peers and the broker", 0.2)
 
     def container(self, service: str) -> str:
-        """Its id. Compose v2 and 1 name containers differently."""
+        """Returns the ID of a service's container. Compose v2 and 1 name containers differently."""
         return self("ps", "--all", "--quiet", service).out.strip() if "compose" in self._command[1:] else self._old(service)
 
     def _old(self, service: str) -> str:
         return self("ps", "--quiet", service).out.strip()
 
     def health(self) -> dict[str, str]:
-        """Of every container of the project."""
+        """Returns the health status of every container in the project."""
         label = f"label=com.docker.compose.project={self.project}"
         ids = docker("ps", "--all", "--quiet", "--filter", label).out.split()
         shown = docker("inspect", "--format", "{{.Name}} {{.State.Health.Status}}", *ids).out.splitlines() if ids else []
         return dict(line.lstrip("/").split(" ") for line in shown)
 
     def names(self) -> set[str]:
-        """Of all its containers, started or not."""
+        """Returns the names of the project's containers, started or not."""
         label = f"label=com.docker.compose.project={self.project}"
         return set(docker("ps", "--all", "--format", "{{.Names}}", "--filter", label).out.split())
 
     def published(self) -> set[str]:
-        """Addresses and ports on the host, of all containers."""
+        """Returns the host addresses and ports that the containers publish."""
         found = set()
         for name in self.health():
             bindings = inspect(name)["HostConfig"]["PortBindings"] or {}  # type: ignore[index]
@@ -96,7 +96,7 @@ class Composed:
         return found
 
     def left(self) -> str:
-        """Containers, networks and volumes of the project."""
+        """Lists the project's remaining containers, networks and volumes."""
         label = f"label=com.docker.compose.project={self.project}"
         return "".join(docker(kind, "ls", "--quiet", *all_, "--filter", label).out for kind, all_ in _KINDS)
 
@@ -122,7 +122,7 @@ class Composed:
         return [each["state"] for each in answer.body["replicas"]] if answer.ok else []
 
     def operator(self) -> str:
-        """The password of the broker's user for people."""
+        """Returns the password of the broker's operator account."""
         found: dict[str, str] = json.loads((self.folder / ".gitquorum-compose" / "passwords.json").read_text())
         return found["gitquorum-operator"]
 

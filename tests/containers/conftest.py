@@ -1,4 +1,4 @@
-"""One engine, one image and one cluster of containers for the whole run; all of it is gone afterwards."""
+"""Provides one engine, one image and one container cluster for the whole run, and cleans up afterwards."""
 
 import os
 from collections.abc import Iterator
@@ -16,7 +16,7 @@ _FAILED = pytest.StashKey[bool]()
 
 @pytest.hookimpl(wrapper=True)
 def pytest_runtest_makereport(item: pytest.Item, call: pytest.CallInfo[None]) -> Iterator[None]:
-    """Remembers a failure for the fixture that can tell why."""
+    """Records a failure, so that the ``containers`` fixture can print the logs."""
     report = yield
     item.stash[_FAILED] = item.stash.get(_FAILED, False) or report.failed  # type: ignore[attr-defined]
     return report
@@ -24,7 +24,7 @@ def pytest_runtest_makereport(item: pytest.Item, call: pytest.CallInfo[None]) ->
 
 @pytest.fixture(scope="session")
 def engine() -> Iterator[Engine]:
-    """Without one the test is skipped with the reason; a failure where continuous integration promised one."""
+    """Yields the Docker engine. Without one, skips the test with the reason, or fails it if CI requires Docker."""
     found = engines.find()
     if isinstance(found, str):
         if os.environ.get("GITQUORUM_TEST_REQUIRE_DOCKER"):
@@ -37,7 +37,7 @@ def engine() -> Iterator[Engine]:
 
 @pytest.fixture(scope="session")
 def image(engine: Engine) -> Iterator[str]:
-    """A node's, built from this checkout."""
+    """Builds the node image from this checkout."""
     engine.build()
     yield engine.image
     engine.forget()
@@ -51,7 +51,7 @@ def _containers(engine: Engine, image: str, tmp_path_factory: pytest.TempPathFac
 
 @pytest.fixture
 def containers(request: pytest.FixtureRequest, _containers: Containers) -> Iterator[Containers]:
-    """Three nodes and RabbitMQ, all well."""
+    """Yields a healthy cluster of three nodes and RabbitMQ."""
     _containers.heal()
     yield _containers
     if request.node.stash.get(_FAILED, False):

@@ -22,7 +22,7 @@ from tests.cluster.harness import NODES, Ran, git, refs_of, run, wait
 from tests.containers.engine import ROOT, Engine
 
 with warnings.catch_warnings():
-    # Of its own decorator, which its own RabbitMqContainer uses.
+    # testcontainers warns about a decorator that its own RabbitMqContainer uses.
     warnings.filterwarnings("ignore", "The @wait_container_is_ready decorator is deprecated", DeprecationWarning)
     from testcontainers.community.rabbitmq import RabbitMqContainer
     from testcontainers.core.container import DockerContainer
@@ -36,7 +36,7 @@ _numbers = count(1)
 
 
 def init_compose(folder: Path, *options: str, env: dict[str, str] | None = None) -> Ran:
-    """``gitquorum init --compose`` in a folder with a copy of compose.yaml."""
+    """Copies compose.yaml into a folder, and runs ``gitquorum init --compose`` there."""
     (folder / "compose.yaml").write_bytes((ROOT / "compose.yaml").read_bytes())
     command = [sys.executable, "-P", "-m", "node", "init", "--compose", *options]
     kept = {name: value for name, value in os.environ.items() if not name.startswith("GITQUORUM_")}
@@ -44,13 +44,13 @@ def init_compose(folder: Path, *options: str, env: dict[str, str] | None = None)
 
 
 def settings(folder: Path) -> dict[str, str]:
-    """The lines of ``.env``."""
+    """Returns the variables in ``.env``."""
     lines = (folder / ".env").read_text().splitlines()
     return dict(line.split("=", 1) for line in lines if line and not line.startswith("#"))
 
 
 class Operator:
-    """Whoever made the secrets in ``folder`` can read the nodes' keys, and so may do everything. See ``client.acting_with``."""
+    """An operator's credentials: reading the node keys in ``folder`` grants all rights. See ``client.acting_with``."""
 
     def __init__(self, folder: Path) -> None:
         self._wallet = CredentialStore(Home(folder / ".gitquorum-compose" / "node-1"))
@@ -59,19 +59,19 @@ class Operator:
         return self._wallet.operator()
 
     def word(self) -> str:
-        """What signs a browser in."""
+        """Returns the secret that signs a browser in."""
         return self._wallet.operator(PAGE)
 
     def own(self, url: str) -> str:
         return self.secret()
 
     def repository(self, base: str, name: str) -> str:
-        """Its URL for git, with the secret."""
+        """Returns a repository's git URL, including the secret."""
         return f"{base.replace('://', f'://operator:{self.secret()}@')}/{name}.git"
 
 
 class Containers:
-    """The cluster. Numbers name nodes."""
+    """A cluster of containers, whose nodes are addressed by number."""
 
     def __init__(self, engine: Engine, folder: Path) -> None:
         self._engine = engine
@@ -101,7 +101,7 @@ class Containers:
         self._stack.close()
 
     def _make_rabbitmq(self, secrets: Path, network: Network) -> RabbitMqContainer:
-        """testcontainers waits until it lets ``node-1`` in: with its definitions loaded, that is."""
+        """Creates the broker's container. testcontainers waits until ``node-1`` can log in, so the definitions are loaded."""
         password = read_passwords(secrets)["node-1"]
         made = RabbitMqContainer(self._engine.rabbitmq_image, username="node-1", password=password, vhost="gitquorum")
         made.ports["5672"] = ("127.0.0.1", None)  # type: ignore[assignment]
@@ -119,7 +119,7 @@ class Containers:
         user = settings(self._folder)["GITQUORUM_UID"]
         return made.with_kwargs(hostname=name, user=f"{user}:0", read_only=True, cap_drop=["ALL"])
 
-    # ------------------------------------------------------------ its life
+    # ------------------------------------------------------------ lifecycle
 
     def ready(self) -> bool:
         """Whether every node has a write quorum and reaches every peer through the broker."""
@@ -141,7 +141,7 @@ class Containers:
         wait(self.ready, HEALTHY_TIMEOUT_S, "the containers are ready again")
 
     def node(self, node: int) -> Any:
-        """The engine's own object: kill, start, stop, exec_run …"""
+        """Returns the Docker SDK's container object, which has kill, start, stop, exec_run and so on."""
         return self._nodes[node].get_wrapped_container()
 
     @property
@@ -174,7 +174,7 @@ class Containers:
         return refs_of(git("ls-remote", self.url(node, name), cwd=self._folder).out)
 
     def states(self, node: int, name: str) -> list[str]:
-        """Of all replicas, as one node sees them."""
+        """Returns the states of all replicas, as one node sees them."""
         answer = request(self.url(node), "GET", f"/repos/{name}/replicas", timeout_s=15)
         return [each["state"] for each in answer.body["replicas"]] if answer.ok else []
 

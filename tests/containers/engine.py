@@ -1,6 +1,6 @@
-"""The Docker engine for tests: whether one answers, which base images it has, and names that no other run uses.
+"""Finds the Docker engine and its base images, and provides names that are unique to this test run.
 
-Everything is made under a name with this run's token in it, and removed by whoever made it; ``left`` finds what was not.
+Every resource has this run's token in its name, and is removed by the code that created it. ``left`` finds leaks.
 """
 
 import json
@@ -21,15 +21,15 @@ RABBITMQ_IMAGES = ("rabbitmq:4-management", "local/rabbitmq:3-management")
 """The public image, then a local stand-in for machines without a registry."""
 
 os.environ.setdefault("TESTCONTAINERS_RYUK_DISABLED", "true")
-"""Its image could not be pulled where the others cannot; fixtures remove what they made."""
+"""Ryuk's image cannot be pulled on machines without a registry. The fixtures clean up instead."""
 os.environ.setdefault("TESTCONTAINERS_CONNECTION_MODE", "docker_host")
 os.environ.setdefault("TESTCONTAINERS_HOST_OVERRIDE", "127.0.0.1")
-"""Where ports are published; in a sandbox testcontainers takes itself for a container, and asks the network's gateway."""
+"""The host of published ports. In a sandbox, testcontainers assumes that it runs in a container and would use the gateway."""
 
 
 @dataclass(frozen=True)
 class Engine:
-    """An engine that answers, and the images to use with it."""
+    """A reachable Docker engine, and the images to use with it."""
 
     python_image: str
     rabbitmq_image: str
@@ -37,12 +37,12 @@ class Engine:
 
     @property
     def image(self) -> str:
-        """Of a node, built by this run."""
+        """The tag of the node image that this run builds."""
         return f"{self.token}:latest"
 
     @property
     def stage(self) -> str:
-        """What the image is copied from: without a name of its own it would stay behind as ``<none>``."""
+        """The tag of the build stage. Without a tag it would be left behind as ``<none>``."""
         return f"{self.token}:application"
 
     def build(self) -> Ran:
@@ -51,11 +51,11 @@ class Engine:
         return docker("build", "--quiet", "--tag", self.image, *arguments, timeout_s=BUILD_TIMEOUT_S)
 
     def forget(self) -> None:
-        """The image and what it was built from, as far as nobody else's image needs it."""
+        """Removes the image and its build stage, except for layers that other images use."""
         docker("rmi", self.image, self.stage)
 
     def left(self) -> list[str]:
-        """What bears this run's token and still exists."""
+        """Lists the remaining resources that have this run's token in their name."""
         kinds = {"container": "{{.Names}}", "network": "{{.Name}}", "volume": "{{.Name}}"}
         found = []
         for kind, name in kinds.items():
@@ -67,7 +67,7 @@ class Engine:
 
 
 def find() -> Engine | str:
-    """The engine, or why the tests cannot have one."""
+    """Returns the engine, or the reason why none is available."""
     if shutil.which("docker") is None:
         return "docker is not installed"
     try:
@@ -85,7 +85,7 @@ def find() -> Engine | str:
 
 
 def _image(variable: str, usual: tuple[str, ...]) -> str | None:
-    """The one that the environment names, else the first that is there, else the public one if it can be pulled."""
+    """Returns the image named in the environment, else the first one present, else the public one if it can be pulled."""
     if named := os.environ.get(variable):
         return named
     for name in usual:
@@ -95,18 +95,17 @@ def _image(variable: str, usual: tuple[str, ...]) -> str | None:
 
 
 def docker(*arguments: str, ok: bool = True, timeout_s: float = 60.0) -> Ran:
-    """The command ``docker``."""
     return run(["docker", *arguments], os.environ, ROOT, timeout_s, ok)
 
 
 def inspect(name: str) -> dict[str, object]:
-    """Of a container or an image."""
+    """Returns the output of ``docker inspect`` for a container or an image."""
     found: list[dict[str, object]] = json.loads(docker("inspect", name).out)
     return found[0]
 
 
 def compose_commands() -> list[str]:
-    """Compose v2 and docker-compose 1, as far as this machine has them."""
+    """Returns the installed Compose commands: docker-compose 1, Compose v2, or both."""
     found = ["docker-compose"] if shutil.which("docker-compose") else []
     if shutil.which("docker") and docker("compose", "version", ok=False).code == 0:
         found.append("docker compose")

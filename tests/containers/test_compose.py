@@ -1,4 +1,4 @@
-"""``compose.yaml`` as a person uses it: made ready by one command, started by another; killed, started, and gone."""
+"""Tests ``compose.yaml`` as a user runs it: initialize, start, kill, restart and remove."""
 
 import base64
 import os
@@ -20,13 +20,13 @@ pytestmark = [pytest.mark.container, pytest.mark.slow, pytest.mark.long, pytest.
 
 COMMANDS = compose_commands()
 HEALTHY_S = 60.0
-"""Of the project with one broker, as its issue asks. Measured: 11 to 37 s, on two cores that had other work."""
+"""The time within which the project with one broker must be healthy. It took 11 to 37 s on two busy cores."""
 DOUBT_ATTEMPTS = 4
 
 
 @pytest.fixture(params=COMMANDS or ["docker compose"])
 def compose(request: pytest.FixtureRequest, engine: Engine) -> str:
-    """Every Compose that this machine has."""
+    """Runs the test with each installed Compose command."""
     if not COMMANDS:
         reason = "neither docker compose nor docker-compose is installed"
         if os.environ.get("GITQUORUM_TEST_REQUIRE_DOCKER"):
@@ -35,7 +35,7 @@ def compose(request: pytest.FixtureRequest, engine: Engine) -> str:
     return str(request.param)
 
 
-def test_without_secrets_one_line_names_the_command(compose: str, tmp_path: Path) -> None:
+def test_without_secrets_a_one_line_error_names_the_init_command(compose: str, tmp_path: Path) -> None:
     (tmp_path / "compose.yaml").write_bytes((ROOT / "compose.yaml").read_bytes())
     kept = {name: value for name, value in os.environ.items() if not name.startswith("GITQUORUM_")}
     refused = run([*shlex.split(compose), "up", "--detach"], kept, tmp_path, ok=False)
@@ -45,7 +45,7 @@ def test_without_secrets_one_line_names_the_command(compose: str, tmp_path: Path
 
 
 @pytest.mark.parametrize("options", [(), ("--broker-cluster",)])
-def test_it_is_valid(compose: str, engine: Engine, tmp_path: Path, options: tuple[str, ...]) -> None:
+def test_the_compose_file_is_valid(compose: str, engine: Engine, tmp_path: Path, options: tuple[str, ...]) -> None:
     with Composed(engine, engine.image, compose, tmp_path, *options) as project:
         assert project("config", "--quiet").said == ""
         services = set(project("config", "--services").out.split())
@@ -55,7 +55,7 @@ def test_it_is_valid(compose: str, engine: Engine, tmp_path: Path, options: tupl
 
 
 def test_every_profile_is_valid(compose: str, engine: Engine, tmp_path: Path) -> None:
-    """Their images are not started: no registry is in reach of these tests."""
+    """The profiles' images are not started, because these tests cannot reach a registry."""
     profiles = {
         "observability": {"prometheus", "alertmanager", "grafana"},
         "traces": {"jaeger"},
@@ -69,10 +69,8 @@ def test_every_profile_is_valid(compose: str, engine: Engine, tmp_path: Path) ->
 
 
 @pytest.mark.parametrize("command", [("build",), ("up", "--no-start")])
-def test_the_image_is_built_where_there_is_none(
-    compose: str, engine: Engine, image: str, tmp_path: Path, command: tuple[str, ...]
-) -> None:
-    """By one service, for all three; from the cache of the image that the other tests use."""
+def test_a_missing_image_is_built(compose: str, engine: Engine, image: str, tmp_path: Path, command: tuple[str, ...]) -> None:
+    """One service builds the image for all three, from the cache of the image that the other tests use."""
     copy_build_context(tmp_path)
     built = f"{engine.token}-{command[0]}:latest"
     with Composed(engine, built, compose, tmp_path) as project:
@@ -86,7 +84,7 @@ def test_the_image_is_built_where_there_is_none(
             docker("rmi", built, ok=False)
 
 
-def test_three_nodes_up_pushed_to_killed_and_gone(compose: str, engine: Engine, image: str, tmp_path: Path) -> None:
+def test_a_compose_cluster_works_from_start_to_removal(compose: str, engine: Engine, image: str, tmp_path: Path) -> None:
     with Composed(engine, image, compose, tmp_path) as project:
         seconds = project.up()
         print(f"{compose}: all healthy after {seconds:.1f} s")  # noqa: T201  # pytest shows it when asked
@@ -123,7 +121,7 @@ def test_three_nodes_up_pushed_to_killed_and_gone(compose: str, engine: Engine, 
 
 
 def check_ssh(project: Composed, name: str, tip: str, folder: Path) -> None:
-    """The published address has the host keys that a node tells."""
+    """Checks that the published SSH address presents the host keys that a node advertises."""
     record = {"kind": "user", "admin": True, "keys": {"desk": {"key": new_key(folder / "id")}}}
     assert request(project.url(1), "PATCH", "/access", body={"over-ssh": record}, timeout_s=15).ok
     told = request(project.url(2), "GET", "/-/ssh", timeout_s=15).body
@@ -131,7 +129,7 @@ def check_ssh(project: Composed, name: str, tip: str, folder: Path) -> None:
     assert tip in git("ls-remote", f"{told['url']}/{name}.git", cwd=folder, GIT_SSH_COMMAND=ssh_command(folder)).out
 
 
-def test_a_broker_cluster_goes_on_without_a_broker_and_after_a_new_start(
+def test_a_broker_cluster_survives_the_loss_of_a_broker_and_a_restart(
     compose: str, engine: Engine, image: str, tmp_path: Path
 ) -> None:
     with Composed(engine, image, compose, tmp_path, "--broker-cluster") as project:
@@ -157,7 +155,7 @@ def test_a_broker_cluster_goes_on_without_a_broker_and_after_a_new_start(
 
 
 def test_a_second_init_changes_nothing_and_completes_what_was_removed(tmp_path: Path) -> None:
-    """Needs no engine: but belongs to this story."""
+    """Needs no Docker engine, but belongs with the Compose tests."""
     init_compose(tmp_path)
     before = {path: path.read_bytes() for path in tmp_path.rglob("*") if path.is_file()}
     (tmp_path / ".gitquorum-compose" / "node-2" / "node.toml").unlink()
@@ -166,7 +164,7 @@ def test_a_second_init_changes_nothing_and_completes_what_was_removed(tmp_path: 
 
 
 def copy_build_context(folder: Path) -> None:
-    """What ``docker build`` is sent: the lines of ``.dockerignore``."""
+    """Copies the files that ``.dockerignore`` allows into the build context."""
     for name in (line[1:].strip("/") for line in (ROOT / ".dockerignore").read_text().splitlines() if line.startswith("!")):
         if (ROOT / name).is_dir():
             shutil.copytree(ROOT / name, folder / name, ignore=shutil.ignore_patterns("__pycache__"))
@@ -189,10 +187,10 @@ def replicated(project: Composed) -> bool:
 
 
 def check_doubt(project: Composed, work: Work, name: str) -> None:
-    """A push in doubt names where to ask: the published URL, not a name on the network of the containers.
+    """Checks that a push in doubt refers the client to the published URL, not to a name on the container network.
 
-    The others are paused after the client read the refs. If node-1 has missed them (1.5 s) before the push arrives, it refuses
-    and sends nothing; that is another story, and this one is tried again.
+    The other nodes are paused after the client has read the refs. If node-1 suspects them (after 1.5 s) before the push
+    arrives, it refuses the push without sending anything. That is a different case, so the check tries again.
     """
     others = [project.container("node-2"), project.container("node-3")]
     work.hook("pre-push", f"docker pause {' '.join(others)} >&2")
@@ -212,7 +210,7 @@ def check_doubt(project: Composed, work: Work, name: str) -> None:
 
 
 def check_users(management_port: str, password: str) -> None:
-    """The operator may look at the management UI; there is no guest."""
+    """Checks that the operator can sign in to the management UI, and that there is no guest account."""
     base = f"http://127.0.0.1:{management_port}"
 
     def status(user: str, word: str) -> int:

@@ -25,7 +25,7 @@ def test_a_push_to_one_container_is_cloned_from_another(containers: Containers, 
     name = containers.create()
     tip = work.commit("first")
     pushed = work.git("push", containers.url(1, name), "HEAD:main")
-    # The answer waits 0.1 s for the slowest node; the copy on the other two is what an acknowledgement says.
+    # The response waits only 0.1 s for the slowest node. An acknowledgement guarantees two copies.
     assert re.search("committed on [23]/3", pushed.err), pushed.err
     wait(lambda: containers.states(1, name) == ["current"] * 3, 30, "all three replicas are current")
     git("clone", "--quiet", "--branch", "main", containers.url(3, name), "copy", cwd=work.path.parent)
@@ -33,7 +33,7 @@ def test_a_push_to_one_container_is_cloned_from_another(containers: Containers, 
 
 
 def test_a_container_serves_the_page(containers: Containers, work: Work) -> None:
-    """The image has the templates and the static files, and the process that makes pages starts in it."""
+    """The image contains the templates and static files, and the process that renders pages can start in it."""
     name = containers.create()
     work.commit("seen in a browser")
     work.git("push", containers.url(1, name), "HEAD:main")
@@ -80,7 +80,7 @@ def test_pushes_go_on_after_rabbitmqs_container_was_restarted(containers: Contai
 
 
 def test_a_push_under_way_at_sigterm_is_finished_and_kept(containers: Containers, work: Work) -> None:
-    """Half of its request was sent when SIGTERM comes; the other half follows, and is answered."""
+    """SIGTERM arrives when half of the request has been sent. The other half follows, and the node answers."""
     name = containers.create()
     first = work.commit("first")
     work.git("push", containers.url(2, name), "HEAD:main")
@@ -136,7 +136,7 @@ def test_a_push_that_never_ends_does_not_outlast_the_deadline(containers: Contai
 
 
 def test_pushes_while_a_node_is_stopped_are_kept_or_refused(containers: Containers, work: Work) -> None:
-    """One after the other at the node that gets SIGTERM; what was acknowledged is in the history of the others."""
+    """Pushes repeatedly to the node that gets SIGTERM. Every acknowledged push must be in the other nodes' history."""
     name = containers.create()
     url, node = containers.url(1, name), containers.node(1)
     acknowledged: list[str] = []
@@ -165,7 +165,7 @@ def test_process_1_reaps_orphans_and_there_is_one_node_in_a_container(containers
     rows: list[str] = []
 
     def reaped() -> bool:
-        """Any child is a zombie for a moment, and one of the node has the node's command line until it becomes git."""
+        """Is polled, because every child is briefly a zombie, and the node's children share its command line until exec."""
         rows[:] = [" ".join(row) for row in node.top()["Processes"]]
         nodes = sum("gitquorum serve" in row and "tini" not in row for row in rows)
         return nodes == 1 and not any("sleep" in row or "defunct" in row for row in rows)
@@ -178,7 +178,7 @@ def test_process_1_reaps_orphans_and_there_is_one_node_in_a_container(containers
 
 
 def wait_until_read(address: str) -> None:
-    """A node that answers later requests has begun to read an earlier one."""
+    """Waits until the node has begun to read an earlier request, which is so once it answers later ones."""
     for _ in range(3):
         assert request(f"http://{address}", "GET", "/livez", timeout_s=30).ok
         time.sleep(0.15)

@@ -1,4 +1,4 @@
-"""The image: who runs in it, what is in it, and what is not."""
+"""Tests the image's user, configuration and contents."""
 
 import os
 import re
@@ -17,7 +17,7 @@ def sh(image: str, script: str) -> str:
     return docker("run", "--rm", "--network", "none", "--entrypoint", "/bin/sh", image, "-c", script).out.strip()
 
 
-def test_it_says_how_it_is_run(image: str) -> None:
+def test_the_image_declares_its_user_signal_health_check_volume_and_ports(image: str) -> None:
     config = inspect(image)["Config"]
     assert isinstance(config, dict)
     assert config["User"] == "10001:0"
@@ -28,7 +28,7 @@ def test_it_says_how_it_is_run(image: str) -> None:
 
 
 def test_a_node_can_write_to_its_data_and_nowhere_else(image: str) -> None:
-    """As the image's own user and as any other in group 0."""
+    """Checks the image's own user, and another user in group 0."""
     script = "touch /data/x && echo data; touch /opt/gitquorum/x 2>&1; touch /usr/local/bin/x 2>&1; id -u"
     for user in ("10001:0", "4711:0"):
         said = docker("run", "--rm", "--network", "none", "--user", user, "--entrypoint", "sh", image, "-c", script).out
@@ -37,7 +37,7 @@ def test_a_node_can_write_to_its_data_and_nowhere_else(image: str) -> None:
         assert said.split()[-1] == user.split(":")[0]
 
 
-def test_nothing_is_in_it_that_is_for_building_and_testing(image: str) -> None:
+def test_the_image_contains_no_build_or_test_tools(image: str) -> None:
     found = sh(
         image,
         "cd /opt/gitquorum/lib/python3*/site-packages && ls -d pytest mypy hatchling pip node broker api 2>/dev/null || true",
@@ -48,14 +48,14 @@ def test_nothing_is_in_it_that_is_for_building_and_testing(image: str) -> None:
     assert sh(image, f"find / -xdev \\( {names} \\) -not -path '/usr/*' 2>/dev/null || true") == ""
 
 
-def test_its_modules_are_compiled_so_that_a_read_only_container_starts_as_fast(image: str) -> None:
+def test_modules_are_precompiled_so_that_a_read_only_container_starts_fast(image: str) -> None:
     done = docker("run", "--rm", "--network", "none", "--entrypoint", "python", image, "-v", "-c", "import node.config")
     assert "import 'node.config'" in done.err, "it says what it does"
     compiled = [line for line in done.err.splitlines() if re.search(r"code object from .*site-packages.*\.py'?$", line)]
     assert compiled == []
 
 
-def test_it_signs_for_a_bucket_without_botocores_descriptions(image: str) -> None:
+def test_s3_requests_can_be_signed_without_botocores_service_descriptions(image: str) -> None:
     script = (
         "from node.storage.lfs.bucket import AWSRequest, Credentials, SigV4Auth\n"
         "SigV4Auth(Credentials('a', 'b'), 's3', 'c').add_auth(request := AWSRequest('GET', 'https://d/e'))\n"
@@ -71,7 +71,7 @@ def test_a_node_without_its_configuration_says_so_in_one_line(image: str) -> Non
 
 
 def test_an_ordinary_user_needs_nothing_but_docker(engine: Engine, image: str, tmp_path: Path) -> None:
-    """The image makes the secrets too; whoever made them runs the nodes, and may read the key and write to the volume."""
+    """The image also creates the secrets. The same user runs the nodes, and can read the key and write to the volume."""
     (tmp_path / "compose.yaml").write_bytes((ROOT / "compose.yaml").read_bytes())
     uid = os.geteuid() or 4711
     os.chown(tmp_path, uid, -1)
@@ -93,7 +93,7 @@ def test_an_ordinary_user_needs_nothing_but_docker(engine: Engine, image: str, t
         docker("rm", "--force", "--volumes", name)
 
 
-def test_what_docker_build_is_sent_holds_no_secret_and_no_history() -> None:
+def test_the_build_context_contains_no_secrets_and_no_git_history() -> None:
     """``.dockerignore`` names what may be sent; the rest never reaches the engine."""
     lines = [line for line in (ROOT / ".dockerignore").read_text().splitlines() if line and not line.startswith("#")]
     assert lines[0] == "*"
@@ -110,8 +110,8 @@ def test_what_docker_build_is_sent_holds_no_secret_and_no_history() -> None:
     }
 
 
-def test_what_is_copied_into_it_is_less_than_120_megabytes(image: str) -> None:
-    """Dependencies and gitquorum. Where the base has no git and no tini, the layer that installs them is its base's matter."""
+def test_the_copied_layers_are_smaller_than_120_megabytes(image: str) -> None:
+    """Counts gitquorum and its dependencies. The layer that installs git and tini, if needed, counts as part of the base."""
     history = docker("history", "--no-trunc", "--format", "{{.Size}} {{.CreatedBy}}", image, "--human=false").out
     sizes = [int(line.split()[0]) for line in history.splitlines() if " COPY " in line][:3]  # newest first
     print(f"image: {len(sizes)} layers copied, {sum(sizes) / 1e6:.0f} MB")  # noqa: T201  # pytest shows it when asked

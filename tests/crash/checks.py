@@ -1,4 +1,4 @@
-"""What must hold on the disk after a fault, once the node has started again: no promise is missing, nothing half is there."""
+"""Invariants of the disk after a fault and a restart: every promise is kept, and nothing is half done."""
 
 import os
 from collections.abc import Iterable, Mapping
@@ -21,7 +21,7 @@ REPOSITORIES = [NAME.key, *(RepoId(f"{NAME.key}-{number}") for number in range(1
 
 
 async def promises(node: Subject, told: Told) -> list[str]:
-    """What was acknowledged and is not there, what was said to be aborted and is."""
+    """Reports acknowledged operations that are missing, and aborted ones that took effect."""
     journal, wrong = node.journal, []
     replica = await node.replica()
     record, register = replica.voter.record, replica.applied_register
@@ -30,7 +30,7 @@ async def promises(node: Subject, told: Told) -> list[str]:
         match message["kind"]:
             case "committed":
                 if message["version"] in await journal.skipped(NAME.key):
-                    continue  # a snapshot of a later version stands for it
+                    continue  # a snapshot of a later version covers it
                 pages = [await journal.history(one, message["version"] - 1, 1) for one in REPOSITORIES]
                 if message["digest"] not in {entry.change.position.digest for page in pages for entry in page}:
                     wrong.append(f"version {message['version']} was acknowledged and is not in history")
@@ -47,7 +47,7 @@ async def promises(node: Subject, told: Told) -> list[str]:
                 own = record.in_doubt
                 if own is not None and message.get("txn") in own.txns and record.promised == record.accepted_ballot:
                     wrong.append(f"{message['txn']} was {message['kind']} and may still be decided")
-    for name in register.files:  # L1
+    for name in register.files:  # every listed large file must be intact on disk (L1)
         path = node.data_dir / ".lfs" / name[:2] / name
         if not path.is_file() or sha256(path.read_bytes()).hexdigest() != name:
             wrong.append(f"large file {name} is listed, and not whole on the disk")
@@ -68,7 +68,7 @@ def _accepted(message: Mapping[str, Any], record: Any) -> list[str]:
 
 
 async def visible(node: Subject, told: Told) -> list[str]:
-    """Disk and journal agree, git finds nothing wrong, and every ref is as it was or as it was asked to be."""
+    """Checks that disk and journal agree, that git finds no errors, and that every ref has its old or its requested value."""
     wrong: list[str] = []
     asked = {(message["ref"], message["oid"]) for message in told if message["kind"] == "asked"}
     existing: set[str] = set()
@@ -114,8 +114,8 @@ def _repository(node: Subject, register: Register) -> list[str]:
 
 
 async def leftovers(node: Subject) -> list[str]:
-    """After replay nothing unfinished is left, and the stage holds only what the journal names, or named at the start (it goes
-    at the next one), or what was applied just now (it goes a minute later)."""
+    """Reports unfinished files that survived the replay. The stage may hold only packs that the journal references, referenced
+    at startup (removed at the next start), or has just applied (removed a minute later)."""
     named = await node.journal.packs_in_use() | held_packs(node.store)
     wrong = [f"left in {QUARANTINE}: {path.name}" for path in (node.data_dir / QUARANTINE).iterdir()]
     wrong += [f"left in {TRASH}: {path.name}" for path in (node.data_dir / TRASH).iterdir()]

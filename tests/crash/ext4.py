@@ -1,4 +1,4 @@
-"""A small ext4 of its own on a loop device, whose power can be cut: for root.
+"""A small ext4 file system on a loop device, with simulated power cuts. Requires root.
 
 ``cut`` is the ioctl that the file system's own test suite uses (xfstests, ``src/godown.c``): everything that was not brought to
 stable storage by then is gone, every later call fails, and the next mount replays ext4's log. Reference: EXT4_IOC_SHUTDOWN in
@@ -20,11 +20,11 @@ EXT4_IOC_SHUTDOWN = 0x8004587D
 GOING_FLAGS_NOLOGFLUSH = 2
 SIZE_BYTES = 192 * 1024**2
 CLEAN = {"PATH": "/usr/sbin:/usr/bin:/sbin:/bin", "LC_ALL": "C"}
-"""For mount and its like: what is preloaded into this process is not for them."""
+"""The environment for mount and similar tools, which must not inherit this process's preloaded libraries."""
 
 
 def why_not() -> str:
-    """Empty if this machine can do it."""
+    """Returns why this machine cannot run these tests, or "" if it can."""
     if os.geteuid() != 0:
         return "a loop device is mounted by root only"
     for program in ("mkfs.ext4", "mount", "umount", "losetup"):
@@ -36,7 +36,7 @@ def why_not() -> str:
 
 
 class Ext4:
-    """Made at ``folder / "image"``, mounted at ``folder / "disk"``; nothing of it is left after the ``with``."""
+    """A file system in ``folder / "image"``, mounted at ``folder / "disk"``. It is removed when the ``with`` block ends."""
 
     def __init__(self, folder: Path, size_bytes: int = SIZE_BYTES) -> None:
         self.image = folder / "image"
@@ -50,7 +50,7 @@ class Ext4:
         _run("mount", "-o", "loop", self.image, self.path)
 
     def unmount(self) -> None:
-        """Raises ``CalledProcessError`` if somebody holds it for longer than a moment."""
+        """Unmounts the file system. Raises ``CalledProcessError`` if it stays busy for several seconds."""
         for _ in range(100):
             with contextlib.suppress(subprocess.CalledProcessError):
                 _run("umount", self.path)
@@ -58,14 +58,14 @@ class Ext4:
             time.sleep(0.05)
         else:
             _run("umount", self.path)
-        # A container that starts copies all mounts for a moment. While one is left, the next mount would get the same file
-        # system, without power.
+        # A starting container briefly copies all mounts. While a copy exists, the next mount would get the same file system,
+        # still shut down.
         give_up_at = time.monotonic() + 10
         while self._devices() and time.monotonic() < give_up_at:
             time.sleep(0.02)
 
     def cut(self) -> None:
-        """The power is gone, now."""
+        """Simulates an immediate power cut."""
         descriptor = os.open(self.path, os.O_RDONLY)
         try:
             fcntl.ioctl(descriptor, EXT4_IOC_SHUTDOWN, struct.pack("I", GOING_FLAGS_NOLOGFLUSH))
@@ -84,7 +84,7 @@ class Ext4:
         self._release()
 
     def _release(self) -> None:
-        """Whatever happened: unmounted, and no loop device left on the image."""
+        """Unmounts the image, detaches its loop devices and removes it."""
         while os.path.ismount(self.path):
             try:
                 self.unmount()
@@ -95,12 +95,12 @@ class Ext4:
         self.image.unlink()
 
     def _devices(self) -> list[str]:
-        """Loop devices on the image."""
+        """Returns the loop devices attached to the image."""
         return _run("losetup", "-n", "-O", "NAME", "-j", self.image).split()
 
 
 def release_stale(prefix: str) -> None:
-    """What runs that were killed have left mounted: their folders are called ``prefix``, their process id, and more."""
+    """Removes the mounts left by killed runs. Their folder names start with ``prefix`` and the process ID."""
     for line in Path("/proc/self/mounts").read_text().splitlines():
         path = Path(line.split()[1])
         found = re.fullmatch(re.escape(prefix) + r"(\d+)-.*", path.parent.name)

@@ -1,9 +1,9 @@
-"""All three nodes are killed again and again while clients push, among idle repositories that no start looks at.
+"""Repeatedly kills all three nodes while clients push. The nodes also hold idle repositories, which startup does not check.
 
     python -m tests.crash.killed [--pushes 1000] [--kills 5] [--idle 200]
 
-Afterwards, without a scrub: every acknowledged push is in each node's history, stock git finds the same whole repository on
-each disk, and no unfinished file is left. A kill counts if a start after it had something to write again.
+Afterwards, without a scrub, every acknowledged push must be in each node's history, stock git must find the same intact
+repository on each disk, and no unfinished file may remain. A kill counts only if the next start had something to replay.
 """
 
 import argparse
@@ -26,7 +26,7 @@ TIMEOUT_S = 300.0
 
 
 def fingerprint(cluster: Lab, number: int, repository: str) -> str:
-    """Of what stock git finds on a node's disk, and of where the node says it stands; fails if fsck finds anything."""
+    """Hashes the repository on a node's disk and the position that the node reports. Fails if fsck finds an error."""
     folder = cluster.node(number).data / f"{repository}.git"
 
     def git(*arguments: str) -> bytes:

@@ -1,10 +1,10 @@
-"""Power cuts: a node on an ext4 of its own takes pushes, the power goes, it starts again: what it acknowledged must be there.
+"""Cuts the power of a node's ext4 disk during pushes, restarts the node, and checks that nothing acknowledged is lost.
 
     python -m tests.crash.powercut --cuts 500 --seed 7 [--json]
 
-One disk goes through all cuts, so what an earlier life acknowledged is looked for again after every one. Pushes are small and
-large, into three repositories at once; repositories are deleted and made again. When the cut comes is chance, from the seed.
-With ``LD_PRELOAD`` of libeatmydata (fsync does nothing) it has to lose something: else it could not see a missing fsync.
+The same disk is used for all cuts, so everything acknowledged earlier is checked again after each one. Small and large pushes
+go to three repositories at once, which are also deleted and recreated. The seed determines when the cuts happen. With
+``LD_PRELOAD`` of libeatmydata (fsync does nothing), data must be lost: that shows that the test can detect a missing fsync.
 """
 
 import argparse
@@ -39,7 +39,7 @@ REPOSITORIES = tuple(RepositoryName("alice", f"r{number}") for number in range(3
 BRANCHES = 4
 SMALL_PACKS, LARGE_PACKS = 24, 4
 STEPS_MAX, DELAY_S_MAX = 24, 0.06
-"""The cut comes so long after so many requests were begun or answered, each by chance: on a slow machine as on a fast one."""
+"""A cut follows a random number of request events and then a random delay, so that it works on slow and fast machines alike."""
 LIFE_S_MAX = 8.0
 PATIENCE_S = 60.0
 PREFIX = "gitquorum-power-"
@@ -51,18 +51,18 @@ class Report:
     seed: int = 0
     seconds: float = 0.0
     acknowledged: Counter[str] = field(default_factory=Counter)
-    """By kind: what was acknowledged, over all lives."""
+    """The number of acknowledged requests of each kind, over all runs."""
     in_flight: int = 0
     """Requests that were under way at a cut and may have gone either way."""
     survived: int = 0
-    """… of which so many were there afterwards."""
+    """How many of the requests in flight turned out to have taken effect."""
     busy_cuts: int = 0
     """Cuts at which something was under way."""
     wrong: list[str] = field(default_factory=list)
 
 
 class Memory:
-    """What clients know: per repository what was acknowledged, and what is under way."""
+    """Tracks what the clients know about each repository: acknowledged changes, and the request in flight."""
 
     def __init__(self) -> None:
         self.exists: dict[str, bool] = {str(name): False for name in REPOSITORIES}
@@ -93,7 +93,7 @@ class Memory:
 
 
 class Cuts:
-    """One disk and its lives."""
+    """Runs a series of power cuts on one disk."""
 
     def __init__(self, folder: Path, seed: int) -> None:
         self.chance = random.Random(seed)
@@ -133,10 +133,10 @@ class Cuts:
         self.report.cuts += 1
         self.report.wrong += [f"seed {self.report.seed} cut {self.report.cuts}: {problem}" for problem in problems]
 
-    # ------------------------------------------------------------ a life
+    # ------------------------------------------------------------ before a cut
 
     def _live_and_die(self) -> None:
-        """Pushes until the power goes."""
+        """Runs pushes until the power is cut."""
         cut_at = self.chance.randrange(1, STEPS_MAX), self.chance.random() * DELAY_S_MAX
         seed = self.chance.random()
         told = self._child(lambda tell: self._push(tell, seed), cut_at)
@@ -154,7 +154,7 @@ class Cuts:
                 group.create_task(self._writer(node, tell, name, random.Random(f"{seed} {name}")))
 
     async def _writer(self, node: Subject, tell: Callable[..., None], name: RepositoryName, chance: random.Random) -> None:
-        """One client; ends when its node refuses, as it must once the disk is gone."""
+        """Acts as one client. Returns when the node fails a request, as it must once the disk is gone."""
         key = str(name)
         while True:
             exists = (await node.replica(name.key)).register.exists
@@ -175,12 +175,12 @@ class Cuts:
             elif any(one["kind"] in ("rejected", "no") for one in told):
                 tell("refused", repository=key)
             else:
-                return  # unknown, or aborted by a disk that is gone: what became of it is seen after the next start
+                return  # unknown, or aborted because the disk is gone: the next start shows the outcome
 
     def _child(
         self, function: Callable[[Callable[..., None]], Any], cut_after: tuple[int, float] | None
     ) -> list[dict[str, Any]]:
-        """In a process of its own; with ``cut_after``, until the power goes: so long after so many things were said."""
+        """Runs ``function`` in a child process. ``cut_after`` is the number of messages and the delay before a power cut."""
         ours, theirs = socket.socketpair()
         pid = os.fork()
         if pid == 0:
@@ -210,7 +210,7 @@ class Cuts:
                     cut_at = time.monotonic() + cut_after[1]
             if cut_after is not None:
                 self.disk.cut()
-                # What was said before the power went was said: it is read before the process is ended.
+                # Messages sent before the cut still count, so read them before killing the process.
                 ours.setblocking(False)
                 with contextlib.suppress(BlockingIOError):
                     while data := ours.recv(65536):
@@ -221,7 +221,7 @@ class Cuts:
             ours.close()
         return told
 
-    # ------------------------------------------------------------ after it
+    # ------------------------------------------------------------ after a cut
 
     async def _look(self, tell: Callable[..., None]) -> None:
         node = Subject(self.data, (A,), lambda kind, **facts: None, None, [], f"life {self.epoch}")
@@ -245,7 +245,7 @@ class Cuts:
         tell("found", problems=problems, repositories=found)
 
     def _compare(self, found: dict[str, Any]) -> list[str]:
-        """With what clients were told; what was under way is settled now, one way or the other."""
+        """Compares the recovered state with what clients were told. Requests in flight have been settled by now."""
         wrong = []
         for name, there in found["repositories"].items():
             for version, digest in self.memory.digests[name].items():
@@ -264,7 +264,7 @@ class Cuts:
 
 
 def _in_child(function: Callable[[Callable[..., None]], Any], link: socket.socket) -> None:
-    """Never returns."""
+    """Runs ``function`` in the forked child, and exits without returning."""
     os.setsid()
     signal.signal(signal.SIGTERM, signal.SIG_DFL)
 
@@ -281,7 +281,7 @@ def _in_child(function: Callable[[Callable[..., None]], Any], link: socket.socke
 
 
 def _end(pid: int) -> None:
-    """The process, and git's: nothing may hold the disk."""
+    """Kills the process and its git processes, so that nothing keeps the disk busy."""
     for other in (int(name) for name in os.listdir("/proc") if name.isdigit()):
         with contextlib.suppress(ProcessLookupError):
             if os.getsid(other) == pid and other != pid:

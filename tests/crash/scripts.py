@@ -1,7 +1,7 @@
-"""What the node does while it is made to fail: one short operation each, from a prepared disk to everything settled.
+"""The short operations during which faults are injected. Each starts from a prepared disk and runs until all is settled.
 
-``operation`` may be called again, in the same life or the next one: it goes on from whatever it finds, and says whether it
-came through.
+``operation`` may be called again, before or after a restart. It continues from the state that it finds, and returns whether it
+succeeded.
 """
 
 import asyncio
@@ -29,7 +29,7 @@ from tests.kit.repacked import files_of, pack_files
 from tests.kit.storage import git
 
 SMALL, LARGE = 2_000, 150_000
-"""Bytes of a file that does not compress: below and above what rides in messages (64 KiB)."""
+"""Sizes of an incompressible file, below and above the limit for inline packs (64 KiB)."""
 
 PUSHES_MAX = 6
 ALONE, THREE = (A,), (A, B, C)
@@ -43,7 +43,7 @@ async def _nothing(script: "Script", node: Subject) -> bool:
 
 @dataclass
 class Script:
-    """``prepare`` makes the disk that every run begins with; ``operation`` is what is watched."""
+    """One scenario. ``prepare`` creates the disk that every run starts from, and faults are injected into ``operation``."""
 
     name: str
     nodes: tuple[NodeId, ...]
@@ -54,7 +54,7 @@ class Script:
     packs: list[Packed] = field(default_factory=list)
 
     def make(self, folder: Path) -> None:
-        """The packs, and history with them. Always the same."""
+        """Builds the packs and the history that uses them, deterministically."""
         parent = None
         for number in range(PUSHES_MAX):
             pack, tip = packed(folder, f"{self.name}-{number}", size=LARGE if self.large else SMALL, parent=parent)
@@ -93,7 +93,7 @@ async def _created(script: Script, node: Subject) -> bool:
 
 
 async def _push(script: Script, node: Subject) -> bool:
-    """The next branch; if a doubt of an earlier life was settled by this very push, the one after that."""
+    """Pushes the next branch. If that only settles an in-doubt push from before the restart, pushes the following one."""
     replica = await node.replica()
     for number, pack in enumerate(script.packs):
         ref = RefName(f"refs/heads/b{number}")
@@ -111,12 +111,12 @@ async def _created_and_pushed(script: Script, node: Subject) -> bool:
 
 
 async def _upload(script: Script, node: Subject) -> bool:
-    """L1. Other bytes each time."""
+    """Uploads a large file, with different content each time (L1)."""
     return await node.upload(script.packs[len((await node.replica()).register.files)].content)
 
 
 async def _fork(script: Script, node: Subject) -> bool:
-    """Of a fork that broke off, the rest. If that has been done, another one."""
+    """Completes an interrupted fork, or creates another one if there is none."""
     for number in range(1, PUSHES_MAX):
         name = RepositoryName("alice", f"project-{number}")
         if (await node.replica(name.key)).register.refs:
@@ -129,7 +129,7 @@ async def _fork(script: Script, node: Subject) -> bool:
 
 
 async def _delete(script: Script, node: Subject) -> bool:
-    """Or its creation, whichever can be; perhaps a doubt of an earlier life is settled on the way."""
+    """Deletes the repository, or creates it if it is absent. May first settle an in-doubt change from before the restart."""
     replica = await node.replica()
     for _ in range(2):
         existed = replica.register.exists
@@ -141,7 +141,7 @@ async def _delete(script: Script, node: Subject) -> bool:
 
 
 async def _with_two_packs(script: Script, node: Subject) -> bool:
-    """And with an index over both."""
+    """Creates a repository with two packs and a multi-pack index."""
     if not (await _created_and_pushed(script, node) and await _push(script, node)):
         return False
     await node.settle()
@@ -155,7 +155,7 @@ def _only_listed_packs(node: Subject, register: Register) -> bool:
 
 
 async def _remove_obsolete(node: Subject) -> None:
-    """Both rounds of K4. A round waits only seconds for the disk, and counts on a later one."""
+    """Runs both rounds of obsolete pack removal (K4). A round waits only seconds for the disk, and relies on a later one."""
     _, removal = packing_parts(node.runtime)
     removal._keep_s = 0.0
     if not node.hindered:
@@ -165,7 +165,7 @@ async def _remove_obsolete(node: Subject) -> None:
 
 
 async def _join(script: Script, node: Subject) -> bool:
-    """K2, K5, then both rounds of K4. A doubt of an earlier life may be settled on the way, and be this very join."""
+    """Repacks (K2, K5) and removes the obsolete packs (K4). May settle the same repack, left in doubt before the restart."""
     replica, (joining, _) = await node.replica(), packing_parts(node.runtime)
     try:
         if len(replica.register.packs) > 1:
@@ -194,7 +194,7 @@ async def _with_a_deleted_branch(script: Script, node: Subject) -> bool:
 
 
 async def _sweep(script: Script, node: Subject) -> bool:
-    """K3: the mark, the sweep, both rounds of K4, and the journal's log."""
+    """Marks and sweeps (K3), removes the obsolete packs (K4), and erases deleted data from the journal's log."""
     replica = await node.replica()
     try:
         if not replica.register.marked:
@@ -250,7 +250,7 @@ async def _learned_creation(script: Script, node: Subject) -> bool:
 
 
 async def _vote(script: Script, node: Subject) -> bool:
-    """A claim, and the prepare that comes after it."""
+    """Sends the node a claim, followed by a prepare."""
     claim = Claim(NAME.key, script.history.voters.digest, Ballot(2, B, 0), 15.0)
     record = (await node.replica()).voter.record
     if record.promised <= claim.ballot:
@@ -294,7 +294,7 @@ async def _catch_up(script: Script, node: Subject) -> bool:
 
 
 async def _snapshot(script: Script, node: Subject) -> bool:
-    """K9, and K10 after it."""
+    """Catches up from a snapshot (K9), and waits until the skipped history is filled in (K10)."""
     script.history.by_snapshot = True
     if not await _catch_up(script, node):
         return False

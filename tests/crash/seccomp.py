@@ -1,9 +1,9 @@
-"""Being asked before chosen system calls of a process happen: seccomp's user notification, by ctypes.
+"""Intercepts selected system calls of a process, using seccomp user notification through ctypes.
 
-``install`` runs in the process to be watched; its threads and children are watched with it. The listener goes to the
-supervisor, which ``receive``s one call at a time, in the order in which the kernel met them, whoever made them, and lets it
-happen, or makes it fail, or kills. That is one count for the whole process, which ``strace --inject`` cannot give: it counts
-for every thread on its own. No privileges are needed.
+``install`` runs in the watched process, and also covers its threads and children. The supervisor gets the listener, and
+``receive`` returns one call at a time, in kernel order across all threads. The supervisor allows the call, fails it, or kills
+the process. This gives one count for the whole process, whereas ``strace --inject`` counts each thread separately. No
+privileges are needed.
 
 Reference: seccomp_unotify(2), Documentation/userspace-api/seccomp_filter.rst of the kernel. x86_64, Linux 5.19 and later.
 """
@@ -59,11 +59,11 @@ NUMBERS = {
     "renameat2": 316,
     "copy_file_range": 326,
 }
-"""Everything that changes a file system, and what makes that durable; ``open`` and ``openat`` only when they may create."""
+"""All calls that change a file system or make changes durable. ``open`` and ``openat`` count only if they may create a file."""
 
 NAMES = {number: name for name, number in NUMBERS.items()}
 OPEN_FLAGS_AT = {NUMBERS["open"]: 24, NUMBERS["openat"]: 32}
-"""Where in ``struct seccomp_data`` their flags are."""
+"""The offset of each call's flags in ``struct seccomp_data``."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -78,7 +78,7 @@ class Call:
 
 
 def why_not() -> str:
-    """Empty if this machine can do it."""
+    """Returns why this machine cannot intercept system calls, or "" if it can."""
     if platform.machine() != "x86_64":
         return f"the numbers of system calls are known for x86_64 only, this is {platform.machine()}"
     major, minor = (int(part) for part in platform.release().split(".")[:2])
@@ -110,7 +110,7 @@ def install(names: Collection[str] = NUMBERS) -> int:
 
 
 def receive(listener: int) -> Call | None:
-    """The next call; ``None`` when it was gone before it could be looked at. Blocks unless the listener is readable."""
+    """Returns the next call, or ``None`` if it vanished before it could be read. Blocks unless the listener is readable."""
     buffer = bytearray(80)
     try:
         fcntl.ioctl(listener, IOCTL_RECEIVE, buffer)
@@ -125,17 +125,17 @@ def allow(listener: int, call: Call) -> None:
 
 
 def fail(listener: int, call: Call, number: int) -> None:
-    """The call returns -1 with this errno, and does nothing."""
+    """Makes the call return -1 with this errno, without executing it."""
     _answer(listener, struct.pack("QqiI", call.id, 0, -number, 0))
 
 
 def succeed(listener: int, call: Call, value: int) -> None:
-    """The call returns ``value`` and does nothing: somebody else has done it."""
+    """Makes the call return ``value`` without executing it, because the supervisor has already done the work."""
     _answer(listener, struct.pack("QqiI", call.id, value, 0, 0))
 
 
 def pidfd_open(pid: int) -> int:
-    """A Python that was built with old kernel headers lacks ``os.pidfd_open``."""
+    """Replaces ``os.pidfd_open``, which a Python built with old kernel headers lacks."""
     if (descriptor := ctypes.CDLL(None, use_errno=True).syscall(NR_PIDFD_OPEN, pid, 0)) < 0:
         raise OSError(ctypes.get_errno(), f"pidfd_open: {os.strerror(ctypes.get_errno())}")
     return int(descriptor)

@@ -1,9 +1,9 @@
-"""Every point of every script, struck by every fault, and what the disk is like afterwards.
+"""Injects every fault at every point of every script, and checks the disk afterwards.
 
     python -m tests.crash.steps --workers 2           all of it
     python -m tests.crash.steps --script push-small --fault kill --call fsync --number 3     one run, to look at it
 
-``--share I/N`` takes every N-th point, beginning with the I-th: a spread share of the same points each time.
+``--share I/N`` selects every N-th point, starting with the I-th. The sample is evenly spread and the same each time.
 """
 
 import argparse
@@ -35,19 +35,19 @@ from tests.crash.watch import Fault, Seen
 
 PROMISES = ("committed", "pushed", "promised", "accepted")
 PASSING = ("enospc", "full")
-"""Faults from which the node must recover in the same life."""
+"""Faults from which the node must recover without a restart."""
 FEW = 3
-"""So many points at least are in any share."""
+"""The minimum number of points in a share."""
 
 
 @dataclass
 class Report:
-    """Of one script and one fault."""
+    """The results for one script and one kind of fault."""
 
     script: str
     fault: str
     struck: Counter[str] = field(default_factory=Counter)
-    """By call: at how many points the fault struck."""
+    """For each system call, the number of points at which the fault was injected."""
     wrong: list[str] = field(default_factory=list)
     outcomes: Counter[str] = field(default_factory=Counter)
     pages_lost: int = 0
@@ -153,7 +153,7 @@ class Place:
         tell("checked", problems=problems)
 
     def strike(self, fault: Fault, report: Report, *, restart_first: bool = False) -> bool:
-        """One run, and the look at what it left. Returns whether the fault struck."""
+        """Runs the script once with the fault, and checks the disk. Returns whether the fault was injected."""
         self.fresh()
         seen = self.run_process(lambda tell, room: asyncio.run(self._operate(tell, room, fault)), fault)
         if not seen.fired:
@@ -164,7 +164,7 @@ class Place:
         problems += judge(fault, seen, self.script.nodes == ALONE)
         report.outcomes[outcome_of(seen)] += 1
         if struck_at_start := fault.kind == "gone" and not seen.started:
-            pass  # it may have opened what lies there now: then that is what must hold its promises
+            pass  # the node may have opened the replacement, which must then keep its promises
         elif fault.kind == "gone":
             shutil.rmtree(self.data, ignore_errors=True)
             self.data.with_name(watch.KEPT).rename(self.data)
@@ -184,7 +184,7 @@ class Place:
 
 
 def judge(fault: Fault, seen: Seen, alone: bool) -> list[str]:
-    """What the process itself should have said. ``alone``: its second operation is a new one, and needs the journal."""
+    """Checks what the process itself reported. With ``alone``, its second operation is a new one and needs the journal."""
     told = seen.told
     kinds = [one["kind"] for one in told]
     states = [one for one in told if one["kind"] == "state"]
@@ -218,7 +218,7 @@ def outcome_of(seen: Seen) -> str:
 
 
 def points_of(place: Place) -> Counter[str]:
-    """A clean run."""
+    """Counts the system calls of a run without faults."""
     place.fresh()
     seen = place.run_process(lambda tell, room: asyncio.run(place._operate(tell, room, None)))
     assert [one["done"] for one in seen.told if one["kind"] == "first"] == [True], seen.told
@@ -227,13 +227,13 @@ def points_of(place: Place) -> Counter[str]:
 
 
 def faults(kind: str, points: Counter[str]) -> list[Fault]:
-    """Every point of a clean run."""
+    """Returns one fault for every point of a clean run."""
     calls = [call for call in sorted(points) if kind != "full" or call in watch.NEEDS_ROOM]
     return [Fault(kind, call, number) for call in calls for number in range(1, points[call] + 1)]
 
 
 def spread(everything: list[Fault], share: tuple[int, int]) -> list[Fault]:
-    """Every N-th, from the I-th on; a few of them even where there are few."""
+    """Selects every N-th fault, starting with the I-th. Short lists use a smaller step, so that a few are always selected."""
     number, of = share
     step = max(1, min(of, len(everything) // FEW))
     return everything[number % step :: step]
@@ -300,7 +300,7 @@ def main(arguments: list[str]) -> int:
 
 
 def _side_by_side(asked: argparse.Namespace, names: list[str], kinds: tuple[str, ...]) -> int:
-    """One process for each script and kind of fault, so many at once; each says what it has to say when it is done."""
+    """Runs one process for each script and kind of fault, ``--workers`` at a time. Prints their output as they finish."""
     more = ["--share", asked.share, *(["--folder", str(asked.folder)] if asked.folder else []), *["--json"] * asked.json]
 
     def one(job: tuple[str, str]) -> int:

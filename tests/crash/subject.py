@@ -1,7 +1,7 @@
-"""The node that is made to fail: the real runtime, journal and object store on real files; only the network is a fake.
+"""The node under fault injection: the real runtime, journal and object store on real files, with a fake network.
 
-``Subject`` is one life of it. What it promises to anybody is told to ``tell`` at the moment at which the client or the peer
-would hear it: whoever looks at the disk afterwards knows what must be there.
+``Subject`` is one run of that node. It reports each promise to ``tell`` at the moment when the client or peer would receive it,
+so that the later check knows what must be on disk.
 """
 
 import asyncio
@@ -49,19 +49,19 @@ from tests.kit.lfs import file_of
 from tests.kit.messaging import reply_to
 
 Tell = Callable[..., None]
-"""(kind, **facts): see ``checks.py`` for the kinds."""
+"""A callback that receives ``(kind, **facts)``. See ``checks.py`` for the kinds."""
 
 LINGER_S = 0.002
 LIMITS = GitLimits(free_bytes_min=0, warm_max=0)
 HURRY = {"SYNC_DELAY_S": 0.01, "APPLY_PAUSE_S_MAX": 0.1, "SYNC_PAUSE_S_MAX": 0.1}
-"""The applier's pauses, in seconds, for thousands of short lives."""
+"""Shorter pauses for the applier, in seconds, because the node is run thousands of times."""
 
 PATIENCE_S, HINDERED_S = 30.0, 3.0
-"""How long to wait for what must come, and for what a fault may keep from coming. No verdict rests on the second."""
+"""Timeouts for events that must happen, and for events that a fault may prevent. No verdict depends on the second."""
 
 
 def hurry() -> None:
-    """For a whole process; a test that shares one with others has them patched for itself."""
+    """Shortens the pauses for the whole process. A test that shares its process must patch them itself instead."""
     for name, value in HURRY.items():
         setattr(applier, name, value)
     repacker.NICE = 0
@@ -69,11 +69,11 @@ def hurry() -> None:
         3600.0,
         0.01,
         300,
-    )  # the script takes its steps by hand
+    )  # the script triggers these steps itself
 
 
 class Source:
-    """A peer that gives history and packs, from memory, and answers nothing else."""
+    """A fake peer that serves history and packs from memory, and answers nothing else."""
 
     def __init__(self, chain: Chain | None, packs: list[Packed]) -> None:
         self._chain = chain
@@ -96,12 +96,12 @@ class Source:
 
 
 class Subject:
-    """One life of the node in ``data_dir``."""
+    """One run of the node in ``data_dir``, from start to stop."""
 
     def __init__(
         self, data_dir: Path, nodes: tuple[NodeId, ...], tell: Tell, chain: Chain | None, packs: list[Packed], epoch: str
     ) -> None:
-        """``life`` is this one's name: no two lives of a disk may use the same transaction ids."""
+        """``epoch`` names this run, so that no two runs on a disk use the same transaction IDs."""
         self.data_dir = data_dir
         self.tell = tell
         self._nodes = nodes
@@ -123,13 +123,13 @@ class Subject:
         return HINDERED_S if self.hindered else PATIENCE_S
 
     async def start(self) -> None:
-        """Raises ``NodeError`` when the node would not start."""
+        """Starts the node. Raises ``NodeError`` if it refuses to start."""
         deadline = {"prepare_timeout_s": self.patience_s} if len(self._nodes) == 1 else {}  # alone, it waits only for its disk
         settings = config(self.data_dir, self._nodes, free_bytes_min=self.free_bytes_min, bitmap_objects=1, **deadline)
         self.journal = await asyncio.to_thread(
             SqliteJournal.open, self.data_dir, node=A, cluster=settings.cluster, linger_s=LINGER_S
         )
-        if self.journal.epochs.member_record.state is MemberState.NEW:  # founded, without anybody to found it with
+        if self.journal.epochs.member_record.state is MemberState.NEW:  # found the cluster without any peers
             await self.journal.epochs.found((self.journal.identity.journal,), 1)
         self.store = await asyncio.to_thread(DiskObjects, self.data_dir, replace(LIMITS, free_bytes_min=self.free_bytes_min))
         epochs = SeenEpochs(self.journal.epochs)
@@ -145,7 +145,7 @@ class Subject:
             epochs=epochs,
             hooks=HookEdges(lambda: (b"",), HttpReceivers(), MemoryMarks()),
         )
-        # The peer answers no heartbeat. However slow the machine is, it must be asked for history and packs.
+        # The peer answers no heartbeats, but must still be asked for history and packs, however slow the machine is.
         breakers(self.runtime).admits = lambda node: True  # type: ignore[method-assign]
         await self.runtime.start()
 
@@ -153,7 +153,7 @@ class Subject:
         await self.runtime.stop()
 
     async def settle(self) -> None:
-        """Until everything that is applied is on stable storage, and noted so; not for ever, if the disk will not have it."""
+        """Waits until all applied changes are synced and recorded as synced. Gives up if the disk keeps failing."""
         try:
             async with asyncio.timeout(self.patience_s):
                 if not self.journal.failed:
@@ -165,8 +165,8 @@ class Subject:
             self.tell("unsettled", reason=str(error) or "still unsynced")
 
     async def settle_doubts(self) -> list[str]:
-        """A node that is its own majority finishes what it had accepted, as for a reader: an acknowledged push may be one (J1).
-        Returns what stays in doubt."""
+        """On a single-node cluster, settles the accepted changes as a read would, because an acknowledged push may be among
+        them (J1). Returns those that stay in doubt."""
         stay = []
         for repository in await self.journal.in_doubt() if len(self._nodes) == 1 else ():
             replica = await self.replica(repository)

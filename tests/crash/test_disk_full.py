@@ -1,4 +1,4 @@
-"""A disk that is really full, and one below its watermark: no, with the reason; reads go on; it ends by itself."""
+"""Tests a full disk and one below its watermark: writes are refused with a reason, reads work, and recovery is automatic."""
 
 import asyncio
 import os
@@ -32,7 +32,7 @@ class Told(list[dict[str, Any]]):
 
 
 class Filler:
-    """Whatever else is on that disk."""
+    """A file that takes up space on the disk."""
 
     def __init__(self, disk: Path) -> None:
         self._path = disk / "filler"
@@ -49,7 +49,7 @@ class Filler:
             os.close(descriptor)
 
     def fill(self) -> None:
-        """To the last byte."""
+        """Fills the disk to the last byte."""
         self.leave(MIB)
         descriptor = os.open(self._path, os.O_WRONLY | os.O_APPEND)
         try:

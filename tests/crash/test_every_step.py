@@ -1,4 +1,4 @@
-"""A crash at every step: a spread share of the points; ``make test-crash`` takes them all."""
+"""Injects faults at an evenly spread sample of the points. ``make test-crash`` covers all of them."""
 
 import json
 import subprocess
@@ -17,7 +17,7 @@ from tests.crash.watch import KINDS
 ROOT = Path(__file__).parents[2]
 SHARE = "7/80"
 QUICK = ("push-small",)
-"""What a push does at its coordinator."""
+"""The scripts that run without the slow tests: a push, as seen by its coordinator."""
 needs_seccomp = pytest.mark.skipif(bool(seccomp.why_not()), reason=f"system calls cannot be watched: {seccomp.why_not()}")
 
 
@@ -37,7 +37,7 @@ def steps(*arguments: str) -> tuple[int, list[dict[str, Any]]]:
         for name in map(attrgetter("name"), all_scripts())
     ],
 )
-def test_nothing_promised_is_lost_and_nothing_half_done_is_seen_wherever_it_breaks(script: str) -> None:
+def test_no_fault_loses_a_promise_or_exposes_a_partial_change(script: str) -> None:
     code, reports = steps("--script", script, "--share", SHARE)
     struck: Counter[str] = Counter()
     for report in reports:

@@ -1,4 +1,4 @@
-"""A data directory that was used never founds a cluster again, wherever the recovery of its journal is killed."""
+"""A used data directory must never found a cluster again, even if journal recovery is killed at any step."""
 
 import asyncio
 import shutil
@@ -29,7 +29,7 @@ async def state(data):
 
 @pytest.fixture
 def data(tmp_path):
-    """What a killed member leaves. Its one repository is in the journal only."""
+    """Returns the data directory of a killed member, whose only repository exists only in the journal."""
 
     async def run():
         journal = open_(tmp_path / "running")

@@ -1,4 +1,4 @@
-"""Power cuts on a real ext4, and the proof that this test can fail: without fsync it does."""
+"""Tests power cuts on a real ext4, and shows that the test fails when fsync is disabled."""
 
 import json
 import os
@@ -16,7 +16,7 @@ LIBRARY = "libeatmydata.so"
 pytestmark = [
     pytest.mark.skipif(bool(ext4.why_not()), reason=f"no ext4 of its own: {ext4.why_not()}"),
     pytest.mark.timeout(600),
-    pytest.mark.xdist_group("power cuts"),  # one counts all loop devices, those of the other included
+    pytest.mark.xdist_group("power cuts"),  # one test counts all loop devices, including the other's
 ]
 
 
@@ -48,7 +48,7 @@ def test_fifty_power_cuts_lose_nothing_that_was_acknowledged() -> None:
 
 @pytest.fixture
 def without_fsync() -> str:
-    """libeatmydata, installed if that is permitted."""
+    """Returns the name of libeatmydata, installing it if that is permitted."""
     script = f". {ROOT / 'tools' / 'lib.sh'}; ldconfig -p | grep -q {LIBRARY} || apt_install libeatmydata1"
     done = subprocess.run(["sh", "-c", script], capture_output=True, text=True, check=False)
     if done.returncode != 0:
@@ -56,7 +56,7 @@ def without_fsync() -> str:
     return LIBRARY
 
 
-def test_with_fsync_switched_off_it_loses_acknowledged_pushes(without_fsync: str) -> None:
+def test_power_cuts_lose_acknowledged_pushes_when_fsync_is_disabled(without_fsync: str) -> None:
     code, report = cuts(12, 3, LD_PRELOAD=without_fsync)
     assert code == 1
     assert any("was acknowledged and is lost" in line or "does not start" in line for line in report["wrong"]), report["wrong"]

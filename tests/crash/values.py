@@ -1,4 +1,4 @@
-"""What the scripts push, vote on and learn: real packs, a chain of changes, certificates of two others. Always the same."""
+"""Deterministic inputs for the scripts: real packs, a chain of changes, and certificates signed by two peers."""
 
 from dataclasses import dataclass, replace
 from hashlib import sha256
@@ -72,7 +72,7 @@ def packed(folder: Path, label: str, *, size: int, parent: Thing | None = None) 
 
 
 class Chain:
-    """History that node-2 coordinates: each change stands on the one before; ``certificate`` proves any of them."""
+    """A history coordinated by node-2. Each change follows the previous one, and ``certificate`` certifies any of them."""
 
     def __init__(self, voters: tuple[NodeId, ...] = (A, B, C)) -> None:
         self.voters = VoterSet.of(voters)
@@ -80,7 +80,7 @@ class Chain:
         self.changes: list[Change] = []
         self.register = Register(NAME.key, self.voters)
         self.by_snapshot = False
-        """Whether the peer says that a snapshot is the shorter way."""
+        """Whether the peer recommends a snapshot instead of the history."""
         self._main = ZERO_OID
 
     def create(self) -> Change:

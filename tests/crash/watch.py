@@ -1,4 +1,4 @@
-"""One run of a function in a process of its own, each of whose changes to the disk is a point at which a fault can strike.
+"""Runs a function in a child process. Each of its changes to the disk is a point at which a fault can be injected.
 
     kill    SIGKILL before the call happens; git's processes go with it
     eio     the call fails with EIO, once. A failed fsync takes back what it was to save, as ext4 and xfs do: the pages are
@@ -31,7 +31,7 @@ from tests.crash import seccomp
 from tests.crash.seccomp import Call
 
 PATIENCE_S = 60.0
-"""For a process that does nothing. Longer than any one wait of the subject's."""
+"""The timeout for an idle process. It is longer than any single wait in ``Subject``."""
 PAGE = 4096
 
 BY_DESCRIPTOR = {
@@ -97,7 +97,7 @@ NEEDS_ROOM = frozenset(
 SYNCS = frozenset(("fsync", "fdatasync"))
 KINDS = ("kill", "eio", "enospc", "full", "gone")
 KEPT = "kept"
-"""Beside the folder: what was in it when it went."""
+"""The name of a sibling folder that preserves the folder's content from the moment when it vanished."""
 
 
 @dataclass(frozen=True)
@@ -112,7 +112,7 @@ class Fault:
 
 @dataclass
 class Seen:
-    """What became of a run."""
+    """The result of a run."""
 
     points: Counter[str]
     fired: str = ""
@@ -135,10 +135,10 @@ class Lost:
     dirty: set[int] = field(default_factory=set)
     """Pages that were written again, even with what they held, and not synced since."""
     saved: set[int] = field(default_factory=set)
-    """… and synced."""
+    """Pages that were written again and then synced."""
 
     def see(self, call: Call) -> None:
-        """A write or a sync after the failure; of this file?"""
+        """Records a write or sync that follows the failure, if it is on this file."""
         place = f"/proc/{call.pid}/fd/{call.args[0]}"
         mine, there = os.fstat(self.descriptor), os.stat(place)
         if (mine.st_dev, mine.st_ino) != (there.st_dev, there.st_ino):
@@ -154,7 +154,7 @@ class Lost:
         self.dirty |= set(range(at // PAGE, (at + max(call.args[2], 1) - 1) // PAGE + 1))
 
     def forget(self) -> int:
-        """Take back what was not written again since. Returns how many pages went."""
+        """Reverts the pages that have not been rewritten and synced since the failure. Returns their number."""
         now = _content(self.descriptor)
         gone = 0
         for at in range(0, len(now), PAGE):
@@ -175,7 +175,7 @@ def run(
     fault: Fault | None = None,
     lost: "Lost | None" = None,
 ) -> Seen:
-    """Run ``function(tell, made_room)`` in a child. Calls before ``tell("phase", name="watched")`` are no points."""
+    """Runs ``function(tell, made_room)`` in a child. Calls before ``tell("phase", name="watched")`` do not count as points."""
     ours, theirs = socket.socketpair()
     pid = os.fork()
     if pid == 0:
@@ -189,7 +189,7 @@ def run(
 
 
 def _child(function: Callable[[Callable[..., None], Callable[[], None]], None], link: socket.socket) -> None:
-    """Never returns."""
+    """Runs ``function`` in the forked child, and exits without returning."""
     code = 3
     try:
         listener = seccomp.install()
@@ -320,7 +320,7 @@ class _Watch:
                     seccomp.fail(listener, call, errno.ENOSPC)
 
     def _vanish(self, number: int) -> None:
-        """Nobody changes anything meanwhile: whoever wants to waits for this process."""
+        """Injects the fault "gone". Nothing changes meanwhile, because every write waits for this process."""
         folder = Path(self._folder)
         shutil.copytree(folder, folder.with_name(KEPT), symlinks=True)
         if number % 3 == 0:
@@ -331,13 +331,13 @@ class _Watch:
             shutil.copytree(folder.with_name(KEPT), folder, symlinks=True)
 
     def _kill(self) -> None:
-        """The process, and git's: what they would still do is another story."""
+        """Kills the process and its git processes. What an orphaned git would do is not tested here."""
         for pid in [*_children(self._pid), self._pid]:
-            with suppress(ProcessLookupError):  # a git has ended meanwhile
+            with suppress(ProcessLookupError):  # a git process has exited meanwhile
                 os.kill(pid, signal.SIGKILL)
 
     def _write_half(self, call: Call) -> int:
-        """What a disk does on which only so much is left: it takes a part, and says so."""
+        """Writes half of the data and returns that length, as a nearly full disk does."""
         half = call.args[2] // 2
         with open(f"/proc/{call.pid}/mem", "rb", buffering=0) as memory:
             memory.seek(call.args[1])
@@ -367,7 +367,7 @@ class _Watch:
                 self._synced[status.st_dev, status.st_ino] = file.read()
 
     def _path(self, call: Call) -> str | None:
-        """Of the file that is changed; ``None`` for a pipe, a socket, or a process that is gone."""
+        """Returns the path that a call changes, or ``None`` for a pipe, a socket, or a process that has exited."""
         try:
             if (number := BY_DESCRIPTOR.get(call.name)) is not None:
                 return os.readlink(f"/proc/{call.pid}/fd/{call.args[number]}").removesuffix(" (deleted)")

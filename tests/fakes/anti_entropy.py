@@ -1,4 +1,4 @@
-"""``ports.Followed`` and ``ports.Tree`` of the journal in memory. Both outlive their node."""
+"""Implements ``ports.Followed`` and ``ports.Tree`` for the in-memory journal. Both survive a restart of their node."""
 
 from collections import defaultdict
 from collections.abc import Mapping, Sequence
@@ -12,7 +12,7 @@ from node.storage.journal.tree import leaves
 
 
 class MemoryFollowed:
-    """See ``ports.Followed``."""
+    """Implements ``ports.Followed``: keeps a bookmark for each peer."""
 
     def __init__(self, journal: Journal) -> None:
         self._journal = journal
@@ -31,7 +31,7 @@ class MemoryFollowed:
 
 
 class MemoryTree:
-    """See ``ports.Tree``."""
+    """Implements ``ports.Tree``: keeps hash trees of the repositories' positions."""
 
     def __init__(self, journal: Journal) -> None:
         self._journal = journal

@@ -1,4 +1,4 @@
-"""``ports.Epochs`` in memory, for ``MemoryJournal``. It outlives its node; ``next_start`` begins the next incarnation."""
+"""Implements ``ports.Epochs`` for ``MemoryJournal``. It survives its node, and ``next_start`` simulates a restart."""
 
 import sys
 from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping, Sequence
@@ -13,7 +13,7 @@ from node.protocol.messages import Enrolment, HeldRecord
 from node.protocol.quorum import VoterSet
 
 Rows = Callable[[], Iterable[tuple[RepoId, AcceptorRecord, VoterSet | None, bool]]]
-"""Every repository's record, in order of the keys; its voters (none if it was never created); whether it is set aside."""
+"""Lists the repositories by key, each with its record, its voters (``None`` if never created) and whether it is set aside."""
 
 
 class MemoryEpochs:
@@ -35,14 +35,14 @@ class MemoryEpochs:
         other.unrestored = set(self.unrestored)
 
     def next_start(self) -> None:
-        """Another process opens the journal."""
+        """Simulates a new process opening the journal."""
         boot = self.epoch.boot + 1
         self.epoch = replace(
             self.epoch, boot=boot, boot_id=f"{self.epoch.journal}, start {boot}", writes_at_boot=self.epoch.writes
         )
 
     def count(self) -> None:
-        """An acceptor record was written."""
+        """Counts a write of an acceptor record."""
         self.epoch = replace(self.epoch, writes=self.epoch.writes + 1)
 
     @property
@@ -85,7 +85,7 @@ class MemoryEpochs:
         known = self._enrolled.get(node, (FIRST, ""))
         if incarnation > known[0]:
             known = self._enrolled[node] = (incarnation, epoch)
-            self.count()  # so other nodes notice a journal that was set back to before a grant, as for a vote
+            self.count()  # as for a vote, so that peers detect a rollback to before this grant
         return Enrolment(incarnation > FIRST and known == (incarnation, epoch), known[0])
 
     async def forget(self, repository: RepoId) -> None:

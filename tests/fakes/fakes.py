@@ -1,8 +1,8 @@
 """Fakes of the ports, for tests: a network that loses and delays messages, and objects in memory.
 
-``tests.fakes.journal`` has the journal's. Tests control the fakes: ``Network.rule`` decides for every message how long it
-takes, or that it is lost; ``FakeObjects.failures`` makes the disk refuse. Nothing here touches a disk, a socket or a thread, so
-whole clusters run on one event loop, and on simulated time if that loop has it.
+The fake journal is in ``tests.fakes.journal``. ``Network.rule`` decides how long each message takes or whether it is lost, and
+``FakeObjects.failures`` injects disk errors. The fakes use no disk, socket or thread, so whole clusters run on one event loop,
+and on simulated time if the loop provides it.
 """
 
 import asyncio
@@ -68,7 +68,7 @@ DownloadHandler = Callable[[NodeId, AnyDownload], Coroutine[None, None, AsyncIte
 
 @dataclass
 class Answering:
-    """``ports.Respondent`` of two functions."""
+    """Implements ``ports.Respondent`` with two functions."""
 
     on_question: DirectHandler
     on_download: DownloadHandler
@@ -78,7 +78,7 @@ class LoopClock:
     """The running loop's own time, real or simulated."""
 
     ahead_ms = 0
-    """How far the date of this machine is off."""
+    """The offset of this machine's wall clock."""
 
     def now(self) -> float:
         return asyncio.get_running_loop().time()
@@ -131,7 +131,7 @@ class _RunningNode:
     voucher: Callable[[bytes], Awaitable[bytes | None]] | None = None
 
     def refuses(self, sender: NodeId, origin: Origin | None, message: Message) -> bool:
-        """Makes the checks of ``broker.codec`` on the sender."""
+        """Applies the same checks to the sender as ``broker.codec``."""
         if self.senders is not None and sender not in self.senders:
             return True
         checked = origin and self.origins and not isinstance(message, Ping | Pong)
@@ -160,7 +160,7 @@ class Network:
                 place.transport.changed.set()
 
     def attach(self, node: NodeId, direct: DirectHandler, download: DownloadHandler, origins: Origins | None = None) -> None:
-        """``origins`` says from which life the node answers. Without it every answer counts."""
+        """Registers a node's handlers. ``origins`` supplies its journal epoch; without it, every answer is accepted."""
         place = self.places.setdefault(node, _RunningNode())
         place.direct, place.download, place.origins = direct, download, origins
 
@@ -178,7 +178,7 @@ class Network:
 
 
 class FakeTransport:
-    """``ports.Transport`` over a ``Network``. Every message travels alone."""
+    """Implements ``ports.Transport`` over a ``Network``. Messages are not batched."""
 
     name = "fake"
 
@@ -216,7 +216,7 @@ class FakeTransport:
         await asyncio.gather(*self._posting, return_exceptions=True)
 
     async def renew_copies(self, *, empty: bool) -> None:
-        """There are none."""
+        """Does nothing, because this transport keeps no copies."""
 
     def post(self, to: NodeId, messages: Sequence[TaggedMessage]) -> None:
         if not self.up or to in self._network.brokerless:
@@ -244,7 +244,7 @@ class FakeTransport:
 
 
 class FakePeers:
-    """``ports.Direct`` over a ``Network``."""
+    """Implements ``ports.Direct`` over a ``Network``."""
 
     def __init__(self, network: Network, me: NodeId, origins: Origins | None = None) -> None:
         self._network = network
@@ -283,7 +283,7 @@ class FakePeers:
         return answer
 
     async def ask_together(self, to: NodeId, queries: Collection[Query], *, timeout_s: float) -> Answers:
-        """Each travels by itself. The request fails if all do."""
+        """Sends each query separately. Fails only if all of them fail."""
         ends = await asyncio.gather(*(self.ask(to, query, timeout_s=timeout_s) for query in queries), return_exceptions=True)
         answers = {query: end for query, end in zip(queries, ends, strict=True) if not isinstance(end, BaseException)}
         if not answers and isinstance(ends[0], BaseException):
@@ -308,7 +308,7 @@ class FakePeers:
                 raise NoAnswer(f"{to} stalled") from error
             left -= len(chunk)
             yield chunk
-        if left and isinstance(message, DownloadFile):  # a fake pack is shorter than it says
+        if left and isinstance(message, DownloadFile):  # a fake pack is shorter than its declared size
             raise NoAnswer(f"{to} sent {left} bytes too few")
 
     async def stop(self) -> None:
@@ -319,7 +319,7 @@ class FakePeers:
 
 
 def pack_of(content: bytes) -> tuple[PackRef, InlinePack]:
-    """A pack in name only: its content is not git's format."""
+    """Returns a fake pack, whose content is not in git's format."""
     index = b"index of " + sha256(content).digest()
     digest = Digest(sha256(content).hexdigest())
     reference = PackRef(
@@ -338,7 +338,7 @@ class FakeRepository:
 
 
 class FakeQuarantine:
-    """``ports.Quarantine`` of one pack."""
+    """Implements ``ports.Quarantine`` for one pack."""
 
     def __init__(self, store: "FakeObjects", name: str, content: bytes) -> None:
         self._store = store
@@ -352,7 +352,7 @@ class FakeQuarantine:
         return tuple(updates), {}
 
     async def descends(self, old: Oid, new: Oid) -> bool | None:
-        """By number: the history of each object has all lower ones. Of old ones, only those that a ref has are here."""
+        """Compares IDs as numbers: an object descends from all lower ones. ``old`` is known only if a ref points to it."""
         self._store.check("descends")
         repository = self._store.repositories.get(self._name)
         return old <= new if repository and old in repository.refs.values() else None
@@ -367,7 +367,7 @@ class FakeQuarantine:
         self._store.check("complete")
 
     async def pointers(self) -> Mapping[Oid, Digest]:
-        """The content of a pack may be one pointer."""
+        """Returns the LFS pointers. A fake pack's whole content may be one pointer."""
         named = ((pack, file_named_by(inline.pack)) for pack, inline in self._pairs)
         return {Oid(pack.sha256[:40]): file for pack, file in named if file}
 
@@ -391,7 +391,7 @@ class FakeQuarantine:
 
 
 class FakeSpool:
-    """``ports.Spool`` in memory."""
+    """Implements ``ports.Spool`` in memory."""
 
     def __init__(self) -> None:
         self.content = b""
@@ -411,7 +411,7 @@ class FakeSpool:
 
 
 class FakeObjects:
-    """``ports.ObjectStore`` in memory. Like a disk, it outlives its node; ``crash`` drops what was only in memory."""
+    """Implements ``ports.ObjectStore`` in memory. Like a disk, it survives its node; ``crash`` drops the volatile state."""
 
     repacker = obsolete_packs = None
 
@@ -478,7 +478,7 @@ class FakeObjects:
         return tuple(self.small[pack.sha256] for pack in packs if pack.sha256 in self.small)
 
     def at_hand(self, change: Change, along: Sequence[InlinePack] = ()) -> tuple[InlinePack, ...] | None:
-        """Failures that a test has planted, and wrong checksums, are met on the longer way."""
+        """Returns ``None`` for injected failures and wrong checksums, so that the slow path reports them."""
         if self.failures or any(sha256(inline.pack).hexdigest() != inline.sha256 for inline in along):
             return None
         self.small |= {inline.sha256: inline for inline in along}
@@ -495,7 +495,7 @@ class FakeObjects:
         return tuple(inline for inline in found if inline is not None)
 
     async def read_blobs(self, name: str, oids: Collection[Oid]) -> Mapping[Oid, bytes]:
-        """Of packs that are git's."""
+        """Reads blobs from the packs, which must be in git's real format."""
         self.check("read_blobs")
         found: dict[Oid, bytes] = {}
         for inline in self.repositories[name].packs.values():
@@ -566,7 +566,7 @@ class FakeObjects:
         self.repositories[name].packs |= {inline.sha256: inline for _, inline in packs}
 
     async def rewrite_torn(self, name: str, packs: Sequence[tuple[PackRef, InlinePack]]) -> None:
-        """No pack is ever torn here."""
+        """Does nothing, because a fake pack is never torn."""
 
     async def materialise(self, register: Register) -> None:
         self.check("materialise")
@@ -603,7 +603,7 @@ class FakeObjects:
         return name
 
     async def keep_copy(self, name: str, listed: Collection[str], label: str) -> str:
-        """No pack is ever removed here."""
+        """Keeps nothing, because a fake pack is never removed."""
         return ""
 
     async def close(self) -> None:
@@ -645,7 +645,7 @@ class FakeObjects:
         return [Finding("pack", f"{pack.name} is not here", pack) for pack in packs if pack.sha256 not in here]
 
     async def whole_packs(self, name: str, packs: Sequence[PackRef]) -> frozenset[PackRef]:
-        """None: each is left to ``verify_pack``, which tests watch."""
+        """Returns no packs, so that each goes through ``verify_pack``, which tests observe."""
         return frozenset()
 
     async def verify_index(self, name: str) -> Finding | None:

@@ -1,4 +1,4 @@
-"""``ports.FileStore`` in memory. Every file is old."""
+"""Implements ``ports.FileStore`` in memory. Every file counts as old enough to be removed."""
 
 import asyncio
 from collections import Counter
@@ -13,7 +13,7 @@ PIECE_BYTES = 1024**2
 
 
 class MemoryFiles:
-    """``write_s``: how long each write takes. ``failure`` is raised by every write."""
+    """Stores large files in a dictionary. Each write takes ``write_s`` seconds, and raises ``failure`` if that is set."""
 
     def __init__(self) -> None:
         self.whole: dict[str, bytes] = {}

@@ -1,4 +1,4 @@
-"""``ports.JournalIntegrity`` of the journal in memory: only what a test puts into ``MemoryJournal.damaged`` is damaged."""
+"""Implements ``ports.JournalIntegrity`` in memory. The only damage is what a test puts into ``MemoryJournal.damaged``."""
 
 from collections.abc import Sequence
 from typing import Protocol

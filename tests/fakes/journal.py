@@ -1,4 +1,4 @@
-"""``ports.Journal`` in memory: the fake that the simulator crashes, and the model that the real journal is compared with.
+"""Implements ``ports.Journal`` in memory. The simulator crashes it, and the real journal is compared with it as a model.
 
 It is written to be simple, not fast: values are computed with ``Register.applied``, and packs in use from their definition each
 time. It outlives its node: after a simulated crash, pass the same object to the next node. ``crash`` drops what the real
@@ -60,7 +60,7 @@ class MemoryJournal:
         self.failure: StorageError | None = None
         self.gone = ""
         self.commits = 0
-        """Writes that changed something."""
+        """The number of writes that changed something."""
         self.damaged: dict[tuple[RepoId | None, DamagedPart, int], JournalDamaged] = {}
         """``damages`` returns what a test puts in here."""
         self._integrity = MemoryIntegrity(self)
@@ -96,7 +96,7 @@ class MemoryJournal:
         return replace(self._identity, incarnation=self.epochs.epoch.incarnation)
 
     def crash(self) -> None:
-        """The process is killed: notes that no later write has included are gone. The next process counts its start."""
+        """Simulates a kill. Notes not yet included in a write are lost, and the start count increases."""
         self.epochs.next_start()
         self.levels.current = self.levels.current.restarted()
         self._queue.clear()
@@ -104,7 +104,7 @@ class MemoryJournal:
         self._deferred.written()
 
     def copy(self) -> "MemoryJournal":
-        """The content of a snapshot of the disk, or of a clone of it."""
+        """Returns a copy, like a snapshot or clone of the disk."""
         other = MemoryJournal(
             self._identity.node,
             self._identity.cluster,
@@ -134,7 +134,7 @@ class MemoryJournal:
         return write.future
 
     def _work_off(self, last: _Write | None = None) -> None:
-        """Makes the writes up to ``last``, or all. A refused commit that may come later stays first (J2)."""
+        """Performs the writes up to ``last``, or all. A deferred commit that the disk refuses stays first in the queue (J2)."""
         if last is not None and last not in self._queue:
             return
         count = len(self._queue) if last is None else self._queue.index(last) + 1
@@ -157,7 +157,7 @@ class MemoryJournal:
                     write.future.set_result(result)
 
     def _read_history(self, repository: RepoId | None = None) -> None:
-        """J3."""
+        """Performs pending deferred commits first, so that the read sees them (J3)."""
         if any(write.later and repository in (None, write.repository) for write in self._queue):
             self._work_off()
 
@@ -301,7 +301,7 @@ class MemoryJournal:
         return sorted(found, reverse=True)[:limit]
 
     async def recent(self, limit: int) -> Sequence[Committed]:
-        """By their time: only a repository's last change has a sequence here."""
+        """Orders changes by time, because only a repository's last change has a sequence number here."""
         self._read_history()
         found = [
             Committed(key, row.register.name or key, entry.change.position.version, entry.committed_at_ms)
@@ -355,7 +355,7 @@ class MemoryJournal:
             yield name, record, row.register.voters if row.register else None, bool(row.aside)
 
     async def _turn(self) -> None:
-        """Lets other tasks run first, as a real write would. It hurries no slow write that is under way."""
+        """Yields to other tasks, as a real write would. Waits for slow writes in progress instead of completing them early."""
         await asyncio.sleep(0)
         while self.write_s and (slow := [write.future for write in self._queue if not write.later and not write.future.done()]):
             await asyncio.wait(slow)
@@ -385,7 +385,7 @@ class MemoryJournal:
         row.sequence = self._sequence
 
     def _written(self, *, counts: bool = True) -> None:
-        """One transaction. It includes the waiting notes."""
+        """Completes one transaction, which includes the pending notes."""
         self.commits += counts
         self._keep(self._deferred.take())
         self._deferred.written()

@@ -1,4 +1,4 @@
-"""``ports.LevelStore`` in memory, for ``MemoryJournal``."""
+"""Implements ``ports.LevelStore`` for ``MemoryJournal``."""
 
 from collections.abc import Awaitable, Callable
 

@@ -10,8 +10,6 @@ from node.protocol.set_aside import SetAside
 
 @dataclass(slots=True)
 class Row:
-    """One repository."""
-
     record: AcceptorRecord = field(default_factory=AcceptorRecord)
     register: Register | None = None
     history: dict[int, HistoryEntry] = field(default_factory=dict)

@@ -1,8 +1,8 @@
-"""Access records in few words: who is in the world, and their tokens.
+"""Shorthands for building access records: accounts, groups and tokens.
 
     access({"ada": user(admin=True), "acme": group(bob="write"), "acme/web": {"public": True}})
 
-An account ``ada`` of ``user`` has the tokens ``ada-read``, ``ada-write`` and ``ada-all``: these words are their secrets.
+``user("ada")`` has three tokens, whose secrets are ``ada-read``, ``ada-write`` and ``ada-all``.
 """
 
 import json
@@ -42,7 +42,7 @@ def shows(secret: str) -> Credential:
 
 
 class FakeAccess:
-    """``ports.AccessControl`` by the records that it is given; without any it is open. ``gqo_`` is an operator's secret."""
+    """Implements ``ports.AccessControl`` from given records, or is open without any. ``gqo_…`` is an operator's secret."""
 
     def __init__(self, snapshot: Snapshot | None = None, *, open_: bool | None = None) -> None:
         self.open = snapshot is None if open_ is None else open_

@@ -1,6 +1,6 @@
-"""A node as the command sees it where access rights matter: the product's own rules for edits, behind a small HTTP server.
+"""A fake node for tests of the access commands: a small HTTP server that applies the product's own rules for edits.
 
-It believes everybody to be a cluster admin, but tells each token's owner by ``/whoami``.
+It treats every client as a cluster admin, but ``/whoami`` reports each token's real owner.
 """
 
 import json
@@ -24,7 +24,7 @@ from tests.kit.answers import Answer, Asked, Server
 
 
 class AccessNode(Server):
-    """Begins with ``records``. ``repositories`` are those that exist."""
+    """Starts with the access ``records``. ``repositories`` are the names of the repositories that exist."""
 
     def __init__(self, records: Mapping[str, Mapping[str, Any]] | None = None, *repositories: str) -> None:
         super().__init__(otherwise=self._answer)
@@ -67,7 +67,7 @@ class AccessNode(Server):
         return {"access": "tokens", "name": name, "account": held.holder if held else "", "cluster_admin": bool(secret)}
 
     def _page(self, query: Mapping[str, list[str]]) -> dict[str, Any]:
-        """Of two records, so that everybody has to turn pages."""
+        """Returns a page of only two records, so that every client has to paginate."""
         names = sorted(name for name in self.snapshot.records if name > query.get("cursor", [""])[0])
         return {"records": {name: self.record(name) for name in names[:2]}, "next": names[1] if len(names) > 2 else None}
 

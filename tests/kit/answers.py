@@ -1,4 +1,4 @@
-"""An HTTP server for tests of the command: answers what it is told, and remembers what it was asked."""
+"""An HTTP server for CLI tests, which returns canned responses and records the requests."""
 
 import json
 import threading
@@ -21,7 +21,7 @@ Answer = tuple[int, Any, dict[str, str]]
 
 @dataclass
 class Server:
-    """What to answer to "METHOD path", and what was asked."""
+    """Holds the responses, keyed by "METHOD path", and the requests received."""
 
     url: str = ""
     answers: dict[str, Answer] = field(default_factory=dict)
@@ -42,7 +42,7 @@ class Server:
 
 @contextmanager
 def answering(told: Server) -> Iterator[Server]:
-    """On a free port of the loopback address."""
+    """Runs the server on a free loopback port."""
 
     class Handler(BaseHTTPRequestHandler):
         def do_GET(self) -> None:
@@ -59,7 +59,7 @@ def answering(told: Server) -> Iterator[Server]:
         do_POST = do_DELETE = do_PATCH = do_GET
 
         def log_message(self, *_: object) -> None:
-            """Quiet."""
+            """Suppresses the request log."""
 
     made = ThreadingHTTPServer(("127.0.0.1", 0), Handler)
     told.url = f"http://127.0.0.1:{made.server_port}"

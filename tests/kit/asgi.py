@@ -1,4 +1,4 @@
-"""One request to an ASGI application without a socket: what is received is scripted, what is sent is kept."""
+"""Sends one scripted request to an ASGI application without a socket, and records the response."""
 
 import asyncio
 import json
@@ -36,8 +36,8 @@ async def ask(
     then: str = "silence",
     sent: Callable[[dict[str, Any]], Awaitable[None]] | None = None,
 ) -> Answer:
-    """``body`` in pieces as given. ``then`` says what comes where the body is cut: ``silence`` (nothing, only behind a
-    complete body), ``hang up``, or ``stall``: the body is announced to go on and does not."""
+    """Sends a request, with ``body`` in the given pieces. ``then`` is what follows the last piece: ``silence`` (the body is
+    complete), ``hang up``, or ``stall`` (more is announced but never sent)."""
     given = list(headers.items() if isinstance(headers, Mapping) else headers)
     if json_body is not None:
         body = json.dumps(json_body).encode()

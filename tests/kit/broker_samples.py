@@ -74,7 +74,7 @@ REPO = RepoId("alice/project")
 
 
 def keyrings(*names: str) -> dict[NodeId, Keyring]:
-    """One key each, everybody knows everybody's public half."""
+    """Returns a keyring for each node, with its own private key and all public keys."""
     keys = {NodeId(name): Ed25519PrivateKey.generate() for name in names}
     public = {node: [public_text(key)] for node, key in keys.items()}
     return {node: Keyring(node, key, public) for node, key in keys.items()}
@@ -83,7 +83,7 @@ def keyrings(*names: str) -> dict[NodeId, Keyring]:
 def codec(
     node: NodeId, rings: Mapping[NodeId, Keyring], cluster: str = "test", epoch: JournalEpoch | None = None, **options: Any
 ) -> Codec:
-    """Of a node whose journal stands at ``life``, and which has seen nothing of the others."""
+    """Returns the codec of a node whose journal is at ``epoch``, and which has not yet seen any peer."""
     epochs: Any = SimpleNamespace(
         epoch=epoch or JournalEpoch(1, f"journal of {node}", 1, f"{node}", 1),
         incarnations=(),
@@ -94,7 +94,7 @@ def codec(
 
 
 def tag_all(*messages: Message) -> list[TaggedMessage]:
-    """Their ids are "1", "2" and so on."""
+    """Tags the messages with the IDs "1", "2" and so on."""
     return [TaggedMessage(str(number), message) for number, message in enumerate(messages, 1)]
 
 

@@ -1,4 +1,4 @@
-"""TLS certificates as a test needs them: for any names, valid for any time."""
+"""Creates TLS certificates for tests, with any names and any expiry time."""
 
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
@@ -20,11 +20,11 @@ USAGE = x509.KeyUsage(
     encipher_only=False,
     decipher_only=False,
 )
-"""From Python 3.13 on, an authority has to say what its key is for."""
+"""Since Python 3.13, a CA certificate must declare its key usage."""
 
 
 def certify(folder: Path, ends_in: timedelta = timedelta(days=90), *names: str) -> tuple[Path, Path]:
-    """Write ``cert.pem`` and ``tls.pem`` into ``folder``: a certificate that vouches for itself, and its key."""
+    """Writes a self-signed certificate (``cert.pem``) and its key (``tls.pem``) into ``folder``."""
     key = ec.generate_private_key(ec.SECP256R1())
     name = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, "localhost")])
     now = datetime.now(UTC)

@@ -17,7 +17,7 @@ FAKE = Path(__file__).with_name("fake_node.py")
 
 
 class Recorder(Output):
-    """Keeps what was said."""
+    """Records progress messages and warnings."""
 
     def __init__(self, as_json: bool = False) -> None:
         super().__init__(as_json)
@@ -36,7 +36,7 @@ def fake_command(node: NodePlace) -> list[str]:
 
 
 def base_port(count: int = 3) -> int:
-    """The first of ``count`` adjacent free ports, below the range that the kernel picks from for others."""
+    """Returns the first of ``count`` adjacent free ports, below the kernel's ephemeral range."""
     return free_port_range(count)
 
 

@@ -1,4 +1,4 @@
-"""One machine on a desk: its writes are performed at once on a record in memory, or kept until told; the rest is looked at."""
+"""A harness for one state machine. It applies writes to an in-memory record, and returns the other effects."""
 
 from dataclasses import replace
 
@@ -29,7 +29,7 @@ from tests.scenarios.values import REPOSITORY, founding_certificate
 
 
 class Desk:
-    """``machine`` and its journal. ``slow``: writes wait until ``write``."""
+    """Holds ``machine`` and its journal. If ``slow`` is set, writes are queued until ``write`` is called."""
 
     def __init__(self, machine: Voter | Coordinator, record: AcceptorRecord = RECORD) -> None:
         self.machine = machine
@@ -41,7 +41,7 @@ class Desk:
         self.requests = 0
 
     def feed(self, event: Event, now: float | None = None) -> list[Effect]:
-        """Everything but writes that came of it."""
+        """Passes an event to the machine, and returns all resulting effects except writes."""
         self.now = self.now if now is None else now
         out: list[Effect] = []
         for effect in self.machine.handle(event, self.now):
@@ -64,7 +64,7 @@ class Desk:
         return out
 
     def learn(self, change: Change) -> list[Effect]:
-        """``change`` is decided, or catch-up brought it."""
+        """Commits ``change``, as after a decision or catch-up."""
         self.record, _ = CommitOp(REPOSITORY, change).on(self.record)
         return self._grow(change)
 
@@ -74,7 +74,7 @@ class Desk:
         return self.feed(Committed(change, self.register, certificate))
 
     def foreign(self, op: Op) -> list[Effect]:
-        """The own voter's write, of which the coordinator hears, too."""
+        """Performs a write by the local voter, and notifies the coordinator of it."""
         self.record, verdict = op.on(self.record)
         return self.feed(Written(op, verdict, self.record))
 
@@ -85,7 +85,7 @@ class Desk:
     def hear(
         self, message: TransportReply, sender: NodeId = B, now: float | None = None, *, known: Incarnations = ()
     ) -> list[Effect]:
-        """``known``: the incarnations in the reply's envelope."""
+        """Delivers a reply. ``known`` holds the incarnations in its envelope."""
         return self.feed(Received(sender, message, known), now)
 
     def tick(self, now: float) -> list[Effect]:
@@ -101,7 +101,7 @@ def coordinator_desk(record: AcceptorRecord = RECORD, quorum: str = "majority") 
 
 
 def made(txn: str) -> Change:
-    """What the coordinator makes of ``submitted(txn)``: the first branch of a repository becomes its HEAD."""
+    """Returns the change that the coordinator builds from ``submitted(txn)``. A repository's first branch becomes its HEAD."""
     plain = change(txn)
     first = replace(plain, requests=(replace(plain.requests[0], head=RefName(f"refs/heads/{txn}")),))
     return replace(first, value=REGISTER.value_after(first))

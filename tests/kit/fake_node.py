@@ -1,8 +1,8 @@
-"""A stand-in for a node process: reads ``node.toml``, answers a few paths, ends on SIGTERM; run as a script by the tests.
+"""A script that stands in for a node process. It reads ``node.toml``, serves a few paths, and exits on SIGTERM.
 
-It can be told, by a file beside the configuration, to refuse writes (``not-ready``), to die at start (``die``), or to
-ignore SIGTERM (``stubborn``). Tokens in ``revoked`` are unknown to it. What it is asked to change is written to ``wishes``,
-with who asked. With ``alone`` it does not know the access rights. With ``wiped`` it has no accounts.
+Files beside the configuration make it refuse writes (``not-ready``), exit at startup (``die``), ignore SIGTERM (``stubborn``),
+reject the listed tokens (``revoked``), lack the access rights (``alone``), or have no accounts (``wiped``). It appends each
+request for a change to ``wishes``, together with the caller's credential.
 """
 
 import json
@@ -64,7 +64,7 @@ def main(config: Path) -> None:
             self.wfile.write(payload)
 
         def log_message(self, *_: object) -> None:
-            """Quiet."""
+            """Suppresses the request log."""
 
     ThreadingHTTPServer(("127.0.0.1", settings["port"]), Handler).serve_forever()
 

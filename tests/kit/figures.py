@@ -1,4 +1,4 @@
-"""Metrics as Prometheus reads them, by the parser of its own library."""
+"""Parses metrics with the parser of the Prometheus client library."""
 
 from urllib.request import urlopen
 
@@ -27,7 +27,7 @@ class Figures:
             return cls(answer.read())
 
     def __call__(self, name: str, **labels: str) -> float:
-        """The sum of the series that have these labels. There must be one."""
+        """Returns the sum of the series that have these labels. At least one must exist."""
         found = [each.value for each in self.samples if each.name == PREFIX + name and labels.items() <= each.labels.items()]
         assert found, f"no series {name} {labels}"
         return sum(found)

@@ -1,5 +1,5 @@
-"""The real front end on loopback over a fake node, and clients that write raw bytes. Limits are shortened, so that patience is
-measured in tenths of a second; every wait in here has an end."""
+"""The real front end on loopback with a fake node behind it, and clients that write raw bytes. Timeouts are shortened to tenths
+of a second, and every wait is bounded."""
 
 import asyncio
 import ssl
@@ -28,14 +28,14 @@ class Server:
     port: int
     service: FakeService
     tls: ssl.SSLContext | None = None
-    """The client's."""
+    """The client's TLS context."""
 
     async def connect(self) -> "Client":
         named = "localhost" if self.tls else None
         return Client(*await asyncio.open_connection("127.0.0.1", self.port, ssl=self.tls, server_hostname=named))
 
     async def say(self, data: bytes) -> tuple[int, bytes]:
-        """(status of the first answer or 0, everything received until the server closes)."""
+        """Sends ``data``. Returns the first response's status (or 0) and everything received until the server closes."""
         async with asyncio.timeout(8):
             client = await self.connect()
             await client.send(data)
@@ -51,7 +51,7 @@ class Client:
         await self.writer.drain()
 
     async def answer(self) -> tuple[int, bytes]:
-        """One answer with Content-Length, on a connection that stays open."""
+        """Reads one response with a Content-Length, and leaves the connection open."""
         async with asyncio.timeout(8):
             head = await self.reader.readuntil(b"\r\n\r\n")
             length = next(

@@ -1,4 +1,4 @@
-"""A real node, alone in its cluster, with real git on its disk. A test hears what the API asks of it, and can make it fail."""
+"""A real single-node cluster with real git on disk. Tests can observe the API's calls to it, and make them fail."""
 
 import asyncio
 import os
@@ -20,14 +20,14 @@ from tests.kit.runtime import A, Cluster, stream
 
 
 def git(*arguments: str, cwd: Path | None = None, env: Mapping[str, str] | None = None, stdin: bytes = b"") -> bytes:
-    """What stock git prints."""
+    """Runs stock git and returns its output."""
     return subprocess.run(
         ["git", *arguments], cwd=cwd, env={**os.environ, **(env or {})}, input=stdin, capture_output=True, check=True
     ).stdout
 
 
 class GitNode:
-    """``ports.Service``: whatever is not written here is the node's own."""
+    """Implements ``ports.Service``: methods that are not defined here are passed on to the real node."""
 
     def __init__(self, cluster: Cluster) -> None:
         self.cluster = cluster
@@ -37,9 +37,9 @@ class GitNode:
         self.fails: dict[str, Exception] = {}
         """Per method, what it raises instead of answering."""
         self.consistencies: list[Consistency] = []
-        """Of the reads."""
+        """The consistency level of each read."""
         self.queue: tuple[int, ...] = ()
-        """What a fetch hears before its turn comes."""
+        """The queue positions that a fetch is sent before it starts."""
         self.fetches_closed = 0
 
     @property
@@ -48,11 +48,11 @@ class GitNode:
 
     @property
     def transactions(self) -> int:
-        """How many were ever begun."""
+        """The number of transactions begun so far."""
         return len(transactions(self.cluster[A].journal))
 
     async def make(self, name: str, *, head: str = "refs/heads/main") -> Path:
-        """A new repository; returns where git finds it."""
+        """Creates a repository and returns its path."""
         operator = Credential(operator=A)
         await self.cluster[A].service.create(RepositoryName.parse(name), by=operator, head=RefName(head), key=None)
         await self.place(name)
@@ -63,7 +63,7 @@ class GitNode:
         return register.position
 
     async def mirror(self, client: Path, name: str) -> None:
-        """Push every ref of a repository, past the API. Its quarantine is gone afterwards."""
+        """Pushes every ref of a repository, bypassing the API, and waits until its quarantine is removed."""
         lines = git("for-each-ref", "--format=%(objectname) %(refname)", cwd=client).decode().splitlines()
         commands = [Command(ref, ZERO_OID, Oid(oid)) for oid, ref in (line.split(" ") for line in lines)]
         pack = git("pack-objects", "--quiet", "--all", "--revs", "--stdout", cwd=client)
@@ -75,7 +75,7 @@ class GitNode:
                 await asyncio.sleep(0.005)
 
     async def place(self, name: str) -> None:
-        """Tests look at the files as soon as a push is answered."""
+        """Waits until changes are written to the repository, because tests inspect its files right after a push."""
         await (await self.cluster[A].replica(RepositoryName.parse(name))).place()
 
     async def push(self, name: RepositoryName, *args: Any, **kwargs: Any) -> Outcome:
@@ -93,7 +93,7 @@ class GitNode:
         return path
 
     def quarantines(self) -> list[str]:
-        """Those of pushes; a warm process has one of its own while it waits."""
+        """Lists the quarantines of pushes, but not those of idle, prestarted processes."""
         assert self.cluster.disks
         return [name for name in os.listdir(self.cluster.disks / A / ".quarantine") if not name.startswith(".warm-")]
 

@@ -1,6 +1,6 @@
 """The real front end on loopback with a real node behind it, and a stock git to talk to it.
 
-Run as a program it serves until its standard input closes: for measuring the memory of a process of its own.
+Run as a program, it serves until its standard input closes, so that its memory can be measured in a separate process.
 """
 
 import asyncio
@@ -38,7 +38,7 @@ CLIENT_ENVIRONMENT = {
 
 @dataclass
 class Ran:
-    """What git said."""
+    """The exit code and output of a git command."""
 
     code: int
     out: str
@@ -76,7 +76,7 @@ class Server:
         return ran
 
     def work(self, name: str = "work", commits: int = 2) -> Path:
-        """A working copy with some history and an annotated tag, its origin here."""
+        """Creates a working copy with some history and an annotated tag, whose origin is this server."""
         path = self.folder / name
         self.git("init", "--quiet", str(path))
         for number in range(commits):
@@ -92,14 +92,14 @@ class Server:
         return self.git("rev-parse", "HEAD", cwd=path).out.strip()
 
     def refs(self, name: str = "alice/project") -> dict[str, str]:
-        """What is really in the repository."""
+        """Returns the refs in the repository on disk."""
         lines = self.git("for-each-ref", "--format=%(refname) %(objectname)", cwd=self.service.bare(name)).out.splitlines()
         return dict(line.split(" ") for line in lines)
 
 
 @contextmanager
 def serve(folder: Path, **settings: Any) -> Iterator[Server]:
-    """The whole front end on a free port, in a thread with its own loop."""
+    """Runs the whole front end on a free port, in a thread with its own event loop."""
     requests: list[dict[str, Any]] = []
     listening = listen("127.0.0.1", 0)
     loop, stop, started = asyncio.new_event_loop(), asyncio.Event(), threading.Event()

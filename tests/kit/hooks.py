@@ -1,4 +1,4 @@
-"""Receivers of webhooks: one in memory that obeys a test, and one on a real port. And fakes of what else hooks need."""
+"""Webhook receivers for tests, one in memory and one on a real port, and fakes of the other ports that hooks use."""
 
 import asyncio
 import json
@@ -20,7 +20,7 @@ from node.protocol.outcome import Outcome, OutcomeKind
 
 KEY = b"k" * 32
 HANGS = 0
-"""In place of a status: no answer in time."""
+"""A pseudo-status for a receiver that does not answer in time."""
 
 
 @dataclass(frozen=True)
@@ -40,7 +40,7 @@ class Posted:
 
 
 class FakeReceiver:
-    """All receivers of a simulated cluster. ``status`` says what becomes of a request."""
+    """Stands in for all receivers of a simulated cluster. ``status`` chooses the response to each request."""
 
     def __init__(self) -> None:
         self.status: Callable[[Posted], int] = lambda posted: 200
@@ -55,7 +55,7 @@ class FakeReceiver:
 
 
 class FakeReceivers:
-    """``ports.Receivers`` of one node."""
+    """Implements ``ports.Receivers`` for one node."""
 
     def __init__(self, receiver: FakeReceiver, node: str) -> None:
         self._receiver = receiver
@@ -75,11 +75,11 @@ class FakeReceivers:
         return Reception(status, f"the receiver answered {status}", receiver.retry_after_s)
 
     async def close(self) -> None:
-        """Nothing is open."""
+        """Does nothing, because there are no connections."""
 
 
 class MemoryMarks:
-    """``ports.MarkFile``."""
+    """Implements ``ports.MarkFile`` in memory."""
 
     def __init__(self) -> None:
         self.marks: dict[tuple[str, str], HookMark] = {}
@@ -93,7 +93,7 @@ class MemoryMarks:
 
 
 class FakeHooks:
-    """``ports.Hooks`` for the REST API. There is always the hook ``ci``, and only that."""
+    """Implements ``ports.Hooks`` for tests of the REST API. It always has exactly one hook, ``ci``."""
 
     _CI = Hook("https://ci.example.org/events", ("alice/*",), "alice", 0)
     _DONE = Outcome(OutcomeKind.COMMITTED, TxnId("tx-1"), 2)
@@ -115,7 +115,7 @@ class FakeHooks:
 
 
 class HttpReceiver:
-    """A receiver on a loopback port. ``answer`` gives (status, headers) for a request, and may take its time."""
+    """A receiver on a loopback port. ``answer`` returns (status, headers) for a request, and may block."""
 
     def __init__(self, answer: Callable[[Posted], tuple[int, Mapping[str, str]]] = lambda posted: (200, {})) -> None:
         self.answer = answer
@@ -123,7 +123,7 @@ class HttpReceiver:
         self.connections = 0
         self._server: ThreadingHTTPServer | None = None
         self._holder = _bound(0)
-        """Keeps the port while the receiver is away."""
+        """Reserves the port while the receiver is stopped."""
         self.port: int = self._holder.getsockname()[1]
         self.url = f"http://127.0.0.1:{self.port}"
 
@@ -157,7 +157,7 @@ class HttpReceiver:
                     self.end_headers()
 
             def log_message(self, *_: object, **__: object) -> None:
-                """Tests say what matters."""
+                """Suppresses the request log."""
 
         server = self._server = ThreadingHTTPServer(("127.0.0.1", self.port), Handler, bind_and_activate=False)
         server.socket.close()
@@ -166,7 +166,7 @@ class HttpReceiver:
         threading.Thread(target=server.serve_forever, args=(0.05,), daemon=True).start()
 
     def leave(self) -> None:
-        """Connections are refused."""
+        """Stops listening, so that connections are refused."""
         if self._server is not None:
             self._server.shutdown()
             self._server.server_close()

@@ -1,7 +1,7 @@
-"""Parts of a running node that the product keeps to itself: the one place in the tests that knows the way to them.
+"""Accessors for the private parts of a running node. No other test code should know how to reach them.
 
-Most tests ask a node what a client or a peer may ask. Some have to look at a part, or to damage it. When parts move, this file
-changes, and the tests do not. A test of one part may use that part's own private names.
+Most tests use only what a client or peer can use, but some must inspect or damage an internal part. When parts move, only this
+file changes. A test of one part may use that part's own private names.
 """
 
 import asyncio
@@ -67,7 +67,7 @@ def breakers(runtime: Runtime) -> Breakers:
 
 
 def late_answers(runtime: Runtime) -> Sized:
-    """Questions to a majority that nobody waits for any more."""
+    """Returns the majority queries that no caller is waiting for any more."""
     return runtime._context.majority._late
 
 
@@ -86,7 +86,7 @@ def repair(runtime: Runtime) -> Repair:
 
 
 def unanswered(replica: ReplicaHost) -> int:
-    """The clients and the peers that wait for an answer of this replica."""
+    """Returns how many clients and peers are waiting for an answer from this replica."""
     return len(replica._answers) + replica._messaging.owed
 
 
@@ -116,12 +116,12 @@ def alone(journal: SqliteJournal, statement: str) -> "asyncio.Future[list[Any]]"
 
 
 def connection(journal: SqliteJournal) -> sqlite3.Connection:
-    """The one that writes, for settings of SQLite."""
+    """Returns the writer's connection, for changing SQLite's settings."""
     return journal._writer._connection
 
 
 def copy_back_next(journal: SqliteJournal) -> None:
-    """The next transaction is one of the few after which the log is copied back into the database."""
+    """Forces a checkpoint of the write-ahead log after the next transaction."""
     journal._wal_guard._due = 0
 
 
@@ -131,7 +131,7 @@ async def damage(journal: SqliteJournal, sql: str, *parameters: object) -> None:
 
 
 async def look(journal: SqliteJournal, question: Callable[[sqlite3.Connection], T]) -> T:
-    """Asks one of the journal's connections that cannot write."""
+    """Runs a query on one of the journal's read-only connections."""
     return await journal._reads.run(question)
 
 
@@ -139,7 +139,7 @@ async def look(journal: SqliteJournal, question: Callable[[sqlite3.Connection], 
 
 
 def warm_processes(store: DiskObjects) -> MutableMapping[IndexPack, asyncio.TimerHandle]:
-    """Those that wait for a small pack."""
+    """Returns the prestarted index-pack processes that wait for a small pack."""
     return store._shared.validator._warm
 
 
@@ -156,5 +156,5 @@ def remembered_repositories(store: DiskObjects) -> dict[str, int]:
 
 
 def forget_small_packs(store: DiskObjects) -> None:
-    """As if it had been long ago: they are in the journal only."""
+    """Evicts the small packs from memory, so that they exist only in the journal."""
     store._stage.small._held.clear()

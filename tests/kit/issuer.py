@@ -1,4 +1,4 @@
-"""An issuer of company logins on loopback. It signs whatever a test wants, and can answer as no issuer should."""
+"""A fake OpenID Connect issuer on loopback. It signs any claims, and can return invalid responses."""
 
 import json
 from collections.abc import AsyncIterator
@@ -14,24 +14,24 @@ KEY = rsa.generate_private_key(65537, 2048)
 
 
 def jwk(key: Any, key_id: str, **more: Any) -> dict[str, Any]:
-    """The public half, as issuers publish it."""
+    """Returns the public key as a JWK."""
     algorithm = jwt.algorithms.RSAAlgorithm if isinstance(key, rsa.RSAPrivateKey) else jwt.algorithms.ECAlgorithm
     return {**algorithm.to_jwk(key.public_key(), as_dict=True), "kid": key_id, "use": "sig", **more}
 
 
 class FakeIssuer:
-    """``keys`` is what it publishes, ``answer`` what it says instead. ``asked`` counts how often somebody wanted the keys."""
+    """Publishes ``keys``, or returns ``answer`` instead if that is set. ``asked`` counts the requests for the keys."""
 
     def __init__(self) -> None:
         self.url = ""
         self.keys: list[dict[str, Any]] = [jwk(KEY, "first")]
         self.answer: web.Response | None = None
         self.named = ""
-        """Where it says that its keys are, if not here."""
+        """Overrides the ``jwks_uri`` that the issuer advertises."""
         self.asked = 0
 
     def signs(self, *, key: Any = KEY, key_id: str = "first", algorithm: str = "RS256", **claims: Any) -> str:
-        """A JWT for the audience ``gitquorum``, an hour long. ``None`` leaves a claim out."""
+        """Returns a JWT for the audience ``gitquorum``, valid for an hour. A claim set to ``None`` is omitted."""
         usual = {"iss": self.url, "aud": "gitquorum", "sub": "00u1", "iat": NOW_S, "exp": NOW_S + 3600}
         payload = {name: value for name, value in {**usual, **claims}.items() if value is not None}
         return jwt.encode(payload, key, algorithm, headers={"kid": key_id})

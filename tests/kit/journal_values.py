@@ -14,7 +14,7 @@ from node.protocol.quorum import VoterSet
 ME = NodeId("node-1")
 MEMBERS = VoterSet.of([ME, NodeId("node-2"), NodeId("node-3")])
 OTHERS = VoterSet.of([NodeId("node-7"), NodeId("node-8")])
-"""Not the configured members: what a register keeps must come from its creation change."""
+"""Differs from the configured members, to show that a register takes its voters from the creating change."""
 REPO = RepoId("alice/project")
 MAIN = RefName("refs/heads/main")
 

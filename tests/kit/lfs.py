@@ -1,4 +1,4 @@
-"""Large files for tests: their names and pointers, uploads past the API, and a clone with the real git-lfs."""
+"""Helpers for large files: names, pointers, uploads that bypass the API, and the settings for the real git-lfs."""
 
 from hashlib import sha256
 from typing import Any

@@ -1,6 +1,6 @@
 """The JSON type of each field of the log. Elasticsearch refuses a line whose field had another type before.
 
-Every cluster of the tests has its logs checked when it ends. A field that is not named here is text, or a list of texts.
+The logs of every test cluster are checked when it stops. A field that is not listed here is a string or a list of strings.
 """
 
 import json
@@ -26,7 +26,7 @@ def flaws(log: Path) -> Iterator[str]:
         try:
             line = json.loads(text)
         except ValueError:
-            continue  # the last words of a process, or half a line on a full disk
+            continue  # a dying process's output, or half a line on a full disk
         for name, value in line.items() if isinstance(line, dict) else ():
             found = {_NAMES[type(each)] for each in (value if isinstance(value, list) else [value]) if each is not None}
             if found - {wanted := TYPES.get(name, "text")}:

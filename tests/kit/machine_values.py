@@ -1,4 +1,4 @@
-"""Values for the tests of the two machines: three voters, a repository at version 1, changes on it, a look at effects."""
+"""Values for tests of the voter and the coordinator: three voters, a repository at version 1, changes, and an effect filter."""
 
 from collections.abc import Sequence
 from dataclasses import replace

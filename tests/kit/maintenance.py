@@ -1,4 +1,4 @@
-"""Scrub and repair in the simulated cluster: a repository to damage, and what a node says of it."""
+"""Helpers for scrub and repair in the simulated cluster: a repository to damage, and a node's scrub results."""
 
 from typing import Any
 

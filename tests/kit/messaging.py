@@ -1,4 +1,4 @@
-"""A peer's request by hand, and this node's reply to it."""
+"""Injects a peer's request into a node, and captures the reply."""
 
 import asyncio
 from itertools import count
@@ -12,7 +12,7 @@ _numbers = count(1)
 
 
 async def reply_to(runtime: Runtime, sender: NodeId, message: TransportRequest) -> TransportReply:
-    """What the node posts to ``sender``. Waits for it as long as the caller lets it."""
+    """Delivers ``message`` and returns the node's reply to ``sender``. There is no timeout."""
     outbox, number = runtime._context.peers.outbox, f"by-hand-{next(_numbers)}"
     posted: asyncio.Future[TransportReply] = asyncio.get_running_loop().create_future()
     post = outbox.reply

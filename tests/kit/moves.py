@@ -32,7 +32,7 @@ class Placed(Cluster):
         return self
 
     def voters(self, name=NAME, on=None):
-        """The newest set in these nodes' journals, by default in all."""
+        """Returns the newest voter set in the journals of the nodes ``on``, by default of all nodes."""
         found = [rows(self[node].journal).get(name.key) for node in on or self.nodes]
         sets = [row.register.voters for row in found if row and row.register]
         return max(sets, key=lambda each: each.number) if sets else context(self[A].runtime).catalog.get(name.key).voters

@@ -20,7 +20,7 @@ parse = RepositoryName.parse
 
 
 class Client:
-    """Uses names at one node, as every way in does."""
+    """Resolves and changes names through one node, as every API does."""
 
     def __init__(self, cluster, node=A, by=OPERATOR):
         self.service, self.by = cluster[node].service, by

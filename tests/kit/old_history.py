@@ -16,7 +16,7 @@ def small_blocks(monkeypatch: pytest.MonkeyPatch, rows: int = 4) -> None:
 
 
 async def compress(journal: SqliteJournal, repository: RepoId, before_ms: int = LATE_MS) -> list[tuple[int, int]]:
-    """All that is due. Returns ``spans``."""
+    """Compresses all history that is due, and returns ``spans``."""
     while await journal.integrity.compress(repository, before_ms) is not None:
         pass
     return await spans(journal)
@@ -28,7 +28,7 @@ async def spans(journal: SqliteJournal) -> list[tuple[int, int]]:
 
 
 async def flip(journal: SqliteJournal, first_version: int) -> None:
-    """One bit of that block."""
+    """Flips one bit in the block that starts at ``first_version``."""
     query = "SELECT rowid, packed FROM history_blocks WHERE first_version = ?"
     rowid, packed = await look(journal, lambda db: db.execute(query, (first_version,)).fetchone())
     flipped = packed[:99] + bytes([packed[99] ^ 1]) + packed[100:]

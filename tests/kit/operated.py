@@ -10,7 +10,7 @@ from tests.kit.runtime import A
 
 
 class Operated:
-    """Also the commands' wallet."""
+    """A client of the node, which also serves as the commands' credential store."""
 
     def __init__(self, server):
         self.server, self.git, self.url = server, server.git, f"http://127.0.0.1:{server.port}"

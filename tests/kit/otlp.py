@@ -15,7 +15,7 @@ _ID_BYTES = {"traceId": (16,), "spanId": (8,), "parentSpanId": (0, 8)}
 
 
 def parsed(body: bytes) -> Any:
-    """OTLP has its ids in hexadecimal, where protobuf's JSON has base64."""
+    """Parses an export request. OTLP encodes IDs in hexadecimal, whereas protobuf's JSON expects base64."""
 
     def with_base64(fields: dict[str, Any]) -> dict[str, Any]:
         for name in fields.keys() & _ID_BYTES.keys():
@@ -45,7 +45,7 @@ class Receiver(ThreadingHTTPServer):
         self.bodies: list[bytes] = []
 
     def spans(self, trace_id: str = "") -> list[Any]:
-        """Of one trace, or of all."""
+        """Returns the spans of one trace, or of all traces."""
         resources = [resource for body in list(self.bodies) for resource in parsed(body).resource_spans]
         spans = [span for resource in resources for scope in resource.scope_spans for span in scope.spans]
         return [span for span in spans if span.trace_id.hex().startswith(trace_id)]
@@ -65,7 +65,7 @@ class _Handler(BaseHTTPRequestHandler):
             self.end_headers()
 
     def log_message(self, *_: Any) -> None:
-        """Nothing."""
+        """Suppresses the request log."""
 
 
 @contextmanager

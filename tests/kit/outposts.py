@@ -1,4 +1,4 @@
-"""A home and other regions in one process, with real git and HTTP, a repository, and people with clones."""
+"""A home region and other regions in one process, with real git and HTTP, a repository, and users with clones."""
 
 import asyncio
 from contextlib import asynccontextmanager, contextmanager
@@ -84,7 +84,7 @@ class World:
         return await ask(self.site.apps[node], method, path, body, sent, then="silence")
 
     def register(self, region="us"):
-        """What a voter of home, or of that region's outpost, has applied."""
+        """Returns the applied register of a voter at home, or of that region's outpost."""
         key = WEB if region == "us" else self.outpost(region).id
         node = context(self.cluster[A].runtime).catalog.wanted(key)[0] if region == "us" else self.leader(region)
         return registry(self.cluster[node].runtime).peek(key).applied_register
@@ -110,7 +110,7 @@ class World:
 
     @contextmanager
     def paused(self, region="eu"):
-        """The outpost's job finds home unreachable, without the time that a cut takes."""
+        """Makes home appear unreachable to the outpost's job, without waiting for a real partition to be detected."""
         require_home = Reconciler._require_home
 
         def unless_paused(reconciler):

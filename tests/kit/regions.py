@@ -39,5 +39,5 @@ class Regions(Placed):
         await self[A].service.nodes.set_placement("operator", PlacementUpdate(**update))
 
     async def advance(self, new, name=NAME):
-        """Pushes at home, from the number before."""
+        """Pushes at home, moving the branch from ``new - 1`` to ``new``."""
         assert (await self.push(self.first, new, new - 1, name=name)).kind is OutcomeKind.COMMITTED

@@ -1,4 +1,4 @@
-"""As much of S3 as a node uses, in a thread, with faults. It looks at no signature."""
+"""A fake S3 server in a thread, with fault injection. It supports only what a node uses, and checks no signatures."""
 
 import threading
 from base64 import b64encode
@@ -14,8 +14,8 @@ PAGE = 2
 
 
 class Bucket(ThreadingHTTPServer):
-    """``fault``: killed, slow, full, damages (on the way in), rots (on the way out), revoked, read-only, or unlisted (403
-    for a missing key). The next ``overloaded`` requests get 503. Unless it ``verifies``, it takes any bytes."""
+    """``fault`` is killed, slow, full, damages (on upload), rots (on download), revoked, read-only, or unlisted (403 for a
+    missing key). The next ``overloaded`` requests get 503. Checksums are checked only if ``verifies`` is set."""
 
     request_queue_size = 64
 

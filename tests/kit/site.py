@@ -1,4 +1,4 @@
-"""The page of real nodes in one process, with real git and real workers, and visitors without a browser."""
+"""The web UI of real nodes in one process, with real git and real workers, and simulated browsers."""
 
 import re
 from collections.abc import AsyncIterator, Mapping
@@ -26,7 +26,7 @@ HOST = "127.0.0.1:3001"
 BROWSER = {"Host": HOST, "Accept": "text/html,*/*;q=0.8"}
 
 Files = Mapping[str | bytes, str | bytes | None]
-"""By path; ``None`` removes one."""
+"""File contents by path. ``None`` removes the file."""
 
 
 class Visitor:
@@ -46,7 +46,7 @@ class Visitor:
         return answer
 
     async def reads(self, path: str, status: int = 200) -> str:
-        """The words of the page's ``main``."""
+        """Fetches a page and returns the text of its ``main`` element."""
         answer = await self.get(path)
         assert answer.status == status, (path, answer.status, words(answer))
         return words(answer)
@@ -80,13 +80,13 @@ class Site:
         return Visitor(self.apps[node])
 
     async def edit(self, patch: Mapping[str, object]) -> None:
-        """Access records, as an operator."""
+        """Edits access records as an operator."""
         outcome = await self.service.edit_access(OPERATOR, patch)
         assert outcome is None or outcome.kind is OutcomeKind.COMMITTED, outcome
         await self.service.access.ask()
 
     async def account(self, name: str, *, admin: bool = False, may: str = "all", token: str = "browser") -> Visitor:
-        """It is signed in."""
+        """Creates an account, and returns a visitor who is signed in to it."""
         await self.edit({name: {"kind": "user", "admin": admin}})
         made = await self.service.create_token(OPERATOR, TokenRequest(name, token, may, None, False))
         visitor = Visitor(self.apps[A], token=made.secret)
@@ -94,7 +94,7 @@ class Site:
         return visitor
 
     async def create(self, name: str, files: Files | None = None, **record: object) -> str:
-        """Returns the first commit, if there are files. Its owner must exist."""
+        """Creates a repository, whose owner must exist. Returns the first commit if there are files."""
         outcome = await self.service.create(RepositoryName.parse(name), by=OPERATOR, head=None, key=None)
         assert outcome.kind is OutcomeKind.COMMITTED, outcome
         if record:
@@ -110,7 +110,7 @@ class Site:
     async def commit(
         self, name: str, files: Files, message: str = "Work", branch: str = "main", *, onto: str = "", more: bytes = b""
     ) -> str:
-        """One commit, pushed. ``more`` are further lines for ``git fast-import``."""
+        """Creates and pushes one commit. ``more`` holds additional lines for ``git fast-import``."""
         client, ref = self.client(name), f"refs/heads/{branch}"
         parent = onto or git("for-each-ref", "--format=%(objectname)", ref, cwd=client).decode().strip()
         script = b"commit %b\ncommitter Ada <ada@example.org> 1700000000 +0000\n%b" % (ref.encode(), _data(message))
@@ -123,7 +123,7 @@ class Site:
         return git("rev-parse", ref, cwd=client).decode().strip()
 
     async def push(self, name: str, by: Credential = OPERATOR) -> Outcome:
-        """Every ref of the client that differs."""
+        """Pushes every ref of the client that differs from the server's."""
         client, repository = self.client(name), RepositoryName.parse(name)
         old = {ref: found.oid for ref, found in (await self.service.read(repository, Consistency.LOCAL)).refs.items()}
         lines = git("for-each-ref", "--format=%(refname) %(objectname)", cwd=client).decode().splitlines()
@@ -146,7 +146,7 @@ def _data(content: str | bytes) -> bytes:
 
 @asynccontextmanager
 async def site(folder: Path, nodes: tuple[NodeId, ...] = (A,), **settings: Any) -> AsyncIterator[Site]:
-    """Closed, unless the settings say otherwise."""
+    """Yields a site that requires tokens, unless the settings say otherwise."""
     async with Cluster(nodes, disks=folder / "nodes", **{"access": "tokens", **settings}) as cluster, AsyncExitStack() as stack:
         made = Site(cluster, folder)
         for workers in made.workers.values():
