@@ -1,4 +1,4 @@
-"""SSH keys, and an OpenSSH that knows nothing of the user who runs the tests."""
+"""SSH keys for tests, and an OpenSSH command that ignores the configuration of the user who runs them."""
 
 import shutil
 from pathlib import Path
@@ -9,7 +9,7 @@ from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat, PublicFormat
 
 SSH = shutil.which("ssh") or "ssh"
-"""Before a test puts its own on the path."""
+"""The real ``ssh``, located before a test puts a wrapper on the path."""
 
 
 def need(*programs: str) -> None:
@@ -19,13 +19,13 @@ def need(*programs: str) -> None:
 
 
 def public_line(key: Any = None) -> str:
-    """Of this private key, or of a new one."""
+    """Returns the OpenSSH public key line of this private key, or of a new one."""
     line: bytes = (key or Ed25519PrivateKey.generate()).public_key().public_bytes(Encoding.OpenSSH, PublicFormat.OpenSSH)
     return line.decode()
 
 
 def new_key(path: Path, key: Any = None, form: PrivateFormat = PrivateFormat.OpenSSH) -> str:
-    """Writes it and its ``.pub`` file, and returns the public line."""
+    """Writes a private key and its ``.pub`` file, and returns the public key line."""
     key = key or Ed25519PrivateKey.generate()
     path.touch(0o600)
     path.write_bytes(key.private_bytes(Encoding.PEM, form, NoEncryption()))
@@ -34,13 +34,13 @@ def new_key(path: Path, key: Any = None, form: PrivateFormat = PrivateFormat.Ope
 
 
 def ssh_command(folder: Path, key: str = "id") -> str:
-    """With this key and the ``known_hosts`` of the folder. It asks nothing, and refuses a host that it does not know."""
+    """Returns an ssh command that uses the folder's key and ``known_hosts``. It never prompts, and refuses unknown hosts."""
     options = ("IdentitiesOnly=yes", "BatchMode=yes", f"UserKnownHostsFile={folder}/known_hosts", "GlobalKnownHostsFile=none")
     return " ".join((SSH, "-F none", f"-i {folder / key}", *(f"-o {each}" for each in options)))
 
 
 def put_ssh(folder: Path, command: str) -> None:
-    """For the path."""
+    """Writes an ``ssh`` wrapper script into ``folder``, which the test adds to the path."""
     folder.mkdir(exist_ok=True)
     (folder / "ssh").write_text(f'#!/bin/sh\nexec {command} "$@"\n')
     (folder / "ssh").chmod(0o755)

@@ -1,4 +1,4 @@
-"""The SSH door of a real node in the test's process, with its real children, and a client that does what a test tells it."""
+"""A real node's SSH listener in the test's process, with real child processes, and a scriptable client."""
 
 import asyncio
 from collections.abc import AsyncIterator, Callable
@@ -32,7 +32,7 @@ async def until(condition: Callable[[], object]) -> None:
 
 
 def children() -> list[psutil.Process]:
-    """Of the process that forks."""
+    """Returns the children of the SSH fork server."""
     found = []
     for each in psutil.Process().children():
         with suppress(psutil.Error):
@@ -62,7 +62,7 @@ class SshSite:
         await self.site.edit({holder: {"keys": {file: {"key": new_key(self.folder / file, key), **fields}}}})
 
     def connect(self, *keys: Any, **options: Any) -> Any:
-        """Keys are names of files, or key pairs."""
+        """Opens an SSH connection. Each key is a file name or a key pair."""
         given = [str(self.folder / key) if isinstance(key, str) else key for key in keys]
         usual = {"username": "git", "known_hosts": None, "config": None, "agent_path": None, "encoding": None, "gss_host": None}
         return asyncssh.connect("127.0.0.1", self.config.ssh_port, client_keys=given or None, **{**usual, **options})
@@ -73,7 +73,7 @@ class SshSite:
 
 
 async def started(connection: Any, program: str, **options: Any) -> Any:
-    """A command whose first answer has been read."""
+    """Starts a git command and reads its first response."""
     process = await connection.create_process(f"git-{program} '/{WEB}.git'", **options)
     await process.stdout.readuntil(b"\n" + FLUSH_PKT)
     return process

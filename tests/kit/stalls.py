@@ -1,17 +1,17 @@
-"""Real time without the moments in which a busy machine lets the test's process stand still."""
+"""An event loop clock that leaves out the periods in which a busy machine stalls the test's process."""
 
 import asyncio
 import time
 
 TICK_S = 0.02
 STEP_S_MAX = 0.05
-"""The most that the time between two ticks counts."""
+"""The most that the clock advances between two ticks."""
 
 
 def ignore_stalls() -> None:
-    """From now on the clock of the running loop stops while the loop does. Waiting takes as long as ever.
+    """Makes the running loop's clock stop whenever the loop stalls. Ordinary waits are unaffected.
 
-    For a client and a server, or several nodes, on one loop: they stand still together, so none has kept another waiting.
+    This suits a client and a server, or several nodes, on one loop: they stall together, so none should time out.
     """
     loop = asyncio.get_running_loop()
     if "time" in vars(loop):

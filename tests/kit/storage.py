@@ -1,4 +1,4 @@
-"""Raw git objects and packs made by hand, registers and changes in one line, and real git to compare with."""
+"""Builders for raw git objects, packs, registers and changes, and real git to compare with."""
 
 import os
 import struct
@@ -76,7 +76,7 @@ def tag(target: Thing, name: bytes = b"v1") -> Thing:
 
 
 def history(length: int = 1, content: bytes = b"hello\n", parent: Thing | None = None) -> list[Thing]:
-    """Blob, tree and commit, again and again; the last one is the tip."""
+    """Returns a blob, a tree and a commit for each of ``length`` commits. The last object is the tip."""
     things: list[Thing] = []
     for number in range(length):
         file = blob(content + b"%d" % number)
@@ -96,7 +96,7 @@ def entry_header(kind: int, size: int) -> bytes:
 
 
 def pack_of(*things: Thing, extra: Sequence[bytes] = (), level: int = -1) -> bytes:
-    """A pack without deltas; ``extra`` are raw entries put at its end. ``level``: how hard to compress."""
+    """Builds a pack without deltas. ``extra`` are raw entries to append, and ``level`` is the zlib compression level."""
     body = b"PACK" + struct.pack(">LL", 2, len(things) + len(extra))
     for thing in things:
         body += entry_header(thing.kind, len(thing.content)) + zlib.compress(thing.content, level)
@@ -168,7 +168,7 @@ async def receive(objects: DiskObjects, pack: bytes, txn: str = "", shallow: Seq
 
 
 async def pushed(objects: DiskObjects, before: Register, pack: bytes, refs: Mapping[str, Oid | None], txn: str) -> Register:
-    """Receive, examine, promote, apply: a push without a quorum."""
+    """Performs a push without a quorum: receives, examines, promotes and applies it."""
     async with await receive(objects, pack, txn) as received:
         change = moved(before, refs, txn=txn)
         updates, refused = await received.examine(change.requests[0].updates)
@@ -204,13 +204,13 @@ def refs_of(value: Register) -> dict[str, str]:
 
 
 def left_in_quarantine(objects: DiskObjects) -> list[str]:
-    """Quarantines of pushes; warm processes have theirs while they wait."""
+    """Lists the quarantines of pushes, but not those of idle, prestarted processes."""
     folder = objects.path(str(NAME)).parent.parent / ".quarantine"
     return [path.name for path in folder.iterdir() if not path.name.startswith(".warm-")]
 
 
 async def filled(objects: DiskObjects) -> Register:
-    """Packed refs with a peeled tag, and loose ones over them."""
+    """Creates a repository with packed refs, and loose refs that override them."""
     things = history(3)
     annotated = tag(things[-1])
     value = await pushed(objects, await created(objects), pack_of(*things, annotated), {MAIN: things[-1].oid}, "first")

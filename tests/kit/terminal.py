@@ -15,7 +15,7 @@ from tests.kit.runtime import A
 
 
 class Terminal:
-    """It acts as the cluster admin ``root`` unless a call names another token."""
+    """Runs commands as the cluster admin ``root``, unless a call passes another token."""
 
     def __init__(self, url, token, folder, capsys):
         self.url, self.token, self._folder, self._capsys = url, token, folder, capsys

@@ -1,22 +1,22 @@
-"""A console transcript in a Markdown page, as a test: its commands are run, what they print is compared with the page's words.
+"""Tests a console transcript in a Markdown page: runs its commands, and compares their output with the page.
 
     ```console
     $ gitquorum kill node-3
     node-3: killed (pid 2144)
     ```
 
-``steps`` reads the ``console`` blocks, ``Shell`` is the one bash in which all commands run, ``Comparer`` compares. In the page,
-``…`` alone on a line stands for any lines, ``…`` inside a line for any piece of it. Everything else is meant word for word,
-but for ``VARYING``, each of which may differ but must be there and of the same kind. A transaction id that the page names twice
-is the same one twice: where a command of the page names one, the id that was really seen is put in its place, as a reader
-would type it.
+``steps`` reads the ``console`` blocks, ``Shell`` runs all commands in one bash, and ``Comparer`` checks the output. In the
+page, ``…`` alone on a line matches any lines, and ``…`` inside a line matches any text. Everything else must match exactly,
+except for ``VARYING`` values, which may differ but must be present and of the same kind. A transaction ID that appears twice in
+the page must be the same both times. Where a command contains one, the ID that was really printed is substituted, as a reader
+would do.
 
-Two things hold whatever the page says. A command exits with 0, unless one of the lines below it has ``error:`` or ``rejected``:
-then it must not. And no ``…`` stands for a line with ``Traceback`` or for one that begins with ``warning:`` or ``error:``: what
-a reader would stumble over is written in the page, or is not there.
+Two rules apply to every page. A command must exit with 0, unless its expected output contains ``error:`` or ``rejected``, in
+which case it must fail. And ``…`` never matches a line that contains ``Traceback`` or begins with ``warning:`` or ``error:``,
+because the page must show anything that would surprise a reader.
 
-Known tools were looked at and do not fit: cram and prysk want ``.t`` files, scrut is no Python package, clitest and byexample
-cannot put what they saw into a later command, the pytest plugins for Markdown run Python.
+Existing tools do not fit: cram and prysk need ``.t`` files, scrut is not a Python package, clitest and byexample cannot
+substitute output into a later command, and the pytest plugins for Markdown run Python.
 """
 
 import os
@@ -47,21 +47,21 @@ VARYING: dict[str, str] = {
     "temporary folder": r"/tmp/[\w./-]+",
     "answers in time": r"(?<=committed on )3(?=/3 )",
 }
-"""What may differ, by name, and what it looks like. Nodes have ports 3001 to 3003 on both sides when they are compared."""
+"""Patterns of the values that may differ, by name. Node ports are mapped to 3001 to 3003 before the comparison."""
 
 _SEEN_INSTEAD = {
     "object name": r"\b[0-9a-f]{7,64}\b",  # one in a thousand has no digit
     "temporary folder": r"/[\w./-]+",
-    "answers in time": "[23]",  # a node that is slow to answer is not waited for: still a quorum, of three
+    "answers in time": "[23]",  # a slow node is not waited for, and two of three are still a quorum
 }
-"""Where what is seen may look different from what the page says."""
+"""Looser patterns for the actual output, where it may have a different form than in the page."""
 
 _VARYING = re.compile("|".join(f"(?P<v{number}>{pattern})" for number, pattern in enumerate(VARYING.values())))
 
 
 _FAILS = re.compile("error:|rejected")
 _QUIET = r"(?!.*Traceback|\s*(?:warning|error):)"
-"""Before a line that ``…`` may stand for."""
+"""A lookahead that excludes the lines which ``…`` must not match."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -74,7 +74,7 @@ class Step:
 
 
 def steps(page: str) -> list[Step]:
-    """Of all ``console`` blocks, in order; a block's first line is a command."""
+    """Returns the steps of all ``console`` blocks, in order. Each block must begin with a command."""
     found: list[Step] = []
     inside = False
     for number, line in enumerate(page.splitlines(), 1):
@@ -90,7 +90,7 @@ def steps(page: str) -> list[Step]:
 
 @dataclass(frozen=True, slots=True)
 class Ended:
-    """A command that was run: what it printed on both outputs, in order, and how it exited."""
+    """The result of a command: its interleaved stdout and stderr, and its exit code."""
 
     output: str
     code: int
@@ -98,7 +98,7 @@ class Ended:
 
 @dataclass
 class Comparer:
-    """What the page says against what was seen; remembers which transaction is which."""
+    """Compares the page with the actual output, and maps the page's transaction IDs to the real ones."""
 
     ports: Mapping[str, str] = field(default_factory=dict)
     """Port of a node in the page → the one it really has."""
@@ -106,12 +106,12 @@ class Comparer:
     """Transaction id in the page → the one that was seen there."""
 
     def command(self, step: Step) -> str:
-        """As it is run."""
+        """Returns the step's command with the real transaction IDs and ports."""
         typed = TRANSACTION.sub(lambda found: self.transactions.get(found[0], found[0]), step.command)
         return _replaced(typed, self.ports)
 
     def check(self, step: Step, ended: Ended) -> None:
-        """Raises ``AssertionError`` that shows command, words of the page, and words seen."""
+        """Raises an ``AssertionError`` with the command, the expected and the actual output, if they do not match."""
         seen = _lines(_replaced(ended.output, {real: page for page, real in self.ports.items()}))
         words = _lines("\n".join(step.words))
         pattern, names = self._pattern(words)
@@ -125,7 +125,7 @@ class Comparer:
         self.transactions.update({name: found[group] for name, group in names.items()})
 
     def _pattern(self, words: list[str]) -> tuple[str, dict[str, str]]:
-        """(a regular expression for the lines, transaction id of the page → the group that catches it)."""
+        """Returns a regular expression for the lines, and the name of the group for each of the page's transaction IDs."""
         parts: list[str] = []
         names: dict[str, str] = {}
         for line in words:
@@ -161,13 +161,13 @@ def _exits(fails: bool) -> str:
 
 
 def _literal(text: str) -> str:
-    """Word for word, but for ``…``; how wide the gaps between a table's columns are follows from what varies in it."""
+    """Escapes the text except for ``…``. Gaps between table columns match any width, because it depends on the values."""
     parts = [re.escape(part) for part in text.split(ANYTHING)]
     return re.sub(r"(?:\\ ){2,}", " {2,}", ".*?".join(parts))
 
 
 def _lines(text: str) -> list[str]:
-    """Without what nobody sees: blanks at the ends of lines, empty lines at the end."""
+    """Splits text into lines, without trailing spaces or trailing empty lines."""
     return [line.rstrip() for line in text.rstrip().splitlines()]
 
 
@@ -180,7 +180,7 @@ def _replaced(text: str, by: Mapping[str, str]) -> str:
 
 
 class Shell:
-    """One bash for all commands, so that ``cd`` and ``export`` last; no terminal, nothing to read from."""
+    """Runs all commands in one bash, so that ``cd`` and ``export`` persist. There is no terminal and no input."""
 
     def __init__(self, cwd: Path, env: Mapping[str, str]) -> None:
         self._bash = subprocess.Popen(
@@ -194,7 +194,7 @@ class Shell:
         )
 
     def run(self, command: str, timeout_s: float) -> Ended:
-        """Run it to its end.
+        """Runs a command to completion.
 
         Raises:
             AssertionError: the shell ended, or the command did not within ``timeout_s``.
@@ -217,7 +217,7 @@ class Shell:
         return Ended(output[: found.start()].decode(), int(found[1]))
 
     def close(self) -> None:
-        """Ends bash and what it still runs in the foreground; what was detached on purpose goes on."""
+        """Kills bash and its foreground processes. Detached processes keep running."""
         if self._bash.poll() is None:
             os.killpg(self._bash.pid, signal.SIGKILL)
         self._bash.wait(timeout=10)

@@ -1,8 +1,8 @@
-"""Requests that stock git and the REST client would not make: pushes by hand, headers of answers, envelopes between nodes.
+"""Low-level requests that stock git and the REST client cannot make: raw pushes, response headers, and peer envelopes.
 
-A push by hand is what an old, broken or hostile client sends: any commands, any bytes for a pack. What comes back is read as
-git reads it: the report-status inside the side band, and the ``remote:`` lines. ``push_body`` and ``report_of`` are for tests
-that send the bytes in their own way.
+A raw push can contain any commands and any bytes as its pack, as from an old, broken or hostile client. The response is parsed
+as git does: the report-status inside the side band, and the ``remote:`` lines. ``push_body`` and ``report_of`` are for tests
+that send the bytes themselves.
 """
 
 import gzip
@@ -37,7 +37,7 @@ class Reply:
 
 @dataclass(frozen=True)
 class Report:
-    """What a push was told: ``unpack`` line, per ref ``ok`` or the reason, and the lines a person sees."""
+    """The response to a push: the ``unpack`` line, ``ok`` or a reason for each ref, and the lines shown to the user."""
 
     unpack: str
     refs: Mapping[str, str]
@@ -52,7 +52,7 @@ def call(
     headers: Mapping[str, str] | None = None,
     timeout_s: float = TIMEOUT_S,
 ) -> Reply:
-    """One request, its path sent as it is written."""
+    """Sends one request, without normalizing its path."""
     parts = urlsplit(base_url)
     connection = http.client.HTTPConnection(parts.hostname or "", parts.port, timeout=timeout_s)
     try:
@@ -77,7 +77,7 @@ def push(
     capabilities: str = CAPABILITIES,
     compressed: bool = False,
 ) -> Report:
-    """Fails unless the answer is a report."""
+    """Sends a raw push and returns its report. Fails on any other response."""
     body = push_body(commands, pack, capabilities)
     headers = {"Content-Type": PUSH_TYPE, "Accept": "application/x-git-receive-pack-result"}
     if compressed:
@@ -95,14 +95,14 @@ def push_body(commands: Iterable[tuple[str, str, str]], pack: bytes = EMPTY_PACK
 
 
 def push_request(name: str, body: bytes, announced: int | None = None) -> bytes:
-    """A push as it goes over a socket. ``announced``: how long it says that its body is."""
+    """Returns the raw HTTP request of a push. ``announced`` overrides its Content-Length."""
     length = len(body) if announced is None else announced
     head = f"POST /{name}.git/git-receive-pack HTTP/1.1\r\nHost: localhost\r\nContent-Type: {PUSH_TYPE}"
     return f"{head}\r\nContent-Length: {length}\r\n\r\n".encode() + body
 
 
 def packets(data: bytes) -> list[bytes]:
-    """pkt-lines up to the first flush or the end."""
+    """Parses pkt-lines up to the first flush packet or the end."""
     found = []
     while data and (size := int(data[:4], 16)):
         assert 4 <= size <= len(data), data[:80]
@@ -112,7 +112,7 @@ def packets(data: bytes) -> list[bytes]:
 
 
 def bands_of(data: bytes) -> dict[int, bytes]:
-    """By number, what came in each side band: 1 the report, 2 what a person sees, 3 a fatal error."""
+    """Returns the content of each side band: 1 is the report, 2 messages for the user, 3 a fatal error."""
     bands: dict[int, bytes] = {1: b"", 2: b"", 3: b""}
     for packet in packets(data):
         bands[packet[0]] += packet[1:]

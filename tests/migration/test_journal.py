@@ -1,4 +1,4 @@
-"""A journal of format 4 is migrated with everything in it, and damage stays damage."""
+"""Migrating a format 4 journal preserves all its content, and does not hide damage."""
 
 import shutil
 import sqlite3
@@ -41,7 +41,7 @@ async def opened(data):
 
 
 def edit(data, script):
-    """Leaves the journal as a clean stop does."""
+    """Runs an SQL script, and leaves the journal as after a clean stop."""
     with closing(sqlite3.connect(data / JOURNAL)) as db:
         db.create_function("row_sum", -1, row_sum)
         db.executescript(f"{script}; PRAGMA user_version = 0")

@@ -1,4 +1,4 @@
-"""The settings and clients of release c5eb477 keep working, and no network is opened unasked."""
+"""The settings and clients of release c5eb477 keep working, and a node is never opened to the network implicitly."""
 
 import json
 import subprocess

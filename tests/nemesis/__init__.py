@@ -1,5 +1,5 @@
-"""Real nodes, a real broker and real git under faults; what clients saw is recorded, and judged by checkers that are pure.
+"""Runs real nodes, a real broker and real git under faults, records what clients see, and checks it with pure functions.
 
-``history.py`` is what is recorded, ``linearizability.py`` and ``chains.py`` judge it, ``replicas.py`` judges the disks;
-``brokers`` to ``workload`` make it happen, ``__main__.py`` runs it: ``python -m tests.nemesis --minutes 10 --seed 1``.
+``history.py`` holds the record, ``linearizability.py`` and ``chains.py`` check it, and ``replicas.py`` checks the disks. The
+other modules drive the cluster. Run it with ``python -m tests.nemesis --minutes 10 --seed 1``.
 """

@@ -1,6 +1,6 @@
-"""``python -m tests.nemesis --minutes M --seed S --faults all --json``: faults on real processes, and the verdict.
+"""``python -m tests.nemesis --minutes M --seed S --faults all --json``: injects faults into real processes.
 
-Exit code 0: no violation found, and every fault fired. 1: something was found; the data are kept, and where is said.
+Exit code 0: no violation was found, and every fault fired. 1: a check failed; the data is kept, and its path is printed.
 """
 
 import argparse
@@ -78,7 +78,7 @@ def main() -> int:
 
 
 def judge(file: Path) -> int:
-    """Look again at what a run recorded."""
+    """Checks the recorded history of an earlier run for linearizability."""
     history = History()
     history.operations += read(file)
     bad = 0
@@ -90,7 +90,7 @@ def judge(file: Path) -> int:
 
 
 async def _interruptible(wish: Wish, say: object) -> Summary:
-    """SIGTERM ends it as Ctrl-C does: with everything ended that was started."""
+    """Runs the nemesis so that SIGTERM, like Ctrl-C, stops every process that it started."""
     task = asyncio.current_task()
     assert task is not None
     asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, task.cancel)
@@ -98,7 +98,7 @@ async def _interruptible(wish: Wish, say: object) -> Summary:
 
 
 def told(summary: Summary) -> str:
-    """For people."""
+    """Formats the summary as text."""
     figures = {name: value for name, value in summary.json().items() if name not in ("faults", "bad", "faults_not_possible")}
     lines = [f"{name.replace('_', ' '):24} {value}" for name, value in figures.items()]
     lines += [f"fault {name:24} fired {each['fired']} of {each['tried']}" for name, each in summary.faults.items()]

@@ -1,7 +1,7 @@
-"""Fixed histories that no correct server can give, each with what is wrong in it; and good ones that look bad.
+"""Fixed histories that no correct server can produce, each with its reason, and valid ones that look wrong.
 
-Written as a table of lines, ``client start–end what = answer``; values are letters. ``tests/nemesis/test_linearizability.py``
-wants the checker to refuse every bad one and to take every good one.
+Each line has the form ``client start–end what = answer``, with letters as values. ``tests/nemesis/test_linearizability.py``
+requires the checker to reject every bad history and accept every good one.
 """
 
 import re
@@ -25,7 +25,7 @@ _VERB = {
 
 @dataclass(frozen=True)
 class Written:
-    """A history with its name and what is to be seen in it."""
+    """A history with its name and an explanation."""
 
     name: str
     why: str
@@ -37,7 +37,7 @@ class Written:
 
 
 def parse(lines: str) -> list[Operation]:
-    """Raises ``ValueError`` for a line that is none."""
+    """Parses a history. Raises ``ValueError`` for a malformed line."""
     found = []
     for number, line in enumerate(filter(None, map(str.strip, lines.splitlines())), start=1):
         match = _LINE.fullmatch(line)

@@ -1,4 +1,4 @@
-"""A busy day: clients push, others clone and fetch without a pause, nodes die, and packs are repacked and swept all the time.
+"""A load test: clients push, clone and fetch continuously, while nodes are killed and packs are repacked and swept.
 
     python -m tests.nemesis.busy_day --pushes 10000 --kill-every 120 --sweep-every 30      the settings of a real cluster
     python -m tests.nemesis.busy_day --pushes 500 --repack-packs 8 --keep 1 --quiet 2
@@ -34,7 +34,7 @@ from tests.cluster.harness import NODES, Cluster, git, wait
 PACKS_MAX = 20
 MAINTENANCE = ("packs joined", "packs swept", "replaced packs deleted", "bitmap made")
 AROUND_S = 0.1
-"""A push that begins so near such work counts as one during it."""
+"""A push that begins this close to maintenance work counts as overlapping it."""
 
 
 @dataclass(frozen=True)
@@ -45,7 +45,7 @@ class Dose:
     pause: float = 0.0
     """Seconds between two pushes of a client."""
     again: int = 1
-    """0: nobody pushes a branch again and again. That client changes its node each time, and others wait for its turn."""
+    """0 disables the client that keeps re-pushing a branch. It switches nodes each time, which makes other clients wait."""
     kill_every: float = 0.0
     sweep_every: float = 0.0
     join_packs: int = 128
@@ -62,16 +62,16 @@ class Day:
         self.counts: Counter[str] = Counter()
         self.violations: list[str] = []
         self._upkeep: list[tuple[float, float]] = []
-        """From when to when a node has repacked, swept or deleted packs, by ``time.monotonic``."""
+        """The ``time.monotonic`` intervals in which a node repacked, swept or deleted packs."""
         self.over = threading.Event()
         self._turns = dict.fromkeys(NODES, 0)
-        """Odd while the node is down."""
+        """A counter for each node, which is odd while the node is down."""
 
     def client(self, number: int) -> Client:
         return Client(f"node-{(node := NODES[number % len(NODES)])}", self.cluster.url(node), self.name, 60.0)
 
     def read(self, number: int) -> None:
-        """A clone, then three fetches. git checks that it has every object that the refs reach."""
+        """Repeats a clone followed by three fetches. git checks that it has every object that the refs reach."""
         node, copy = NODES[number % len(NODES)], self.cluster.folder / f"reader-{number}"
         for turn in count():
             if self.over.is_set():
@@ -93,7 +93,7 @@ class Day:
         return self.cluster.url(node, self.name)
 
     def again(self) -> None:
-        """It ends with the branch there."""
+        """Repeatedly pushes and deletes one branch. The branch exists at the end."""
         tip, pack = commit(ZERO, "again and again")
         for turn in count():
             with closing(self.client(turn)) as client:
@@ -115,7 +115,7 @@ class Day:
             self._turns[node] += 1
 
     def sweep(self) -> None:
-        """It begins the next one whether the last has ended or not."""
+        """Starts sweeps at a fixed interval, whether or not the previous one has finished."""
         for node in cycle(NODES):
             if not self.dose.sweep_every or self.over.wait(self.dose.sweep_every):
                 return
@@ -123,7 +123,7 @@ class Day:
                 self.counts["marks"] += self.cluster.post(node, f"/repos/{self.name}/sweep", {}).status == 200
 
     def packs(self, node: int) -> dict[str, str]:
-        """The checksum of each file; empty if one went meanwhile."""
+        """Returns the checksum of each pack file, or nothing if a file vanished meanwhile."""
         folder = self.cluster.folder_of(node, self.name) / "objects" / "pack"
         try:
             return {file.name: sha256(file.read_bytes()).hexdigest() for file in folder.glob("pack-*")}

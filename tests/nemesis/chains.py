@@ -1,8 +1,8 @@
-"""The fast check: what clients were told against what every node's history holds, in one pass over each.
+"""The fast checker: compares what clients were told with every node's history, in a single pass.
 
-The history of a repository is a chain of compare-and-swaps: each change names the values it replaces. Here it is replayed
-from nothing, and every operation is looked for in it. That finds a lost, doubled, resurrected or invented write, and names it.
-Versions are believed for this check (they are part of what the server promises); ``linearizability.py`` does not look at them.
+A repository's history is a chain of compare-and-swaps: each change names the values that it replaces. This module replays the
+chain from the start and locates every operation in it, which identifies lost, duplicated, resurrected and invented writes. It
+trusts version numbers, which are part of the server's guarantees; ``linearizability.py`` ignores them.
 """
 
 from collections import Counter
@@ -19,22 +19,22 @@ MAINTENANCE = ("pack", "mark", "sweep", "handover", "label")
 
 
 class Fault(Enum):
-    """What may not be. ``counted_as`` in the run's summary."""
+    """The kinds of violation."""
 
     LOST = "lost"
     """Acknowledged, and not in a history, or not at the version that was acknowledged."""
     GHOST = "ghost"
-    """In a history, though it was aborted, rejected, or in it already, or nobody asked for it."""
+    """A write is in a history although it was aborted, rejected, already present, or never requested."""
     DIVERGENT = "divergent"
     """Two nodes hold different histories."""
     BROKEN = "broken chain"
     """A history has a gap, or a change that does not fit on what was before it."""
     STALE = "stale"
-    """A strong read, or a write, stands before something that had ended before it began."""
+    """A strong read or a write is ordered before an operation that had finished before it began."""
     FUTURE = "future"
-    """A read saw what nobody had begun to write."""
+    """A read saw a write that had not begun yet."""
     WRONG_VALUE = "wrong value"
-    """A read was answered with something else than what the version it names holds."""
+    """A read returned a value other than that of the version it named."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -66,7 +66,7 @@ class Change:
 
     @classmethod
     def of_json(cls, data: Mapping[str, Any]) -> "Change":
-        """From ``GET …/history``."""
+        """Parses an entry of ``GET …/history``."""
         requests = tuple(
             Request(each["transaction_id"], tuple(sorted(Update(u["ref"], u["old"], u["new"]) for u in each["updates"])))
             for each in data["requests"]
@@ -75,7 +75,7 @@ class Change:
 
 
 def check_chains(operations: Sequence[Operation], histories: Mapping[int, Sequence[Change]]) -> list[Violation]:
-    """Judge one repository; ``histories`` by node, all of them final. Finds all violations, not just the first."""
+    """Checks one repository, given each node's final history. Returns all violations, not just the first."""
     found = _divergence(histories)
     if not histories:
         return found
@@ -91,7 +91,7 @@ def check_chains(operations: Sequence[Operation], histories: Mapping[int, Sequen
 
 
 def check_histories(histories: Mapping[int, Sequence[Change]]) -> list[Violation]:
-    """The part that needs no operations. With lists, a recreated name is a new repository whose versions start again."""
+    """Checks the histories without the operations. With lists, a recreated name is a new repository with new versions."""
     return _divergence(histories) + replay(max(histories.values(), key=len, default=()))[1]
 
 
@@ -107,7 +107,7 @@ def _divergence(histories: Mapping[int, Sequence[Change]]) -> list[Violation]:
 
 
 def replay(chain: Sequence[Change]) -> tuple[list[Value], list[Violation]]:
-    """The value at every version from 0, and what does not fit."""
+    """Returns the value at every version from 0, and the violations found on the way."""
     states: list[Value] = [None]
     found: list[Violation] = []
     digest: str | None = None
@@ -144,12 +144,12 @@ def _applied(state: Value, change: Change) -> tuple[bool, Value]:
 
 
 def base_of(transaction: str) -> str:
-    """A push that is tried again after a certain abort keeps its id up to a counter."""
+    """Strips the counter that a push's transaction ID gets when it is retried after a definite abort."""
     return transaction.partition(".")[0]
 
 
 def _owners(operations: Sequence[Operation], chain: Sequence[Change]) -> tuple[dict[int, list[Operation]], list[Violation]]:
-    """Whose every version is; and who is not where they were told they are."""
+    """Maps each version to its operations, and reports operations that are not where their clients were told."""
     found: list[Violation] = []
     named = {base_of(each.transaction): each for each in operations if each.writes and each.transaction}
     nameless: dict[tuple[str, tuple[Update, ...]], list[Operation]] = {}
@@ -181,8 +181,8 @@ def _content(operation: Operation) -> tuple[str, tuple[Update, ...]]:
 
 
 def _claim(candidates: list[Operation], version: int) -> Operation | None:
-    """Who is told to be there rather than who may be, and who may be rather than who may not. Each is claimed once; the last
-    one again and again."""
+    """Picks the operation that best explains a version: acknowledged before unknown, and unknown before failed. Each candidate
+    is used once, except that the last one can be reused."""
     if not candidates:
         return None
     best = max(candidates, key=lambda each: (each.version == version, each.outcome is Outcome.COMMITTED, each.may_have_effect))
@@ -204,7 +204,7 @@ def _misplaced(owner: Operation, change: Change, request: Request, time: int) ->
 
 
 def _in_time(operations: Sequence[Operation]) -> list[Violation]:
-    """Whoever begins after another has ended stands behind it."""
+    """Checks that an operation that begins after another has finished is ordered after it."""
     strong = [each for each in operations if each.outcome is Outcome.COMMITTED and each.version is not None]
     ended = sorted((each for each in strong if each.kind is not Kind.LOCAL_READ), key=lambda each: each.end)
     found: list[Violation] = []

@@ -1,7 +1,7 @@
-"""A client that speaks HTTP by itself: pushes with packs made in memory, creations, deletions, reads; one ``Operation`` each.
+"""An HTTP client that pushes in-memory packs, creates, deletes and reads. It records each request as an ``Operation``.
 
-Every request has a connection of its own and is sent once: a library that sent it again would make two operations of one.
-What is not understood is ``UNKNOWN``; what is refused in words is taken at its word: if it was a lie, that is found.
+Every request uses its own connection and is sent once, because an automatic retry would turn one operation into two. A response
+that is not understood is ``UNKNOWN``. An explicit refusal is trusted, and the checkers detect it if it was false.
 """
 
 import json
@@ -19,7 +19,7 @@ from tests.kit.wire import PUSH_TYPE, bands_of, packets, push_body, report_of
 from tests.nemesis.history import History, Kind, Operation, Outcome, Update, Value, refs
 
 TIMEOUT_S = 15.0
-"""A client gives up then. Writes are answered within 2.6 s, reads within 5 s, unless the node is paused or gone."""
+"""The client's timeout. Writes are answered within 2.6 s and reads within 5 s, unless the node is paused or down."""
 
 LOCAL = {"X-Gitquorum-Consistency": "local"}
 PUSH_CAPABILITIES = "report-status side-band-64k atomic object-format=sha1 agent=nemesis/1"
@@ -30,7 +30,7 @@ _TRANSACTION = re.compile(r"outcome unknown, transaction (\S+?);")
 
 @dataclass(frozen=True, slots=True)
 class Told:
-    """What an answer said."""
+    """The parsed content of a response."""
 
     outcome: Outcome
     reason: str = ""
@@ -41,7 +41,7 @@ class Told:
 
 @dataclass
 class Recorder:
-    """Numbers operations and keeps them; one for all clients of a run."""
+    """Numbers and records the operations of all clients in a run."""
 
     history: History
     began_at: float = field(default_factory=time.monotonic)
@@ -49,7 +49,7 @@ class Recorder:
     odd: list[str] = field(default_factory=list)
     """Answers that no client should get: status 500, and what cannot be parsed."""
     authorization: Mapping[str, str] = field(default_factory=dict)
-    """The header of all clients, on a closed cluster."""
+    """The Authorization header for all clients, if the cluster requires tokens."""
 
     def now(self) -> float:
         return time.monotonic() - self.began_at
@@ -86,7 +86,7 @@ class Recorder:
 
 
 class Client:
-    """``urls``: of the nodes, by number."""
+    """One client. ``urls`` maps node numbers to their URLs."""
 
     def __init__(self, name: str, urls: Mapping[int, str], recorder: Recorder) -> None:
         self.name = name
@@ -97,7 +97,7 @@ class Client:
             timeout=aiohttp.ClientTimeout(total=TIMEOUT_S),
             headers=recorder.authorization,
         )
-        # Else a DELETE whose connection breaks is sent again, behind our back; refused then, it would pass for never sent.
+        # Otherwise aiohttp silently retries a DELETE whose connection broke, and a refused retry would look like "never sent".
         self._session._retry_connection = False
 
     async def close(self) -> None:
@@ -110,7 +110,7 @@ class Client:
         return await self._do(Kind.DELETE, repository, node, "DELETE", f"/repos/{repository}", _of_rest)
 
     async def push(self, node: int, repository: str, updates: tuple[Update, ...], pack: bytes) -> Operation:
-        """All of ``updates`` or none. Without a pack only deletions."""
+        """Pushes ``updates`` atomically. Without a pack, they can only be deletions."""
         body = push_body([(each.old, each.new, each.ref) for each in updates], pack, PUSH_CAPABILITIES)
         headers = {"Content-Type": PUSH_TYPE}
         path = f"/{repository}.git/git-receive-pack"
@@ -119,7 +119,7 @@ class Client:
         )
 
     async def read(self, node: int, repository: str, *, raw: bool = False, local: bool = False) -> Operation:
-        """The whole ref table: by REST, or as git asks for it (``raw``)."""
+        """Reads all refs through REST, or with ``raw`` through git's protocol."""
         kind, headers = (Kind.LOCAL_READ, LOCAL) if local else (Kind.READ, {})
         if not raw:
             path = f"/repos/{repository}/refs?limit=1000"
@@ -167,7 +167,7 @@ class Client:
 
 
 def _refused(status: int, data: bytes) -> Told:
-    """A problem document. Storage that fails, and faults of the server, say nothing about what was done."""
+    """Interprets a problem document. Storage failures and internal errors leave the outcome unknown."""
     try:
         document = json.loads(data)
     except ValueError:
@@ -208,7 +208,7 @@ def told_committed(remote: str) -> Told:
 
 
 def told_refused(reason: str) -> Told:
-    """``ng``: the words that git shows."""
+    """Interprets the reason in an ``ng`` line, which git shows to the user."""
     if "outcome unknown" in reason:
         found = _TRANSACTION.search(reason)
         return Told(Outcome.UNKNOWN, reason, transaction=found[1] if found else None)
@@ -235,7 +235,7 @@ def _of_ls_refs(status: int, headers: Mapping[str, str], data: bytes) -> Told:
 
 
 def _not_read(status: int, data: bytes) -> Told:
-    """404 for what does not exist is an answer; everything else is none."""
+    """Interprets a failed read. Only a 404 for an absent repository counts as an answer."""
     told = _refused(status, data)
     if status == 404 and "repository-absent" in told.reason:
         return Told(Outcome.COMMITTED, told.reason)

@@ -1,6 +1,6 @@
-"""Git commits and packs made in memory, so that a push costs the client no process: blob, tree, commit, one after the other.
+"""Builds git commits and packs in memory, so that a client can push without starting a process.
 
-Every commit is new (a counter and a random text are in it), so its oid is written by one push only.
+Every commit is unique (it contains a counter and random bytes), so only one push writes its oid.
 """
 
 import hashlib
@@ -17,14 +17,14 @@ _WHO = b"Ada <ada@example.org> 1700000000 +0000"
 
 @dataclass(frozen=True, slots=True)
 class Commit:
-    """``pack`` holds it with its tree and blob; its parent is elsewhere."""
+    """A commit, and a pack that holds it with its tree and blob but not its parent."""
 
     oid: str
     pack: bytes
 
 
 class Commits:
-    """A client's own supply."""
+    """Generates the commits of one client."""
 
     def __init__(self, author: str, rng: Random) -> None:
         self._author = author
@@ -32,7 +32,7 @@ class Commits:
         self._numbers = count(1)
 
     def on(self, parents: list[str], size_bytes: int = 60) -> list[Commit]:
-        """One on each of ``parents`` (``ZERO``: a root), all in the last one's pack."""
+        """Builds a commit on each of ``parents`` (``ZERO`` for a root). They all share one pack."""
         objects: list[tuple[str, bytes]] = []
         oids = []
         for parent in parents:
@@ -53,7 +53,7 @@ def oid_of(kind: str, content: bytes) -> str:
 
 
 def pack_of(objects: list[tuple[str, bytes]]) -> bytes:
-    """gitformat-pack(5), version 2, no deltas."""
+    """Builds a version 2 pack without deltas, as in gitformat-pack(5)."""
     parts = [b"PACK", (2).to_bytes(4, "big"), len(objects).to_bytes(4, "big")]
     for kind, content in objects:
         parts += [_entry_header(_TYPES[kind], len(content)), zlib.compress(content, 1)]

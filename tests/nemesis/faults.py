@@ -1,8 +1,8 @@
-"""What goes wrong, one function a kind: it breaks something, waits, repairs it, and returns how often it really struck.
+"""One function for each kind of fault. It breaks something, waits, repairs it, and returns how often the fault took effect.
 
-"Really" is looked at: a process is gone or stopped, bytes were held back, the broker says that its alarm is on, the node's own
-clock shows the wrong time, its log says that the fault point fired. What did not strike is not counted, and a kind that never
-struck fails the run.
+The effect is verified: a process is gone or stopped, bytes were held back, the broker reports its alarm, the node's clock is
+wrong, or its log shows that the fault point fired. A fault without effect is not counted, and a kind that never takes effect
+fails the run.
 """
 
 import asyncio
@@ -40,14 +40,14 @@ REPAIR_TIMEOUT_S = 120.0
 READERS = 3
 CLONE_TIMEOUT_S = 20.0
 REJOIN_TIMEOUT_S = 180.0
-"""For as long as the other hand may cut it off from a majority, and what it has to learn."""
+"""Allows for network faults that cut the node off from a majority, and for the data that it has to copy."""
 HISTORY_WAIT_S = 15.0
-"""Then a fault that takes a disk is left out, and the next one has its turn."""
+"""After this wait, a fault that destroys a disk is skipped in favor of the next fault."""
 
 
 @dataclass
 class Scene:
-    """What a fault has to work with."""
+    """The cluster and the random generator that a fault works with."""
 
     field: Field
     rng: Random
@@ -64,15 +64,15 @@ Act = Callable[[Scene], Awaitable[int]]
 
 @dataclass(frozen=True)
 class Kind:
-    """One sort of fault. ``hand``: kinds of different hands may strike at the same time."""
+    """One kind of fault. Kinds with a different ``hand`` may run concurrently."""
 
     name: str
     hand: str
     act: Act
     needs: str = ""
-    """``disks`` or ``clocks`` of the field."""
+    """The feature of ``Field`` that it requires: ``disks`` or ``clocks``."""
     times: int = 2
-    """How often it is in a deck: less often if it stops all writes, or takes long (a broker may need 30 s to start)."""
+    """Its weight in the schedule, which is lower if it stops all writes or takes long (a broker may need 30 s to start)."""
 
 
 # ---------------------------------------------------------------- nodes
@@ -84,7 +84,7 @@ async def kill(scene: Scene) -> int:
 
 
 async def kill_majority(scene: Scene) -> int:
-    """Two or three die in one moment."""
+    """Kills two or three nodes at once."""
     return await _killed(scene, *scene.rng.sample(scene.field.at_home, scene.rng.choice((2, 2, 3))))
 
 
@@ -100,7 +100,7 @@ async def _killed(scene: Scene, *numbers: int) -> int:
 
 
 async def pause(scene: Scene) -> int:
-    """SIGSTOP, then SIGCONT: for less than a suspicion takes, or for longer than any deadline."""
+    """Pauses a node with SIGSTOP and SIGCONT, for anything from less than the suspicion timeout to more than any deadline."""
     return await _paused(scene, scene.node())
 
 
@@ -113,7 +113,7 @@ async def _paused(scene: Scene, *numbers: int) -> int:
     try:
         for number in numbers:
             field.pause(number)
-        await scene.hold(*SHORT_HOLD_S)  # first: a process stops only when it gets a processor
+        await scene.hold(*SHORT_HOLD_S)  # wait first: a process stops only once it is scheduled
         processes = [field.nodes[number].process for number in numbers]
         struck = sum(psutil.Process(each.pid).status() == psutil.STATUS_STOPPED for each in processes if each is not None)
     finally:
@@ -123,7 +123,7 @@ async def _paused(scene: Scene, *numbers: int) -> int:
 
 
 def dies_at(point: FaultPoint) -> Act:
-    """A node is started so that it dies when it comes to this point, at the first push that leads it there."""
+    """Returns a fault that restarts a node so that it dies at ``point``, on the first push that reaches it."""
 
     async def act(scene: Scene) -> int:
         number = scene.rng.choice(scene.field.at_home)
@@ -137,7 +137,7 @@ def dies_at(point: FaultPoint) -> Act:
         with suppress(subprocess.TimeoutExpired):
             await asyncio.to_thread(process.wait, DEATH_WAIT_S)
         struck = node.log().count(said) - before
-        await field.kill(number)  # the dead leave git processes and connections behind; the living one stays armed
+        await field.kill(number)  # a dead node leaves git processes and connections; a live one is still armed
         await scene.hold(0.0, 3.0)
         await field.start(number)
         return struck
@@ -193,7 +193,7 @@ async def _offset_shown(field: Field, number: int, offset_s: int) -> int:
 
 
 async def wipe(scene: Scene) -> int:
-    """A node loses everything on its disk and comes back: it must learn that, and rejoin, before it is worth a vote."""
+    """Erases a node's disk and restarts it. The node must detect the loss and rejoin before its vote counts."""
     if not (number := await _spare_disk(scene)):
         return 0
     before = await scene.field.incarnation(number)
@@ -204,7 +204,7 @@ async def wipe(scene: Scene) -> int:
 
 
 async def restore(scene: Scene) -> int:
-    """A node comes back with what it had some time ago: others know more of it than it does."""
+    """Restarts a node from an older copy of its data, so that its peers have seen a later state of it."""
     if not (number := await _spare_disk(scene)):
         return 0
     field = scene.field
@@ -223,8 +223,8 @@ async def restore(scene: Scene) -> int:
 
 
 async def vanish(scene: Scene) -> int:
-    """All that a running node has on its disk, or its journal only, is removed, and perhaps an older copy put in its place: it
-    may not go on as if nothing had happened, nor if it dies in the same moment."""
+    """Removes a running node's data or only its journal, and may put an older copy in its place. The node must not continue as
+    if nothing had happened, even if it is killed at the same moment."""
     if not (number := await _spare_disk(scene)):
         return 0
     field = scene.field
@@ -246,13 +246,13 @@ async def vanish(scene: Scene) -> int:
 
 
 async def _spare_disk(scene: Scene) -> int:
-    """A node whose disk may go, or 0. As an operator must, it waits until the others have all history (K10)."""
+    """Picks a node whose disk may be destroyed, or 0. Like an operator, it waits until the others have all history (K10)."""
     number = scene.node()
     return 0 if await scene.field.lacking_history(set(scene.field.members) - {number}, HISTORY_WAIT_S) else number
 
 
 def _moved(had: dict[str, int], has: dict[str, int]) -> bool:
-    """Whether a node has surely written in between. On a closed cluster one that is cut off lists nothing."""
+    """Whether a node has certainly written between two listings. With access control, an isolated node lists nothing."""
     return any(had[name] < has[name] for name in had.keys() & has.keys())
 
 
@@ -262,7 +262,7 @@ async def _rejoined(scene: Scene, number: int, before: int) -> int:
 
 
 async def _back(scene: Scene, number: int, before: int) -> int:
-    """1 if it did so under a new incarnation. Until it has, nobody else may lose anything: this waits as long as it takes."""
+    """Waits until the node has rejoined with a new incarnation, and returns 1. Until then no other node may lose data."""
     give_up_at = time.monotonic() + REJOIN_TIMEOUT_S
     while time.monotonic() < give_up_at:
         if (await scene.field.get(number, "/readyz"))[0] == 200 and await scene.field.incarnation(number) > before:
@@ -274,8 +274,8 @@ async def _back(scene: Scene, number: int, before: int) -> int:
 
 
 async def flip(scene: Scene) -> int:
-    """A bit changes in a pack, an index, a loose object or a ref of a running node; looked for at once, it is found, and the
-    repository made whole from the others."""
+    """Flips a bit in a pack, an index, a loose object or a ref of a running node. An immediate check must find the damage, and
+    the repository must be repaired from the other nodes."""
     number = scene.node()
     names = [name for name in await scene.field.versions(number) if name.startswith("steady/")]
     if not names:
@@ -297,7 +297,7 @@ async def flip(scene: Scene) -> int:
 
 
 def _flip(scene: Scene, number: int, name: str) -> str:
-    """Where; empty if there was nothing to be had."""
+    """Flips a random bit in the repository. Returns its location, or "" if no file was available."""
     bare = scene.field.nodes[number].place.data / f"{name}.git"
     files = [path for path in bare.rglob("*") if path.is_file() and _damageable(bare, path.relative_to(bare))]
     with suppress(FileNotFoundError, IndexError, ValueError):  # it was just replaced or moved, or is empty
@@ -322,8 +322,8 @@ def _damageable(bare: Path, path: Path) -> bool:
 
 
 async def damage_under_readers(scene: Scene) -> int:
-    """Something of a repository is flipped, emptied or removed while git clients clone it from that node. Nobody gives a
-    command: the clients' requests are what finds it, and what they get in the end is whole."""
+    """Corrupts, empties or removes part of a repository while git clients clone it from that node. The clients' requests alone
+    must trigger the repair, and a clone must eventually succeed."""
     number = scene.node()
     names = [name for name in await scene.field.versions(number) if name.startswith("steady/")]
     if not names:
@@ -345,12 +345,12 @@ async def damage_under_readers(scene: Scene) -> int:
     finally:
         await asyncio.gather(*reading)
     after = await scene.field.get(number, "/scrub")
-    # A node that was started again by the other hand counts again; and what a push wrote again was no damage any more.
+    # A node restarted by another fault resets its count, and a file that a push has rewritten is no longer damaged.
     return int(before[0] == after[0] == 200 and after[1]["repaired"] > before[1]["repaired"])
 
 
 async def _clone(scene: Scene, number: int, name: str) -> bool:
-    """Whether a client of stock git got all of it."""
+    """Clones with stock git, and returns whether that succeeded."""
     with tempfile.TemporaryDirectory(prefix="nemesis-clone-") as folder:
         shown = (f"--config=http.extraHeader={header}: {value}" for header, value in scene.field.authorization.items())
         command = ("git", "clone", "--quiet", "--bare", *shown, f"{scene.field.nodes[number].url}/{name}.git", folder)
@@ -367,7 +367,7 @@ async def _clone(scene: Scene, number: int, name: str) -> bool:
 
 
 def _damage(scene: Scene, number: int, name: str) -> str:
-    """What was done to which file."""
+    """Damages the repository in a random way, and returns a description."""
     bare = scene.field.nodes[number].place.data / f"{name}.git"
     how = scene.rng.choice(("flipped", "emptied", "removed", "folder removed"))
     if how == "flipped":
@@ -391,13 +391,13 @@ def _damage(scene: Scene, number: int, name: str) -> str:
 
 
 async def broker_kill(scene: Scene) -> int:
-    """SIGKILL: what was not on its disk is gone."""
+    """Kills the broker with SIGKILL, so that it loses whatever was not on disk."""
     await scene.field.broker_kill()
     return await _started_again(scene)
 
 
 async def broker_stop(scene: Scene) -> int:
-    """It ends in good order."""
+    """Stops the broker cleanly and restarts it."""
     await scene.field.broker_stop()
     return await _started_again(scene)
 
@@ -410,7 +410,7 @@ async def _started_again(scene: Scene) -> int:
 
 
 async def broker_pause(scene: Scene) -> int:
-    """SIGSTOP: connections stay, nothing moves."""
+    """Pauses the broker with SIGSTOP. Connections stay open, but no messages move."""
     at = scene.field.rabbit.endpoints()
     assert at is not None, "the broker runs"
     try:
@@ -423,7 +423,7 @@ async def broker_pause(scene: Scene) -> int:
 
 
 async def broker_alarm(scene: Scene) -> int:
-    """Low on memory, or on disk, by its own measure: it reads nothing more from those who publish."""
+    """Triggers the broker's memory or disk alarm, which blocks all publishers."""
     memory = scene.rng.random() < 0.5
     on, off, shown = (
         (("set_vm_memory_high_watermark", "0.000001"), ("set_vm_memory_high_watermark", "0.2"), "mem_alarm")
@@ -444,7 +444,7 @@ async def broker_alarm(scene: Scene) -> int:
 
 
 async def queue_delete(scene: Scene) -> int:
-    """Somebody deletes a node's two queues; it makes them again."""
+    """Deletes a node's two queues, which the node must declare again."""
     struck = 0
     for path in scene.field.queues(scene.node()):
         with suppress(HTTPError, URLError):
@@ -455,8 +455,8 @@ async def queue_delete(scene: Scene) -> int:
 
 
 async def queue_purge(scene: Scene) -> int:
-    """What waits for a node that does not read is thrown away; counts messages. Its connection is broken first, so that also
-    those are back in the queue which the broker had sent it."""
+    """Purges the queues of a node that has stopped reading, and returns the number of messages. The node's connection is broken
+    first, so that messages already sent to it are requeued too."""
     number = scene.node()
     link = scene.field.network.link(f"node-{number}", BROKER)
     try:
@@ -495,7 +495,7 @@ async def _mended(links: list[Link]):  # type: ignore[no-untyped-def]
 
 
 async def _cut(scene: Scene, links: list[Link], *ways: Way) -> int:
-    """What was held back in the meantime; afterwards it arrives late, or (a coin says it) its connections break."""
+    """Cuts links, and returns how much was held back. Afterwards it arrives late or, half of the time, connections break."""
     before = sum(link.counts["held"] for link in links)
     async with _mended(links):
         for link in links:
@@ -508,7 +508,7 @@ async def _cut(scene: Scene, links: list[Link], *ways: Way) -> int:
 
 
 async def isolate(scene: Scene) -> int:
-    """One node reaches nobody, and nobody it; its broker connection is dead, too."""
+    """Cuts one node off from all peers and from the broker, in both directions."""
     name, *others = _shuffled(scene)
     return await _cut(scene, scene.field.network.between(name, name, *others, BROKER), *Way)
 
@@ -526,7 +526,7 @@ async def cut_broker(scene: Scene) -> int:
 
 
 async def one_way(scene: Scene) -> int:
-    """One node is heard by nobody, but hears; or is heard, and hears nothing."""
+    """Blocks either everything that one node sends or everything that it receives."""
     name, *others = _shuffled(scene)
     links = scene.field.network.between(name, name, *others, BROKER)
     deaf = scene.rng.random() < 0.5
@@ -539,13 +539,13 @@ async def one_way(scene: Scene) -> int:
 
 
 async def delay(scene: Scene) -> int:
-    """All that one node says and hears comes late."""
+    """Delays all traffic between one node and its peers."""
     name, *others = _shuffled(scene)
     return await _delayed(scene, scene.field.network.between(name, name, *others), scene.rng.uniform(0.02, 1.0))
 
 
 async def delay_broker(scene: Scene) -> int:
-    """Everybody's messages come late."""
+    """Delays all traffic to and from the broker."""
     links = [link for link in scene.field.network.links if link.asked == BROKER]
     return await _delayed(scene, links, scene.rng.uniform(0.01, 0.5))
 

@@ -1,4 +1,4 @@
-"""The field of battle: node processes, a RabbitMQ of their own, and between them a network that can be cut.
+"""The cluster under test: node processes, a private RabbitMQ, and a network between them that can be cut.
 
 Each node has its data on a file system of its own (ext4 on a loop device) where that is allowed, so that one disk can be full;
 and a wall clock of its own (``wall_clock.c``, preloaded) where there is a C compiler. Every process is known by its id, and is
@@ -46,7 +46,7 @@ MAINTENANCE = {
     "GITQUORUM_BITMAP_OBJECTS": "300",
     "GITQUORUM_HISTORY_DAYS": "0.0002",
 }
-"""Packs are joined and deleted all the time, bitmaps are made, and history is old after 17 s."""
+"""Settings under which packs are constantly repacked and deleted, bitmaps are built, and history is old after 17 s."""
 
 NODES, PLACED_NODES = (1, 2, 3), (1, 2, 3, 4, 5)
 REPLICAS = 3
@@ -57,16 +57,16 @@ RECENT = 10
 WIPES_MAX = 100
 READY_TIMEOUT_S = 180.0
 BROKER_TIMEOUT_S = 180.0
-"""Both take seconds; a machine with twenty others at work needs a minute and more, and that is no fault of the cluster's."""
+"""Both normally take seconds, but on a heavily loaded machine over a minute, which is not the cluster's fault."""
 DISK_BYTES = 4 * 1024**3
-"""Of a node's file system; its file is sparse, so only what is written takes room."""
+"""The size of a node's file system. Its image is sparse, so only written data takes space."""
 FREE_BYTES_MIN = 256 * 1024**2
-"""``Config.free_bytes_min``, left as it is."""
+"""The default of ``Config.free_bytes_min``, which the nodes keep."""
 WALL_CLOCK = Path(__file__).with_name("wall_clock.c")
 
 
 def missing() -> str:
-    """Why there can be no field on this machine; empty if there can."""
+    """Returns why the cluster cannot run on this machine, or "" if it can."""
     return "" if server_script() else "rabbitmq-server is not installed"
 
 
@@ -76,13 +76,13 @@ def own_disks() -> bool:
 
 
 def compiler() -> str | None:
-    """What can build ``wall_clock.c``."""
+    """Returns a C compiler for ``wall_clock.c``, if there is one."""
     return shutil.which("cc") or shutil.which("gcc")
 
 
 @dataclass
 class Node:
-    """One of them; ``process`` is its last one."""
+    """One node of the cluster. ``process`` is its most recent process."""
 
     number: int
     place: NodePlace
@@ -123,20 +123,20 @@ class Node:
 
 @dataclass
 class Field:
-    """``open`` and ``close`` it; what the faults need is in between."""
+    """Controls the cluster's processes, disks, clocks and network for the faults, between ``open`` and ``close``."""
 
     folder: Path
     disks: bool = field(default_factory=own_disks)
     clocks: bool = field(default_factory=lambda: compiler() is not None)
     nodes: dict[int, Node] = field(default_factory=dict)
     closed: bool = False
-    """With accounts, and so with SSH."""
+    """Whether the cluster has accounts, which SSH requires."""
     token: str = ""
-    """An admin's, once there is one."""
+    """An admin's token, once it has been created."""
     placed: bool = False
-    """With five nodes, the lists enabled, and three copies of each repository."""
+    """Whether there are five nodes, with the lists enabled and three copies of each repository."""
     regions: bool = False
-    """With two more nodes in a second region. They are members like the others, for clients and for faults."""
+    """Whether there are more nodes in a second region. Clients and faults treat them like any other member."""
     settings: Mapping[str, str] = field(default_factory=dict)
     """Environment of every node, besides ``MAINTENANCE``."""
 
@@ -151,7 +151,7 @@ class Field:
         self.urls: dict[int, str] = {}
         self.ssh_urls: dict[int, str] = {}
         self.hands = {hand: asyncio.Lock() for hand in ("nodes", "wires", "members")}
-        """Each is held while one of its faults strikes."""
+        """A lock for each group of faults, held while one of its faults runs."""
         self.network = Network((f"node-{each}" for each in self.members), (f"node-{each}" for each in self.far))
         self.rabbit = PrivateRabbitmq(self.folder / "broker")
         self.session: aiohttp.ClientSession | None = None
@@ -164,7 +164,7 @@ class Field:
     def at_home(self) -> tuple[int, ...]:
         return tuple(number for number in self.members if number not in self.far)
 
-    # ------------------------------------------------------------ its life
+    # ------------------------------------------------------------ lifecycle
 
     async def open(self) -> None:
         self._cluster = await asyncio.to_thread(self._make)
@@ -196,7 +196,7 @@ class Field:
             await asyncio.sleep(0.5)
 
     async def _admit(self) -> None:
-        """One account, with a token and a key. Nodes that have just started may not trust each other yet."""
+        """Creates an account with a token and a key. It retries, because new nodes may not trust each other yet."""
         record = {"kind": "user", "admin": True, "keys": {"desk": {"key": new_key(self.folder / "id")}}}
         wish = {"for": "ada", "name": "all", "may": "all", "days": None, "rotate": True}
         async with asyncio.timeout(READY_TIMEOUT_S):
@@ -239,7 +239,7 @@ class Field:
         self.ssh_urls[node.number] = f"ssh://git@127.0.0.1:{node.place.port + SSH_ABOVE}"
 
     def _configure(self, node: Node) -> None:
-        """From its next start, it sees the present members and the broker through its own links."""
+        """Configures the node to reach the current members and the broker through its own links, from its next start."""
 
         def member(peer: Node) -> dict[str, Any]:
             url = peer.url if peer is node else f"http://127.0.0.1:{self.network.link(node.name, peer.name).port}"
@@ -277,14 +277,14 @@ class Field:
         return f"http://127.0.0.1:{self.network.link(node.name, node.name).port}"
 
     def enlist(self, number: int) -> None:
-        """Clients and faults use it from now on."""
+        """Makes a node available to clients and faults."""
         self.members = (*self.members, number)
         self._publish(self.nodes[number])
         for member in self.members:
             self._configure(self.nodes[member])
 
     def sign_without(self, number: int) -> None:
-        """A removed node's key is no operator's."""
+        """Stops signing operator requests with this node's key, which is invalid once the node is removed."""
         self._home.save(replace(self._cluster, nodes=tuple(self.nodes[each].place for each in self.members if each != number)))
         self._wallet = CredentialStore(self._home)
 
@@ -305,7 +305,7 @@ class Field:
             node.mounted = False
 
     async def close(self) -> None:
-        """End everything; returns when nothing of it runs."""
+        """Stops all processes, and returns when none is running."""
         for node in self.nodes.values():
             await asyncio.to_thread(self._end, node)
         await self.network.close()
@@ -316,7 +316,7 @@ class Field:
     def _end(self, node: Node) -> None:
         if node.process is not None:
             with suppress(ProcessLookupError):
-                os.killpg(node.process.pid, signal.SIGKILL)  # a session of its own: the git processes go with it
+                os.killpg(node.process.pid, signal.SIGKILL)  # it has its own session, so this kills its git processes too
             node.process.wait(10)
 
     def _broker_end(self) -> None:
@@ -327,7 +327,7 @@ class Field:
     # ------------------------------------------------------------ nodes
 
     async def start(self, number: int, *, wait: bool = True, env: Mapping[str, str] | None = None) -> None:
-        """Start it as it is on disk, with ``env`` besides."""
+        """Starts a node from its current disk, with the extra environment ``env``."""
         node = self.nodes[number]
         assert not node.alive, f"{node.name} runs"
         node.process = await asyncio.to_thread(self._spawn, node, dict(env or {}))
@@ -359,13 +359,13 @@ class Field:
         return {"LD_PRELOAD": str(self._library), "WALL_CLOCK_FILE": str(node.clock)} if self.clocks else {}
 
     def set_clock(self, number: int, offset_s: int) -> None:
-        """Its wall clock is wrong by this much from now on: the process has this file mapped."""
+        """Sets the offset of a node's wall clock. It takes effect at once, because the process has the file mapped."""
         file = self.nodes[number].clock
         with file.open("r+b" if file.exists() else "wb") as written:
             written.write(offset_s.to_bytes(8, sys.byteorder, signed=True))
 
     async def kill(self, *numbers: int) -> None:
-        """SIGKILL to all of them in one moment."""
+        """Sends SIGKILL to all these nodes at once."""
         for number in numbers:
             process = self.nodes[number].process
             if process is not None and process.poll() is None:
@@ -377,7 +377,7 @@ class Field:
             await self.network.gone(node.name)
 
     async def stop(self, number: int) -> int:
-        """SIGTERM; returns the exit code."""
+        """Sends SIGTERM and returns the exit code."""
         process = self.nodes[number].process
         assert process is not None
         process.terminate()
@@ -396,7 +396,7 @@ class Field:
         node.paused = False
 
     async def ready(self, number: int, timeout_s: float = READY_TIMEOUT_S) -> None:
-        """Wait until it serves; not until it has a quorum, which others may lack as well."""
+        """Waits until the node serves requests. It does not wait for a quorum, which other nodes may lack as well."""
         node = self.nodes[number]
         give_up_at = time.monotonic() + timeout_s
         while not _serves(*await self.get(number, "/readyz")):
@@ -407,7 +407,7 @@ class Field:
             await asyncio.sleep(0.1)
 
     async def get(self, number: int, path: str, **headers: str) -> tuple[int, Any]:
-        """Status and JSON; status 0 if nobody answers."""
+        """Returns the status and the JSON body. The status is 0 if the node does not answer."""
         return await self.ask(number, "GET", path, headers)
 
     async def post(self, number: int, path: str, body: Any = None) -> tuple[int, Any]:
@@ -426,12 +426,12 @@ class Field:
             return 0, None
 
     async def incarnation(self, number: int) -> int:
-        """Which life of its journal it says it is in; 0 if it says nothing."""
+        """Returns the incarnation that the node reports, or 0 if it does not answer."""
         _, health = await self.get(number, "/health")
         return int(health["incarnation"]) if health else 0
 
     async def without_broker(self, patience_s: float) -> list[int]:
-        """Waits until every node uses the broker. Returns those that do not in time: their pushes would not show it."""
+        """Waits until every node uses the broker, which pushes alone would not show. Returns those that time out."""
         give_up_at = time.monotonic() + patience_s
         while True:
             seen = {number: ((await self.get(number, "/health"))[1] or {}).get("broker") or {} for number in self.members}
@@ -441,7 +441,7 @@ class Field:
             await asyncio.sleep(0.3)
 
     async def lacking_history(self, numbers: Collection[int], patience_s: float) -> list[int]:
-        """Waits until these nodes say that their history is whole. Returns those that do not in time."""
+        """Waits until these nodes report a complete history. Returns those that time out."""
         give_up_at = time.monotonic() + patience_s
         while True:
             left = [number for number in numbers if not ((await self.get(number, "/health"))[1] or {}).get("history_whole")]
@@ -450,7 +450,7 @@ class Field:
             await asyncio.sleep(0.3)
 
     async def versions(self, number: int) -> dict[str, int]:
-        """By the node's own knowledge: of every repository, or with placement of the recent ones that it votes on."""
+        """Returns the node's local version of every repository, or with placement, of the recent ones that it votes on."""
         _, page = await self.get(number, "/repos?limit=1000")
         found = {each["repo_id"]: each["version"] for each in (page or {}).get("repositories", ())}
         if not self.listed:
@@ -472,7 +472,7 @@ class Field:
         (node.place.data / "lost+found").rmdir()
 
     def fill(self, number: int, leave_bytes: int) -> None:
-        """Take all room but ``leave_bytes`` of its disk, without writing: the blocks are only reserved."""
+        """Fills a node's disk except for ``leave_bytes``. The blocks are only reserved, not written."""
         node = self.nodes[number]
         with node.filler.open("ab") as file:
             wanted = node.free_bytes() - leave_bytes
@@ -480,12 +480,12 @@ class Field:
                 try:
                     os.posix_fallocate(file.fileno(), os.fstat(file.fileno()).st_size, wanted)
                 except OSError:
-                    wanted //= 2  # blocks for the map itself
+                    wanted //= 2  # the extent map needs blocks too
                 else:
                     wanted = min(wanted, node.free_bytes() - leave_bytes)
 
     def wipe(self, number: int) -> None:
-        """Everything below its data directory; it must not run. A git that it has left may write there a little longer."""
+        """Empties a stopped node's data directory. It retries, because an orphaned git may still write there briefly."""
         for _ in range(WIPES_MAX):
             self.vanish(number, "", copied=False)
             if not any(self.nodes[number].place.data.iterdir()):
@@ -494,7 +494,7 @@ class Field:
         raise RuntimeError(f"node-{number} is not wiped")
 
     def keep_copy(self, number: int) -> None:
-        """Of its data directory, as it is now; it must not run."""
+        """Saves a copy of a stopped node's data directory."""
         kept = self.folder / f"kept-{number}"
         shutil.rmtree(kept, ignore_errors=True)
         shutil.copytree(self.nodes[number].place.data, kept, symlinks=True, ignore=shutil.ignore_patterns(".bench-*"))
@@ -506,13 +506,13 @@ class Field:
         shutil.rmtree(kept)
 
     def copy_running(self, number: int) -> None:
-        """As ``keep_copy`` of a node that runs, as somebody careless makes it: files that come and go may be missing."""
+        """Like ``keep_copy``, but of a running node, as a careless operator would. Short-lived files may be missing."""
         kept = self.folder / f"kept-{number}"
         shutil.rmtree(kept, ignore_errors=True)
         subprocess.run(["cp", "-a", f"{self.nodes[number].place.data}/.", str(kept)], check=False, capture_output=True)
 
     def vanish(self, number: int, part: str, *, copied: bool) -> None:
-        """``part`` of its data directory, or all below it, while it runs; with what was copied in its place."""
+        """Removes ``part`` of a running node's data directory, or all of it. With ``copied``, restores the saved copy."""
         data, kept = self.nodes[number].place.data, self.folder / f"kept-{number}"
         for path in [data / part] if part else list(data.iterdir()):
             if path.is_dir():
@@ -530,7 +530,7 @@ class Field:
 
     @property
     def passwords(self) -> dict[str, str]:
-        """Made once."""
+        """The broker's passwords, generated on first use."""
         file = self.folder / "passwords.json"
         if not file.exists():
             names = (*(f"node-{number}" for number in range(1, NUMBERS_MAX + 1)), OPERATOR, ADMIN)
@@ -539,7 +539,7 @@ class Field:
         return found
 
     def _definitions(self) -> dict[str, Any]:
-        """The real ones, and an administrator for the faults."""
+        """Returns the product's broker definitions, plus an administrator for the faults."""
         data = definitions([NodeId(f"node-{number}") for number in self.members], self.passwords, 1000)
         if self.placed:  # the broker may be down when a node is added
             names = [NodeId(f"node-{number}") for number in range(1, NUMBERS_MAX + 1)]

@@ -16,7 +16,7 @@ _REFUSED = re.compile(r"^!\t.*\[(?:remote )?rejected\] \((.*)\)$", re.MULTILINE)
 
 
 class GitClient:
-    """With a repository of its own to keep what it knows."""
+    """Runs stock git in its own bare repository."""
 
     def __init__(self, name: str, urls: dict[int, str], recorder: Recorder, folder: Path) -> None:
         self.name = name
@@ -31,7 +31,7 @@ class GitClient:
         git("hash-object", "-w", "-t", "tree", "--stdin", cwd=self._folder)
 
     async def read(self, node: int, repository: str) -> Operation:
-        """``git ls-remote``."""
+        """Reads the refs with ``git ls-remote``."""
         start = self._recorder.now()
         code, out, err = await self._git("ls-remote", self._url(node, repository))
         if code == 0:
@@ -43,7 +43,7 @@ class GitClient:
         return self._recorder.add(self.name, Kind.READ, repository, node, start, told, self._via)
 
     async def push(self, node: int, repository: str, ref: str) -> Operation | None:
-        """Fetch the ref, commit on top of it, push that; ``None`` if there was nothing to be had."""
+        """Fetches the ref, commits on top of it and pushes. Returns ``None`` if the fetch failed."""
         url = self._url(node, repository)
         code, _, err = await self._git("fetch", "--quiet", "--no-tags", url, f"+{ref}:refs/seen")
         if code and "couldn't find remote ref" not in err:
@@ -61,11 +61,11 @@ class GitClient:
         )
 
     def _url(self, node: int, repository: str) -> str:
-        """Nodes with an even number are asked in upper case."""
+        """Returns a repository's URL. For even-numbered nodes the name is in upper case."""
         return f"{self._urls[node]}/{repository if node % 2 else repository.upper()}.git"
 
     async def _git(self, *arguments: str) -> tuple[int, str, str]:
-        """Code, output, errors; code -1 if it took too long."""
+        """Runs git and returns its exit code, stdout and stderr. The code is -1 after a timeout."""
         headers = {name: f"{name}: {value}" for name, value in self._recorder.authorization.items()}
         process = await asyncio.create_subprocess_exec(
             GIT,

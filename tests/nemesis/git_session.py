@@ -1,4 +1,4 @@
-"""Git's two requests without git's processes, for clients that need thousands of them."""
+"""Lists refs and pushes without starting git, for clients that make thousands of requests."""
 
 from collections.abc import Mapping
 from dataclasses import dataclass
@@ -21,7 +21,7 @@ class Listing:
 
 
 class GitSession:
-    """URLs are those of repositories. Requests raise ``FAILURES``."""
+    """An HTTP session whose methods take repository URLs, and raise ``FAILURES``."""
 
     def __init__(self, headers: Mapping[str, str], timeout_s: float = TIMEOUT_S) -> None:
         self.internal_errors: list[str] = []

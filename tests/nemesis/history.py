@@ -1,8 +1,8 @@
 """What clients did and were told: one ``Operation`` each, in memory and as JSON lines.
 
-All clients of a run live in one process, so ``start`` and ``end`` are of one monotonic clock, and "ended before the other
-began" means what it says. Every push brings a new object, so a value (an oid) is written at most once by one operation;
-the checkers rely on that to know whose write they look at.
+All clients of a run are in one process, so ``start`` and ``end`` come from one monotonic clock and can be compared. Every push
+brings a new object, so each value (an oid) is written by at most one operation. The checkers rely on that to identify the
+writer of a value.
 """
 
 import json
@@ -19,35 +19,35 @@ Refs = tuple[tuple[str, str], ...]
 """A ref table: (ref, oid), sorted."""
 
 Value = Refs | None
-"""Of a repository; ``None``: there is no such repository."""
+"""A repository's refs, or ``None`` if it does not exist."""
 
 
 class Kind(Enum):
     """What was asked for."""
 
     PUSH = "push"
-    """Atomic compare-and-swap of one or several refs; by stock git or by hand."""
+    """An atomic compare-and-swap of one or more refs, by stock git or as a raw request."""
     CREATE = "create"
     DELETE = "delete"
     READ = "read"
-    """Linearizable: the whole ref table at one moment."""
+    """A linearizable read of the whole ref table."""
     LOCAL_READ = "local-read"
-    """May be old, but must have been true once."""
+    """A read that may be stale, but must return a value that once existed."""
 
 
 class Outcome(Enum):
     """What the client was told."""
 
     COMMITTED = "committed"
-    """Of a read: it was answered."""
+    """The write was committed, or the read was answered."""
     ABORTED = "aborted"
     """Tried, and certainly without effect."""
     REJECTED = "rejected"
     """Refused before any vote (stale old value, name, missing objects, no quorum in reach): certainly without effect."""
     UNKNOWN = "unknown"
-    """Said so, or the client heard nothing: it may have taken effect at any time after its start, or may yet, or never."""
+    """The response said so, or there was none. The operation may take effect at any time after its start, or never."""
     UNSENT = "unsent"
-    """Nobody took the connection: nothing was asked."""
+    """The connection failed, so the request was never sent."""
 
 
 @dataclass(frozen=True, slots=True, order=True)
@@ -73,9 +73,9 @@ class Operation:
     outcome: Outcome
     updates: tuple[Update, ...] = ()
     value: Value = None
-    """What a read was answered."""
+    """The value that a read returned."""
     version: int | None = None
-    """Committed at, or served at."""
+    """The version at which a write was committed or a read was served."""
     transaction: str | None = None
     reason: str = ""
     via: str = "rest"
@@ -105,7 +105,7 @@ def short(oid: str) -> str:
 
 
 def shown(value: Value) -> str:
-    """A value for people."""
+    """Formats a value for display."""
     if value is None:
         return "no repository"
     return " ".join(f"{ref}={short(oid)}" for ref, oid in value) or "no refs"
@@ -117,7 +117,7 @@ def refs(mapping: Iterable[tuple[str, str]] | dict[str, str]) -> Refs:
 
 @dataclass
 class History:
-    """The operations of a run; each is also written to ``file`` at once, so that it survives the run's own death."""
+    """The operations of a run. Each is also appended to ``file`` at once, so that the record survives a crash of the run."""
 
     file: Path | None = None
     operations: list[Operation] = field(default_factory=list)
@@ -140,7 +140,7 @@ def as_json(operation: Operation) -> dict[str, Any]:
 
 
 def read(file: Path) -> Iterator[Operation]:
-    """What ``History`` wrote."""
+    """Reads a file that ``History`` wrote."""
     for line in file.read_text().splitlines():
         data = json.loads(line)
         yield Operation(

@@ -38,7 +38,7 @@ FATES = {"taken": 24, "failed": 6, "redirected": 2, "taken, answer lost": 2, "hu
 
 
 class Judge:
-    """The receiver's mind: decides what becomes of each event, and checks it."""
+    """Decides how the receiver responds to each event, and checks the event."""
 
     def __init__(self, seed: int, trap: str) -> None:
         self.secret = ""
@@ -48,7 +48,7 @@ class Judge:
         self.highest = Counter[str]()
         self.last = Counter[str]()
         self.refs: defaultdict[str, dict[str, str]] = defaultdict(dict)
-        """What a receiver knows that reads only events."""
+        """The refs as reconstructed from events alone."""
         self.repeated = 0
         self.heard = threading.Event()
         self.sent_last = ""
@@ -72,7 +72,7 @@ class Judge:
         return (204 if fate == "taken" else 500), {}
 
     def _fate(self) -> str:
-        """Each kind comes once first, so that a short run has them all."""
+        """Picks a response. Each kind is used once first, so that even a short run covers them all."""
         return next((fate for fate in FATES if not self.faults[fate]), self._chance.choices([*FATES], [*FATES.values()])[0])
 
     def _check(self, posted: Posted) -> None:
@@ -95,7 +95,7 @@ class Judge:
 
 
 class Run:
-    """One cluster, and what is done to it."""
+    """Drives the pushes and faults on one cluster."""
 
     def __init__(self, cluster: Lab, judge: Judge, options: argparse.Namespace) -> None:
         self.names = [f"acme/open-{number}" for number in range(options.repositories)]
@@ -105,7 +105,7 @@ class Run:
         self._options = options
         self._chance = random.Random(options.seed)
         self._allowed = threading.Semaphore(0)
-        """Pushes are spread over the faults."""
+        """Paces the pushes, so that they are spread over the faults."""
 
     def prepare(self, receiver: str, trap: str) -> None:
         self._ask("PATCH", "/access", {"bob": {"kind": "user"}, "acme": {"kind": "group", "members": {"bob": "admin"}}})
@@ -126,7 +126,7 @@ class Run:
                 wait(lambda name=name: self._pushed(name), 120, f"a push to {name}")  # type: ignore[misc]
 
     def disturb(self, receiver: HttpReceiver) -> None:
-        """Returns while the receiver is away, and has been for long enough."""
+        """Injects the faults. Returns once the receiver has been down for long enough, and leaves it down."""
         options = self._options
         share = options.pushes // (options.kills + 2)
         for _ in range(options.kills):
@@ -152,7 +152,7 @@ class Run:
         }
 
     def _last_push(self, name: str, version: int) -> int:
-        """A join of packs is a version, and no event."""
+        """Returns the version of the last push. A repack adds a version but sends no event."""
         while self._ask("GET", f"/repos/{name}/history?since={version - 1}&limit=1")["changes"][0]["kind"] == "pack":
             version -= 1
         return version
@@ -205,7 +205,7 @@ def run(options: argparse.Namespace) -> dict[str, Any]:
             behind = sum(judge.highest[name] < version for name, (version, _) in truth.items())
             receiver.come()
             back_at = time.monotonic()
-            with suppress(AssertionError):  # said below
+            with suppress(AssertionError):  # reported below
                 wait(lambda: all(judge.last[name] >= version for name, (version, _) in truth.items()), 60, "all events")
             back_s = time.monotonic() - back_at
             logs = [path.read_text(errors="replace") for node in cluster.nodes for path in node.folder.glob("log*")]

@@ -1,17 +1,17 @@
-"""Is there an order of the operations, each at one moment between its start and its end, that one machine could have given?
+"""Checks whether the operations could have run one at a time, each at an instant between its start and its end.
 
-The algorithm is that of Wing and Gong ("Testing and verifying concurrent objects", 1993) as Lowe improved it ("Testing for
-linearizability", 2017): *just in time*: an operation is given its moment only when some operation returns that could not
-have returned otherwise; and *memoised*: a configuration is (the bit set of pending operations that have had their moment, the
-state), and none is looked at twice. A history of many objects is linearizable exactly if its part on each object is
-(Herlihy and Wing 1990; as a means of testing Horn and Kroening 2015, "P-compositionality"), so ``check_each`` looks at one
-object at a time. An object here is a repository: that is what the protocol replicates.
+The algorithm is that of Wing and Gong ("Testing and verifying concurrent objects", 1993) as improved by Lowe ("Testing for
+linearizability", 2017). It is *just in time*: an operation is linearized only when some operation returns that could not have
+returned otherwise. It is *memoized*: a configuration is (the bit set of pending operations already linearized, the state), and
+none is visited twice. A history of many objects is linearizable exactly if its part on each object is (Herlihy and Wing 1990;
+for testing, Horn and Kroening 2015, "P-compositionality"), so ``check_each`` checks one object at a time. An object here is a
+repository, the protocol's unit of replication.
 
-An operation whose outcome is unknown never returns: it may have its moment at any time after its start, or never. A read whose
-answer fits the present state takes its moment at once: that changes nothing, and can only help.
+An operation with an unknown outcome never returns: it may be linearized at any time after its start, or never. A read whose
+result matches the current state is linearized at once, which changes no state and can only help.
 
-No recursion; ``CONFIGURATIONS_MAX`` bounds the work at each return, and beyond it the verdict is an honest ``UNDECIDED``.
-What is sequentially possible is said by a ``Model``; nothing here knows about Git.
+The search is not recursive. ``CONFIGURATIONS_MAX`` bounds the work at each return, and beyond it the verdict is ``UNDECIDED``.
+A ``Model`` defines the sequential behavior, so this module knows nothing about Git.
 """
 
 import math
@@ -21,7 +21,7 @@ from enum import Enum
 from typing import Generic, Protocol, TypeVar
 
 CONFIGURATIONS_MAX = 200_000
-"""Looked at for one return. Real histories need some hundred; this many take a few seconds."""
+"""The limit on configurations visited for one return. Real histories need a few hundred; this many take a few seconds."""
 
 State = TypeVar("State", bound=Hashable)
 Action = TypeVar("Action", contravariant=True)
@@ -29,12 +29,12 @@ Act = TypeVar("Act")
 
 
 class Model(Protocol[State, Action]):
-    """What one machine that does one thing at a time could do."""
+    """The sequential specification of an object."""
 
     initial: State
 
     def step(self, state: State, action: Action) -> tuple[State, ...]:
-        """The states that ``action``, with the answer it got, can lead to; none if it cannot have got that answer here."""
+        """Returns the states that ``action`` can lead to, or none if its result is impossible in ``state``."""
 
     def reads(self, action: Action) -> bool:
         """Whether it never changes the state."""
@@ -53,16 +53,16 @@ class Verdict(Enum):
     LINEARIZABLE = "linearizable"
     NOT_LINEARIZABLE = "not linearizable"
     UNDECIDED = "undecided"
-    """There were more configurations than may be looked at."""
+    """The search exceeded its limit on configurations."""
 
 
 @dataclass(frozen=True)
 class Finding(Generic[Act]):
-    """``stuck`` is the call that could not return; until then, all was well in one of ``states`` with ``pending`` under way."""
+    """A verdict. ``stuck`` is the call that cannot be explained; ``states`` and ``pending`` describe the moment before."""
 
     verdict: Verdict
     configurations: int
-    """The largest number that was looked at for one return."""
+    """The largest number of configurations visited for one return."""
     stuck: Call[Act] | None = None
     states: tuple[object, ...] = ()
     pending: tuple[Call[Act], ...] = ()
@@ -88,7 +88,7 @@ class _Search(Generic[State, Act]):
         self._max = configurations_max
         self._configurations: set[tuple[State, int]] = {(model.initial, 0)}
         self._writes: dict[int, Call[Act]] = {}
-        """Pending ones by their bit."""
+        """The pending writes, keyed by their bit."""
         self._reads: dict[int, Call[Act]] = {}
         self._free: list[int] = []
         self._bits = 0
@@ -128,14 +128,14 @@ class _Search(Generic[State, Act]):
         self._free.append(bit)
 
     def _looked(self, state: State, done: int) -> int:
-        """Every pending read that fits the state has its moment now."""
+        """Linearizes every pending read that matches the state."""
         for bit, call in self._reads.items():
             if not done & bit and self._model.step(state, call.action):
                 done |= bit
         return done
 
     def _return(self, bit: int) -> bool:
-        """Keep what explains that this call returns; False if that were too many configurations."""
+        """Keeps the configurations in which this call can return. Returns False if there are too many."""
         kept: set[tuple[State, int]] = set()
         todo = list(self._configurations)
         seen = set(todo)
@@ -164,7 +164,7 @@ class _Search(Generic[State, Act]):
 
 
 def _events(calls: Sequence[Call[Act]]) -> list[tuple[float, bool, int]]:
-    """(when, whether it is a return, whose). Of the same moment starts come first: touching operations overlap."""
+    """Returns sorted (time, is a return, call index) tuples. Starts sort first, so operations that touch overlap."""
     starts = [(call.start, False, number) for number, call in enumerate(calls)]
     returns = [(call.end, True, number) for number, call in enumerate(calls) if not math.isinf(call.end)]
     return sorted(starts + returns)

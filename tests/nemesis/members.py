@@ -21,7 +21,7 @@ async def add(scene: Scene) -> int:
     await _insist(scene, "POST", "/-/nodes", {"node_id": node.name, "url": field.listed_url(node), "public_key": node.key})
     await field.ready(node.number)
     field.enlist(node.number)
-    if field.far:  # the address in the list does not lead across the line; their new settings do
+    if field.far:  # the listed address bypasses the inter-region link; their new settings use it
         async with field.hands["nodes"]:
             await field.restart(*field.far)
     return 1

@@ -22,7 +22,7 @@ TAKEN_BY_OUTPOST = "taken by the outpost"
 
 
 class Ledger:
-    """Pushes to one repository, and remembers what it was told. URLs are those of nodes."""
+    """Pushes to one repository, and records the outcomes. Its methods take node URLs."""
 
     def __init__(self, repository: str, headers: Mapping[str, str]) -> None:
         self.repository = repository

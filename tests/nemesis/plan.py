@@ -1,8 +1,8 @@
-"""Which fault strikes when: drawn from a seed. The choice is the same every time, real time is not.
+"""Chooses the order of faults from a seed. The choice is reproducible, but the timing is not.
 
-Two hands strike, one at nodes and their disks, one at broker and network, so that a node may die while the network is cut. Each
-takes its kinds from a shuffled deck, which is shuffled again when it is empty: in a short run no kind is forgotten. With
-placement, a third hand changes the members.
+Two groups of faults ("hands") run concurrently, one on nodes and disks and one on the broker and network, so that a node may
+die during a partition. Each goes through a shuffled list of its kinds and then reshuffles it, so even a short run covers every
+kind. With placement, a third group changes the members.
 """
 
 import asyncio
@@ -18,30 +18,30 @@ from tests.nemesis.members import MEMBER_KINDS
 from tests.nemesis.regions import REGION_KINDS
 
 PAUSE_S = (1.0, 5.0)
-"""Of a hand between two faults, in which clients may find out that all is well."""
+"""The pause between two faults of one group, in which clients can see a healthy cluster."""
 MEMBERS_PAUSE_S = (5.0, 20.0)
 
 EXTRA_S = 180.0
-"""How much longer a run may go on for kinds that did not strike."""
+"""How long a run may be extended for kinds that have not taken effect yet."""
 
 
 @dataclass
 class Tally:
-    """How often each kind was tried, how often it struck, and in all how much (messages, connections, processes)."""
+    """For each kind: how often it was tried, how often it took effect, and its total effect (messages, connections, etc.)."""
 
     tried: Counter[str] = field(default_factory=Counter)
     fired: Counter[str] = field(default_factory=Counter)
     effect: Counter[str] = field(default_factory=Counter)
     broken: list[str] = field(default_factory=list)
-    """What the cluster did not come back from."""
+    """The faults from which the cluster did not recover."""
 
     def silent(self, kinds: Sequence[Kind]) -> list[str]:
-        """Those that never struck."""
+        """Returns the kinds that never took effect."""
         return [kind.name for kind in kinds if not self.fired[kind.name]]
 
 
 def chosen(names: Sequence[str], place: Field) -> tuple[list[Kind], list[str]]:
-    """The kinds that are wanted and possible here; and why others are not."""
+    """Returns the requested kinds that are possible on this machine, and the reasons why the others are not."""
     known = (*KINDS, *MEMBER_KINDS * place.placed, *REGION_KINDS * place.regions)
     wanted = [kind for kind in known if "all" in names or kind.name in names]
     unknown = set(names) - {"all"} - {kind.name for kind in known}
@@ -56,7 +56,7 @@ def chosen(names: Sequence[str], place: Field) -> tuple[list[Kind], list[str]]:
 
 
 def deck(rng: Random, kinds: Sequence[Kind]) -> Iterator[Kind]:
-    """Each kind as often as it says, in an order that is drawn again each time."""
+    """Yields each kind ``times`` times in random order, and repeats that forever with a new order."""
     cards = [kind for kind in kinds for _ in range(kind.times)]
     while True:
         yield from rng.sample(cards, len(cards))
@@ -65,8 +65,8 @@ def deck(rng: Random, kinds: Sequence[Kind]) -> Iterator[Kind]:
 async def strike(
     hand: str, kinds: Sequence[Kind], place: Field, seed: int, until: float, tally: Tally, say: Callable[[str], None]
 ) -> None:
-    """One fault after the other, each repaired before the next, until that moment (``time.monotonic``); then, for a while, only
-    those that have not struck yet."""
+    """Runs faults one at a time, each repaired before the next, until the ``time.monotonic`` deadline. Then continues for a
+    while with only the kinds that have not taken effect yet."""
     mine = [kind for kind in kinds if kind.hand == hand]
     if not mine:
         return
@@ -83,7 +83,7 @@ async def strike(
         try:
             async with place.hands[hand]:
                 effect = await kind.act(Scene(place, Random(f"{seed}/{kind.name}/{tally.tried[kind.name]}")))
-        except RuntimeError as error:  # the cluster did not come back from it: what was seen until now is judged all the same
+        except RuntimeError as error:  # the cluster did not recover; the history so far is still checked
             tally.broken.append(f"{kind.name}: {error}")
             say(tally.broken[-1])
             return

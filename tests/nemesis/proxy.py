@@ -1,9 +1,9 @@
-"""The network between the nodes, and between nodes and broker: a TCP proxy for each direction of asking, which can go wrong.
+"""A faulty network between the nodes and to the broker, with one TCP proxy for each client and server pair.
 
-Each node sees each peer, and the broker, at a port of its own here: ``node-1→node-2`` carries what node 1 asks of node 2 and
-the answers. A link can hold bytes back, each way by itself (a cut; what was held arrives when it is repaired, late, as TCP
-would deliver it), let them pass late, and reset its connections. ``held``, ``late`` and ``reset`` count what really met it.
-Clients go past it. A link between regions leads on through the product's own relay, which adds the distance.
+Each node reaches each peer, and the broker, through a separate port: ``node-1→node-2`` carries node 1's requests to node 2 and
+their responses. A link can hold bytes back in either direction (a cut; they arrive late after the repair, as with TCP), delay
+them, and reset its connections. ``held``, ``late`` and ``reset`` count the traffic that was really affected. Clients bypass the
+proxies. A link between regions continues through the product's own relay, which adds the latency.
 """
 
 import asyncio
@@ -19,11 +19,11 @@ from node.command.local.relay import Direction, Relay
 CHUNK_BYTES = 64 * 1024
 CONNECT_TIMEOUT_S = 5.0
 LAST_S = 0.1
-"""At the end: whoever was let in a moment before is shown out, and every transport hears that it is closed."""
+"""The final wait, in which recently accepted connections are closed and every transport is notified."""
 
 
 class Way(Enum):
-    """Of bytes on a link, as seen from the one who connects."""
+    """The direction of bytes on a link, as seen from the side that connects."""
 
     THERE = "there"
     BACK = "back"
@@ -33,7 +33,7 @@ class Link:
     """One proxied port."""
 
     def __init__(self, asker: str, asked: str, target: Callable[[], int]) -> None:
-        """``target``: the port behind it, now."""
+        """``target`` returns the current port of the server behind the proxy."""
         self.asker, self.asked = asker, asked
         self.port = 0
         self.counts: Counter[str] = Counter()
@@ -41,7 +41,7 @@ class Link:
         self._open = {way: asyncio.Event() for way in Way}
         self._delay_s = dict.fromkeys(Way, 0.0)
         self._place = socket.socket()
-        """Keeps the port while nobody listens: the system would give it to any other process."""
+        """Reserves the port while the proxy is not listening, so that no other process gets it."""
         self._server: asyncio.Server | None = None
         self._writers: set[asyncio.StreamWriter] = set()
         self._tasks: set[asyncio.Task[None]] = set()
@@ -59,7 +59,7 @@ class Link:
     # ------------------------------------------------------------ what goes wrong
 
     def cut(self, *ways: Way) -> None:
-        """Hold back whatever comes, and new connections with it."""
+        """Holds back all data in these directions, including that of new connections."""
         for way in ways:
             self._open[way].clear()
 
@@ -68,29 +68,29 @@ class Link:
             self._delay_s[way] = seconds
 
     def mend(self) -> None:
-        """Whatever was held back goes on its way."""
+        """Removes cuts and delays, and delivers the data that was held back."""
         for way in Way:
             self._delay_s[way] = 0.0
             self._open[way].set()
 
     def reset(self) -> None:
-        """Break every connection (RST), whatever was on the way."""
+        """Resets every connection (RST), dropping any data in flight."""
         for writer in list(self._writers):
             self.counts["reset"] += 1
             writer.transport.abort()
 
     async def refuse(self) -> None:
-        """Nobody is behind it: connections are refused, as the machine itself would."""
+        """Refuses connections, as a machine does when the server is down."""
         if self._server is not None:
             await _stop_accepting(self._server)
             self._server.close()
             self._server = None
         self.reset()
 
-    # ------------------------------------------------------------ its life
+    # ------------------------------------------------------------ lifecycle
 
     async def listen(self) -> None:
-        """On the same port as before, if there was one."""
+        """Starts listening, on the same port as before if there was one."""
         if not self.port:
             self._place.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEPORT, 1)
             self._place.bind(("127.0.0.1", 0))
@@ -122,7 +122,7 @@ class Link:
             self._writers.add(other)
             await self._both(reader, writer, back, other)
         except (OSError, TimeoutError, asyncio.CancelledError):
-            writer.transport.abort()  # nobody is there, or the run ends: the asker sees the connection break
+            writer.transport.abort()  # the server is down or the run is ending: the client sees a reset
         finally:
             self._tasks.discard(task)
             for each in (writer, *([other] if other else [])):
@@ -136,7 +136,7 @@ class Link:
         back: asyncio.StreamReader,
         other: asyncio.StreamWriter,
     ) -> None:
-        """Until one side has ended; then the other side hears it, too."""
+        """Copies data in both directions until either side closes."""
         pumps = [
             asyncio.create_task(self._pump(reader, other, Way.THERE)),
             asyncio.create_task(self._pump(back, writer, Way.BACK)),
@@ -165,8 +165,8 @@ class Link:
 
 
 async def _stop_accepting(server: asyncio.Server) -> None:
-    """Those accepted in this turn of the loop get their transport in the next; to a server closed in between it cannot attach,
-    and its socket stays open until the garbage is collected (python/cpython#109564)."""
+    """Lets accepted connections get their transport, which happens in the next loop iteration. If the server closed first, they
+    could not attach, and their sockets would stay open until garbage collection (python/cpython#109564)."""
     loop = asyncio.get_running_loop()
     for listening in server.sockets:
         loop.remove_reader(listening)
@@ -228,7 +228,7 @@ class Network:
         return next(link for link in self.links if (link.asker, link.asked) == (asker, asked))
 
     def between(self, one: str, *others: str) -> list[Link]:
-        """Whoever of them asks."""
+        """Returns the links between ``one`` and ``others``, in both directions."""
         pairs = {(one, other) for other in others} | {(other, one) for other in others}
         return [link for link in self.links if (link.asker, link.asked) in pairs]
 
@@ -240,7 +240,7 @@ class Network:
         return sum(link.counts[what] for link in self.links)
 
     async def gone(self, name: str) -> None:
-        """Its process is dead: nobody listens there."""
+        """Simulates a dead process: refuses connections to it, and resets those from it."""
         for link in self.links:
             if link.asked == name:
                 await link.refuse()

@@ -1,4 +1,4 @@
-"""Faults of a cluster with a second region, whose nodes are behind a long line."""
+"""Faults for a cluster with a second region behind a high-latency link."""
 
 from tests.nemesis.faults import Kind, Scene
 from tests.nemesis.proxy import Way
@@ -8,12 +8,12 @@ CUT_S = (2.0, 20.0)
 
 
 async def cut_region(scene: Scene) -> int:
-    """Nothing crosses the line."""
+    """Cuts the link between the regions in both directions."""
     return await _cut(scene, to_home=True, from_home=True)
 
 
 async def cut_region_one_way(scene: Scene) -> int:
-    """One region hears the other, and is not heard."""
+    """Cuts the link between the regions in one direction."""
     to_home = scene.rng.random() < 0.5
     return await _cut(scene, to_home=to_home, from_home=not to_home)
 

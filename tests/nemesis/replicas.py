@@ -1,6 +1,6 @@
-"""The last look: all replicas equal, certificates valid, every acknowledged object there and readable, stock git content.
+"""The final checks: replicas are equal, certificates are valid, acknowledged objects are readable, and git fsck passes.
 
-First by HTTP, of nodes that run; then on their disks, when they have ended.
+The running nodes are checked over HTTP first, and their disks after they have stopped.
 """
 
 import asyncio
@@ -26,10 +26,10 @@ from tests.nemesis.field import REPLICAS, Field, number_of
 from tests.nemesis.history import ZERO, Operation, Outcome
 
 SETTLED_TIMEOUT_S = 60.0
-"""After the last fault. Two deadlines settle a doubt; a dead broker connection is noticed after up to 18 s."""
+"""The time to settle after the last fault. A doubt takes two deadlines, and noticing a dead broker connection up to 18 s."""
 
 HISTORY_TIMEOUT_S = 150.0
-"""After that. A node whose downloads have failed pauses for up to 30 s."""
+"""The additional time for history to be filled in. A node whose downloads have failed pauses for up to 30 s."""
 
 FSCK = [
     word for sin in ("badTimezone", "missingSpaceBeforeDate", "zeroPaddedFilemode") for word in ("-c", f"fsck.{sin}=ignore")
@@ -39,7 +39,7 @@ LOCAL = {"X_Gitquorum_Consistency": "local"}
 
 @dataclass
 class Replica:
-    """One repository on one node, by its own knowledge."""
+    """One node's local view of a repository."""
 
     version: int
     digest: str
@@ -48,12 +48,12 @@ class Replica:
     changes: list[Change]
     certificates: list[dict[str, Any] | None]
     handovers: dict[int, Handover]
-    """By version."""
+    """The handovers, keyed by version."""
 
 
 @dataclass
 class Look:
-    """What was found; ``corrupt`` is in words."""
+    """The results of the final checks. ``corrupt`` holds descriptions of the damage."""
 
     replicas: dict[str, dict[int, Replica]] = field(default_factory=dict)
     folders: dict[str, str] = field(default_factory=dict)
@@ -66,7 +66,7 @@ class Look:
 
 
 async def settled(field_: Field, repositories: Iterable[str]) -> list[str]:
-    """Wait until every replica of each is current and equal; returns those that are not in time, and how they stand."""
+    """Waits until all replicas of each repository are current. Returns the state of those that time out."""
     give_up_at = time.monotonic() + SETTLED_TIMEOUT_S
     left = list(repositories)
     stand: dict[str, Any] = {}
@@ -89,7 +89,7 @@ async def settled(field_: Field, repositories: Iterable[str]) -> list[str]:
 
 
 async def look(field_: Field, repositories: Iterable[str]) -> Look:
-    """At what every running node holds."""
+    """Fetches and compares the replicas of every running node."""
     seen = Look()
     keys = {node.name: [node.key] for node in field_.nodes.values()}
     for name in repositories:
@@ -141,8 +141,8 @@ async def _replica(field_: Field, number: int, name: str) -> Replica | None:
 
 
 def _certified(seen: Look, keys: Mapping[str, Sequence[str]], name: str, number: int, replica: Replica, last: VoterSet) -> None:
-    """Checked offline, with nothing but public keys, and by OpenSSL: nodes verify with libsodium. A change that was learned by
-    inference has no certificate until it is needed."""
+    """Verifies certificates offline with only public keys, using OpenSSL, whereas nodes use libsodium. A change that was
+    learned by inference has no certificate until one is needed."""
     voters = next((each.old for each in replica.handovers.values()), last)
 
     def verify(node: NodeId, message: bytes, signature: bytes) -> bool:
@@ -195,7 +195,7 @@ def _certificate(data: Mapping[str, Any]) -> Certificate:
 
 
 def look_at_disks(field_: Field, seen: Look, acknowledged: Mapping[str, set[str]]) -> None:
-    """When all nodes have ended. ``acknowledged``: oids that must be readable, with all that they refer to."""
+    """Checks the disks of stopped nodes. The ``acknowledged`` oids, and all objects that they reach, must be readable."""
     for name, replicas in seen.replicas.items():
         for number, replica in replicas.items():
             bare = field_.nodes[number].place.data / seen.folders[name]
@@ -241,7 +241,7 @@ def _git(bare: Path, *arguments: str, text: str = "") -> "subprocess.CompletedPr
 
 
 def acknowledged(operations: Sequence[Operation], chain: Sequence[Change]) -> set[str]:
-    """Oids of acknowledged pushes since the repository was last created: what was in it before was deleted with it."""
+    """Returns the oids of acknowledged pushes since the repository was last created. Earlier ones were deleted with it."""
     since = max((change.version for change in chain if change.kind == "create"), default=0)
     return {
         update.new

@@ -1,7 +1,7 @@
-"""A repository as one machine would keep it: a ref table, or nothing; and a run's operations as calls on it.
+"""The sequential model of a repository (a ref table, or nothing), and a run's operations as calls on it.
 
-What was aborted, rejected or never sent changes nothing and is left out: a value that it brought is then nobody's, and a read
-of it cannot be explained. A refusal is not held against the server: it may refuse for its own reasons, being behind among them.
+Aborted, rejected and unsent operations change nothing and are left out, so a read of a value that they carried cannot be
+explained. A refusal is never a violation: the server may refuse for its own reasons, such as being behind.
 """
 
 import math
@@ -35,7 +35,7 @@ class RepositoryModel:
 
 
 def pushed(state: Value, updates: Sequence[Update]) -> Value:
-    """The ref table after an atomic push, each ref named once; ``None`` where it does not fit on ``state``."""
+    """Returns the ref table after an atomic push that names each ref once, or ``None`` if an old value does not match."""
     if state is None or not all(_fits(state, update) for update in updates):
         return None
     table = dict(state) | {update.ref: update.new for update in updates}
@@ -43,14 +43,14 @@ def pushed(state: Value, updates: Sequence[Update]) -> Value:
 
 
 def _fits(state: Refs, update: Update) -> bool:
-    """Asked for every pending push again and again: no table is built for it."""
+    """Whether the update's old value matches. It builds no table, because it is called repeatedly for every pending push."""
     if update.old != ZERO:
         return (update.ref, update.old) in state
     return all(ref != update.ref for ref, _ in state)
 
 
 def calls_of(operations: Iterable[Operation]) -> list[Call[Operation]]:
-    """Those that a linearizable history has to explain."""
+    """Returns the operations that a linearizable history has to explain, as calls."""
     return [
         Call(each.start, each.end if each.outcome is Outcome.COMMITTED else math.inf, each)
         for each in operations

@@ -1,9 +1,9 @@
-"""Tokens are revoked while nodes are cut off, frozen and killed. ``access_max_age_s`` after the answer no node takes them.
+"""Revokes tokens while nodes are cut off, frozen and killed. After ``access_max_age_s``, no node may accept them.
 
     python -m tests.nemesis.revocations --count 1000 --seed 1 --json
 
-Each client makes a token, uses it, revokes it, and goes on trying it on every node, to read and to push. What counts is when a
-request began. ``served_after_s`` says how long revoked tokens were still served, so the test shows that it can see it.
+Each client creates a token, uses it, revokes it, and keeps trying to read and push with it on every node. A request is judged
+by its start time. ``served_after_s`` reports how long revoked tokens still worked, which shows that the test can detect this.
 """
 
 import argparse
@@ -35,7 +35,7 @@ FAULTS = ("cut off", "frozen", "killed")
 
 @dataclass
 class Seen:
-    """Counted by all clients."""
+    """The results, shared by all clients."""
 
     revoked: int = 0
     served_after: list[float] = field(default_factory=list)
@@ -89,7 +89,7 @@ class Client:
         return self._chance.choice(self._cluster.nodes).url
 
     def _until_done(self, method: str, path: str, body: dict[str, Any]) -> Any:
-        """As operator, on any node, until it is committed."""
+        """Repeats a request as the operator, on random nodes, until it is committed."""
         while True:
             with suppress(NodeSilent):
                 answer = request(self._node(), method, path, body=body, timeout_s=5)
@@ -118,7 +118,7 @@ class Client:
         return self._ask(secret, url, "GET", f"/{self.name}/work.git/info/refs?service=git-upload-pack")[0]
 
     def _pushes(self, secret: str, url: str, label: str) -> bool:
-        """To a branch of its own, so that nothing but the token can be refused."""
+        """Pushes to a new branch, so that only the token can cause a refusal."""
         new, pack = commit(ZERO, f"{label} {time.monotonic()}")
         line = f"{ZERO} {new} refs/heads/{label}-{new[:8]}\0{CAPABILITIES}".encode()
         body = b"%04x%b0000%b" % (len(line) + 4, line, pack)
@@ -127,7 +127,7 @@ class Client:
 
 
 def disturb(cluster: Lab, seen: Seen, seed: int, over: threading.Event) -> None:
-    """One node at a time, longer than a right may last."""
+    """Injects faults into one node at a time. Some last longer than cached permissions stay valid."""
     chance = random.Random(seed)
     while not over.is_set():
         node, fault = chance.choice(cluster.nodes), chance.choice(FAULTS)

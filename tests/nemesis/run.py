@@ -1,4 +1,4 @@
-"""One run: a field, a town full of clients, faults for so long, then peace, and judgement."""
+"""One run of the nemesis: starts a cluster and clients, injects faults, lets the cluster recover, and checks the results."""
 
 import asyncio
 import json
@@ -28,7 +28,7 @@ OURS = (
     *('"alarm"', '"machine failed"', '"task failed"', '"internal error"', '"callback failed"', '"scrub failed"'),
     '"event": "handler of ',
 )
-"""Events that tell of a fault of ours, which no fault from outside excuses."""
+"""Log events that indicate a bug in the product, which no injected fault excuses."""
 MAINTENANCE = {
     "packs joined": 120,
     "packs swept": 120,
@@ -37,16 +37,16 @@ MAINTENANCE = {
     "taking a snapshot": 600,
     "old history compressed": 600,
 }
-"""What must have happened in a run of so many seconds, at the usual pace."""
+"""Maintenance events that must occur in a run of at least this many seconds, at the normal pace."""
 FEWER_BITMAPS = {"GITQUORUM_BITMAP_OBJECTS": "900"}
-"""For a slower pace. Otherwise nearly every push renews a bitmap on every copy."""
+"""Settings for a slower pace. Otherwise nearly every push renews a bitmap on every copy."""
 OUTPOSTS = {"outposts/always": ("always", "last-writer-wins"), "outposts/cut-off": ("cut-off", "keep-both")}
 Say = Callable[[str], None]
 
 
 @dataclass
 class Summary:
-    """The figures of a run; ``bad`` says in words what was wrong, and is empty for a good one."""
+    """The results of a run. ``bad`` describes what was wrong, and is empty after a good run."""
 
     seed: int
     git_commit: str
@@ -62,7 +62,7 @@ class Summary:
     local_reads: int = 0
     reads_failed: int = 0
     far_reads: int = 0
-    """Of ``reads``, those asked in the second region."""
+    """How many of ``reads`` were made in the second region."""
     read_replicas: int = 0
     """Copies in the second region that were compared with the voters' at the end."""
     outposts: dict[str, dict[str, int]] = field(default_factory=dict)
@@ -70,7 +70,7 @@ class Summary:
     repositories: int = 0
     handovers: int = 0
     write_availability: float = 0.0
-    """Acknowledged writes, of those that reached a node and were not rejected for a reason of their own."""
+    """The share of writes that were acknowledged, among those that reached a node and were not rejected."""
     read_availability: float = 0.0
     faults: dict[str, dict[str, int]] = field(default_factory=dict)
     faults_not_possible: list[str] = field(default_factory=list)
@@ -99,7 +99,7 @@ class Summary:
 
 @dataclass(frozen=True)
 class Wish:
-    """What shall be run."""
+    """The options of a run."""
 
     folder: Path
     seconds: float
@@ -109,7 +109,7 @@ class Wish:
     git_users: int = 1
     configurations_max: int = CONFIGURATIONS_MAX
     ssh_users: int = 0
-    """With any, the cluster is closed."""
+    """The number of SSH clients. If there are any, the cluster requires tokens."""
     placement: bool = False
     regions: bool = False
     outposts: bool = False
@@ -121,7 +121,7 @@ class Wish:
 
 
 async def run(wish: Wish, say: Say) -> Summary:
-    """Do it; everything that was started is ended when this returns, or raises."""
+    """Performs a run. All processes that it started have stopped when it returns or raises."""
     settings = FEWER_BITMAPS if wish.pace > 1 else {}
     place = Field(wish.folder, closed=bool(wish.ssh_users), placed=wish.placement, regions=wish.regions, settings=settings)
     kinds, impossible = chosen(wish.faults, place)
@@ -184,8 +184,8 @@ async def run(wish: Wish, say: Say) -> Summary:
 
 
 def _is_ours(line: str) -> bool:
-    """A fault of ours, which no outside fault excuses (docs/reference.md, Log). A replica that is set aside because bits
-    were flipped in it is what should happen."""
+    """Whether a log line shows a bug that no injected fault excuses (docs/reference.md, Log). Setting a replica aside after a
+    bit flip is correct behavior."""
     if '"alarm"' in line and '"damaged' in line:
         return False
     uncaught = '"logger": "asyncio"' in line
@@ -209,7 +209,7 @@ async def _storm(
     tally: Tally,
     say: Say,
 ) -> None:
-    """Clients and faults side by side; afterwards no client is under way and nothing is broken."""
+    """Runs clients and faults concurrently. Afterwards no request is in flight, and all faults are repaired."""
     urls, over_ssh = place.urls, place.ssh_urls
     persons = [Person(number, wish.seed, urls, town, recorder) for number in range(wish.persons + 1)]
     users = [
@@ -234,7 +234,7 @@ async def _storm(
                     hands.create_task(strike(hand, kinds, place, wish.seed, until, tally, say))
                 hands.create_task(asyncio.sleep(wish.seconds))
             await _mend(place)
-            await asyncio.sleep(3)  # some writes in peace
+            await asyncio.sleep(3)  # allow some writes without faults
             progress.cancel()
             enough.set()
         recorder.odd += [answer for writer in writers for answer in writer.result()]
@@ -244,7 +244,7 @@ async def _storm(
 
 
 async def _mend(place: Field) -> None:
-    """Whatever a fault left behind; each repairs its own, this makes sure."""
+    """Repairs anything that a fault left broken. This is a safeguard, since each fault cleans up after itself."""
     place.network.mend()
     if place.rabbit.endpoints() is None:
         await place.broker_start()
@@ -266,7 +266,7 @@ async def _progress(recorder: Recorder, tally: Tally, say: Say) -> None:
 
 
 async def _log_tail(place: Field, town: Town, recorder: Recorder) -> None:
-    """Each repository is read once more on every node; one that is deleted is created, so that its history is shown."""
+    """Reads each repository once more on every node. Deleted ones are recreated first, so that their history is visible."""
     client = Client("last", place.urls, recorder)
     try:
         for count, repository in enumerate(town.all):
@@ -361,7 +361,7 @@ async def _judge_outpost(summary: Summary, place: Field, ledger: Ledger) -> None
 
 
 def explained(finding: Finding[Operation]) -> str:
-    """For whoever has to understand it."""
+    """Formats a finding for debugging."""
     if finding.stuck is None:
         return finding.verdict.value
     lines = [f"{finding.verdict.value}: {finding.stuck.action} cannot be explained"]
@@ -378,7 +378,7 @@ def _git_commit() -> str:
 
 
 def new_folder() -> Path:
-    """For the data of one run."""
+    """Creates a folder for the data of one run."""
     return Path(tempfile.mkdtemp(prefix="nemesis-", dir="/tmp"))
 
 

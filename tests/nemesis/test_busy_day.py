@@ -1,4 +1,4 @@
-"""A small dose of ``busy_day.py``."""
+"""A short run of ``busy_day.py``."""
 
 from pathlib import Path
 

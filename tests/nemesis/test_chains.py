@@ -1,4 +1,4 @@
-"""The fast check finds each thing that may not be, and says which operation it is about."""
+"""The fast checker finds each kind of violation, and names the operation involved."""
 
 from collections.abc import Sequence
 from dataclasses import replace
@@ -15,7 +15,7 @@ def created(transaction: str = "t1") -> Change:
 
 
 def update(version: int, *changed: tuple[str, str, str], transaction: str = "") -> Change:
-    """On the digest of the version before."""
+    """Returns an update that is based on the digest of the previous version."""
     updates = tuple(Update(ref, old, new) for ref, old, new in changed)
     return Change(version, f"d{version}", f"d{version - 1}", "update", (Request(transaction or f"x{version}", updates),))
 
@@ -122,8 +122,8 @@ def named(operation: Operation, transaction: str) -> Operation:
     return replace(operation, transaction=transaction)
 
 
-def test_an_unknown_push_and_an_acknowledged_one_of_the_same_words_are_told_apart() -> None:
-    """Two clients delete the same ref: one of them did it."""
+def test_an_unknown_and_an_acknowledged_push_with_equal_updates_are_distinguished() -> None:
+    """Two clients delete the same ref, and only one of the deletions takes effect."""
     lines = """
     A 0–1 create =committed v1
     A 2–3 push main:none→a =committed v2

@@ -1,4 +1,4 @@
-"""The checker is checked: fixed bad histories, good ones that look bad, everything small against a checker that is dumb."""
+"""Tests the checker with fixed bad histories, good ones that look bad, and small ones compared with a brute-force checker."""
 
 import math
 from collections.abc import Sequence
@@ -29,20 +29,20 @@ def test_a_bad_history_is_refused(history: Written) -> None:
 
 
 @pytest.mark.parametrize("history", GOOD, ids=lambda history: history.name)
-def test_a_good_history_is_taken(history: Written) -> None:
+def test_a_good_history_is_accepted(history: Written) -> None:
     assert verdict(history.operations) is Verdict.LINEARIZABLE, history.why
     assert len(history.operations) > 8 or by_brute_force(calls_of(history.operations))
 
 
 @pytest.mark.parametrize("history", BAD, ids=lambda history: history.name)
-def test_one_line_makes_a_bad_history_bad(history: Written) -> None:
-    """Without it all is well: nothing else is wrong with it than what it is there for."""
+def test_removing_one_operation_makes_a_bad_history_linearizable(history: Written) -> None:
+    """This shows that each history contains only the violation that it is meant to show."""
     operations = history.operations
     without = [verdict([each for each in operations if each is not left_out]) for left_out in operations]
     assert Verdict.LINEARIZABLE in without
 
 
-def test_what_could_not_return_is_named() -> None:
+def test_the_finding_names_the_call_that_cannot_be_explained() -> None:
     stale = next(history for history in BAD if history.name.startswith("stale"))
     finding = check(MODEL, calls_of(stale.operations))
     assert finding.stuck is not None
@@ -50,7 +50,7 @@ def test_what_could_not_return_is_named() -> None:
     assert finding.states == ((("main", "a"),),)
 
 
-def test_too_many_configurations_are_undecided_and_said_to_be() -> None:
+def test_too_many_configurations_give_the_verdict_undecided() -> None:
     """Twelve unknown pushes to refs of their own: each may have happened or not, which is 4,096 states."""
     lines = ["A 0–1 create =committed", *(f"B 2–3 push r{number}:none→x{number} =unknown" for number in range(12))]
     operations = parse("\n".join([*lines, "C 4–5 push last:none→y =committed"]))
@@ -61,7 +61,7 @@ def test_too_many_configurations_are_undecided_and_said_to_be() -> None:
     assert 4096 <= many.configurations <= 2 * 4097
 
 
-def test_objects_are_judged_apart() -> None:
+def test_objects_are_checked_independently() -> None:
     good, bad = calls_of(GOOD[1].operations), calls_of(BAD[0].operations)
     findings = check_each(MODEL, {"good": good, "bad": bad})
     assert {name: each.verdict for name, each in findings.items()} == {
@@ -71,7 +71,7 @@ def test_objects_are_judged_apart() -> None:
 
 
 @pytest.mark.slow
-def test_a_long_history_of_many_clients_is_judged_and_one_stale_read_in_it_found() -> None:
+def test_one_stale_read_is_found_in_a_long_history_of_many_clients() -> None:
     """10,000 operations of ten clients on one repository, some unknown; then one read near the end is made old."""
     operations = simulated(Random(7), clients=10, count=10_000, unknown=0.01)
     finding = check(MODEL, calls_of(operations))
@@ -82,11 +82,11 @@ def test_a_long_history_of_many_clients_is_judged_and_one_stale_read_in_it_found
     assert verdict(operations) is Verdict.NOT_LINEARIZABLE
 
 
-# ---------------------------------------------------------------- against a dumb checker
+# ---------------------------------------------------------------- against a brute-force checker
 
 
 def by_brute_force(calls: Sequence[Call[Operation]]) -> bool:
-    """Every choice of unknown calls, in every order: is one of them possible and true to time?"""
+    """Whether any order of the calls, with any subset of the unknown ones, fits the model and respects real time."""
     known = [call for call in calls if not math.isinf(call.end)]
     unknown = [call for call in calls if math.isinf(call.end)]
     for count in range(len(unknown) + 1):
@@ -143,7 +143,7 @@ def any_operation(draw: st.DrawFn) -> Operation:
 
 
 def simulated(rng: Random, clients: int, count: int, unknown: float) -> list[Operation]:
-    """What a correct server would give: every operation has its moment, drawn between its start and its end."""
+    """Simulates a correct server: every operation takes effect at a random instant between its start and its end."""
     drawn = []
     free_at = [0.0] * clients
     for number in range(count):
@@ -178,17 +178,17 @@ def simulated(rng: Random, clients: int, count: int, unknown: float) -> list[Ope
 
 @settings(deadline=None, max_examples=400)
 @given(st.lists(any_operation(), max_size=5))
-def test_any_small_history_is_judged_as_the_dumb_checker_judges_it(operations: list[Operation]) -> None:
+def test_the_checker_agrees_with_brute_force_on_any_small_history(operations: list[Operation]) -> None:
     calls = calls_of(operations)
     assert (check(MODEL, calls).verdict is Verdict.LINEARIZABLE) == by_brute_force(calls)
 
 
 @settings(deadline=None, max_examples=300)
 @given(st.randoms(use_true_random=False), st.integers(1, 4), st.integers(1, 6), st.booleans())
-def test_a_small_history_of_a_correct_server_is_judged_as_the_dumb_checker_judges_it(
+def test_the_checker_agrees_with_brute_force_on_simulated_histories(
     rng: Random, clients: int, count: int, spoilt: bool
 ) -> None:
-    """Half of them with one answer changed, so that both verdicts occur."""
+    """In half of the histories one answer is changed, so that both verdicts occur."""
     operations = simulated(rng, clients, count, unknown=0.3)
     reads = [number for number, each in enumerate(operations) if each.kind is Kind.READ]
     if spoilt and reads:

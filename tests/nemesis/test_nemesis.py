@@ -1,4 +1,4 @@
-"""The short share of the nemesis: a handful of faults on real processes. ``make test-nemesis`` is the real thing."""
+"""A short nemesis run with a few faults on real processes. ``make test-nemesis`` is the full version."""
 
 import json
 import shutil

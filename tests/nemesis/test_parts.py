@@ -1,4 +1,4 @@
-"""Small parts of the nemesis that a run relies on: packs that git takes, a plan that a seed fixes, answers read rightly."""
+"""Tests the parts that a nemesis run relies on: valid packs, a reproducible plan, and correctly parsed responses."""
 
 import asyncio
 import json
@@ -17,7 +17,7 @@ from tests.nemesis.plan import Tally, chosen, deck
 from tests.nemesis.run import _is_ours
 
 
-def test_git_takes_the_packs(tmp_path: Path) -> None:
+def test_git_accepts_the_generated_packs(tmp_path: Path) -> None:
     git("init", "--quiet", "--bare", ".", cwd=tmp_path)
     commits = Commits("somebody", Random(1))
     (root,) = commits.on([ZERO])
@@ -39,12 +39,12 @@ def test_git_takes_the_packs(tmp_path: Path) -> None:
         ('{"event": "journal refused a write", "error": "disk full", "level": "error"}', False),
     ],
 )
-def test_what_nodes_log_of_their_own_faults_fails_a_run(line: str, ours: bool) -> None:
-    """What an exception that nobody caught says comes from asyncio, and passed for nothing."""
+def test_only_log_lines_that_show_a_bug_fail_a_run(line: str, ours: bool) -> None:
+    """Uncaught exceptions are logged by asyncio, and must count too."""
     assert _is_ours(line) is ours
 
 
-def test_a_seed_is_a_plan() -> None:
+def test_a_seed_determines_the_order_of_faults() -> None:
     def first(seed: int) -> list[str]:
         drawn = deck(Random(seed), KINDS)
         return [next(drawn).name for _ in range(sum(kind.times for kind in KINDS))]
@@ -53,7 +53,7 @@ def test_a_seed_is_a_plan() -> None:
     assert set(first(5)) == {kind.name for kind in KINDS}, "none is forgotten"
 
 
-def test_kinds_that_are_not_possible_are_left_out_and_said(tmp_path: Path) -> None:
+def test_impossible_kinds_are_skipped_and_reported(tmp_path: Path) -> None:
     kinds, said = chosen(["all"], Field(tmp_path, disks=False, clocks=False))
     assert {kind.needs for kind in kinds} == {""}
     assert {each.partition(":")[0] for each in said} == {kind.name for kind in KINDS if kind.needs}
@@ -61,7 +61,7 @@ def test_kinds_that_are_not_possible_are_left_out_and_said(tmp_path: Path) -> No
         chosen(["earthquake"], Field(tmp_path))
 
 
-def test_a_kind_that_never_struck_is_named() -> None:
+def test_a_kind_that_never_fired_is_reported() -> None:
     tally = Tally()
     tally.fired["kill"] = 1
     assert "kill" not in tally.silent(KINDS)
@@ -77,7 +77,7 @@ def test_a_kind_that_never_struck_is_named() -> None:
         ("fetch first", Outcome.REJECTED, None),
     ],
 )
-def test_a_refusal_is_read_for_what_it_says(reason: str, outcome: Outcome, transaction: str | None) -> None:
+def test_a_refusal_is_mapped_to_the_right_outcome(reason: str, outcome: Outcome, transaction: str | None) -> None:
     told = told_refused(reason)
     assert (told.outcome, told.transaction) == (outcome, transaction)
 
@@ -97,7 +97,7 @@ def test_an_acknowledgement_names_version_and_transaction() -> None:
         (409, {"type": "/problems/repository-exists"}, Outcome.REJECTED),
     ],
 )
-def test_a_problem_is_read_for_what_it_says(status: int, document: dict[str, str], outcome: Outcome) -> None:
+def test_a_problem_document_is_mapped_to_the_right_outcome(status: int, document: dict[str, str], outcome: Outcome) -> None:
     assert _refused(status, json.dumps(document).encode()).outcome is outcome
 
 
@@ -107,7 +107,7 @@ def test_a_202_is_unknown() -> None:
 
 
 async def test_a_request_whose_connection_breaks_is_sent_once_and_unknown() -> None:
-    """aiohttp would send a DELETE again: a node that died behind the first one made it pass for never sent (seed 32)."""
+    """By default aiohttp retries a DELETE. If the node died after the first attempt, it would look as if never sent."""
     taken: list[bytes] = []
 
     async def break_off(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:

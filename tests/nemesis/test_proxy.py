@@ -1,4 +1,4 @@
-"""The network that the nemesis cuts: what is held arrives late, what is cut one way still passes the other way."""
+"""Tests the nemesis's network: held data arrives late, and a one-way cut lets the other direction pass."""
 
 import asyncio
 import socket
@@ -14,7 +14,7 @@ HELD_S = 0.15
 
 
 class Echo:
-    """A server that answers each line with itself, and remembers what came."""
+    """A server that echoes and records each line."""
 
     def __init__(self) -> None:
         self.heard: list[bytes] = []
@@ -59,7 +59,7 @@ async def opened(link: Link) -> tuple[asyncio.StreamReader, asyncio.StreamWriter
 
 
 async def line(reader: asyncio.StreamReader, timeout_s: float = SOON_S) -> bytes | None:
-    """The next one; ``None`` if none comes in time."""
+    """Reads the next line, or returns ``None`` on timeout."""
     try:
         return await asyncio.wait_for(reader.readline(), timeout_s)
     except TimeoutError:
@@ -67,7 +67,7 @@ async def line(reader: asyncio.StreamReader, timeout_s: float = SOON_S) -> bytes
 
 
 async def held(link: Link) -> None:
-    """Returns when something has met the cut."""
+    """Waits until the cut has held back some data."""
     async with asyncio.timeout(SOON_S):
         while not link.counts["held"]:  # noqa: ASYNC110 - nothing tells of it
             await asyncio.sleep(0.005)
@@ -80,7 +80,7 @@ async def test_bytes_pass_both_ways(link: Link) -> None:
     writer.close()
 
 
-async def test_what_is_cut_is_held_and_arrives_when_it_is_mended(link: Link, echo: Echo) -> None:
+async def test_a_cut_holds_data_back_until_the_link_is_mended(link: Link, echo: Echo) -> None:
     reader, writer = await opened(link)
     writer.write(b"one\n")
     assert await line(reader) == b"one\n"
@@ -95,7 +95,7 @@ async def test_what_is_cut_is_held_and_arrives_when_it_is_mended(link: Link, ech
     writer.close()
 
 
-async def test_a_cut_of_the_way_back_lets_the_question_pass(link: Link, echo: Echo) -> None:
+async def test_a_cut_of_the_return_direction_lets_the_request_pass(link: Link, echo: Echo) -> None:
     reader, writer = await opened(link)
     link.cut(Way.BACK)
     writer.write(b"one\n")
@@ -107,7 +107,7 @@ async def test_a_cut_of_the_way_back_lets_the_question_pass(link: Link, echo: Ec
     writer.close()
 
 
-async def test_new_connections_meet_the_cut_too(link: Link, echo: Echo) -> None:
+async def test_a_cut_also_affects_new_connections(link: Link, echo: Echo) -> None:
     link.cut(Way.THERE)
     reader, writer = await opened(link)
     writer.write(b"one\n")
@@ -119,8 +119,8 @@ async def test_new_connections_meet_the_cut_too(link: Link, echo: Echo) -> None:
     writer.close()
 
 
-async def test_nobody_else_gets_its_port_while_it_refuses(link: Link) -> None:
-    """[a test beside the nemesis took it: the node could not come back]"""
+async def test_a_link_keeps_its_port_while_it_refuses_connections(link: Link) -> None:
+    """If another test took the port, the node could not come back."""
     await link.refuse()
     with pytest.raises(ConnectionRefusedError):
         await opened(link)
@@ -133,7 +133,7 @@ async def test_nobody_else_gets_its_port_while_it_refuses(link: Link) -> None:
     writer.close()
 
 
-async def test_a_delay_is_a_delay(link: Link) -> None:
+async def test_a_delay_applies_in_both_directions(link: Link) -> None:
     reader, writer = await opened(link)
     link.delay(0.1, *Way)
     began = asyncio.get_running_loop().time()
@@ -144,7 +144,7 @@ async def test_a_delay_is_a_delay(link: Link) -> None:
     writer.close()
 
 
-async def test_a_reset_breaks_connections_and_a_dead_end_refuses_them(link: Link) -> None:
+async def test_reset_breaks_connections_and_refuse_rejects_new_ones(link: Link) -> None:
     reader, writer = await opened(link)
     writer.write(b"one\n")
     assert await line(reader) == b"one\n"
@@ -165,9 +165,9 @@ async def test_a_reset_breaks_connections_and_a_dead_end_refuses_them(link: Link
 
 
 @pytest.mark.parametrize("turns", range(6))
-async def test_whoever_is_let_in_while_the_door_closes_is_shown_out(link: Link, turns: int) -> None:
-    """In whichever turn of the loop: after two it is accepted, and has no transport yet."""
-    with socket.create_connection(("127.0.0.1", link.port), SOON_S) as asker:  # by the kernel: the loop does not turn meanwhile
+async def test_a_connection_accepted_while_the_link_closes_is_closed(link: Link, turns: int) -> None:
+    """Tries each loop iteration. After two, the connection is accepted but has no transport yet."""
+    with socket.create_connection(("127.0.0.1", link.port), SOON_S) as asker:  # the kernel accepts it; the loop is not running
         for _ in range(turns):
             await asyncio.sleep(0)
         await link.close()

@@ -1,4 +1,4 @@
-"""Unknown outcomes whose node loses its disk; ``python -m tests.nemesis.unknowns`` does a hundred."""
+"""Tests unknown outcomes whose node then loses its disk. ``python -m tests.nemesis.unknowns`` runs a hundred."""
 
 import json
 import subprocess
@@ -9,7 +9,7 @@ import pytest
 
 @pytest.mark.slow
 @pytest.mark.long
-def test_every_unknown_leads_to_a_true_answer_though_its_disk_is_lost() -> None:
+def test_every_unknown_outcome_is_resolved_correctly_after_a_disk_loss() -> None:
     command = [sys.executable, "-m", "tests.nemesis.unknowns", "--count", "3", "--together", "2"]
     done = subprocess.run(command, capture_output=True, text=True, check=False, timeout=280)
     assert done.returncode == 0, done.stdout + done.stderr

@@ -1,4 +1,4 @@
-"""``python -m tests.nemesis.unknowns --count 100``: every ``unknown`` leads to an answer, and the answer is true.
+"""``python -m tests.nemesis.unknowns --count 100``: checks that every ``unknown`` outcome is resolved, and correctly.
 
 In each round one node takes a push to each of a few repositories, and tells the clients ``unknown``, because its peers are
 
@@ -6,9 +6,9 @@ In each round one node takes a push to each of a few repositories, and tells the
     killed     they are frozen, and then killed: they never see the push
     accepting  they die when they have accepted the first push, before they vote
 
-Then that node is killed and loses its disk. In every other round somebody else pushes first. Each client asks at the address
-that it was given, at a node chosen at random; again only while the answer is ``unknown``. Later a push moves each repository
-on. Then all nodes must give that same answer, and have the pushed ref exactly if it was ``committed``.
+Then that node is killed and loses its disk. In every other round another client pushes first. Each client queries the address
+that it was given, on a random node, and repeats only while the answer is ``unknown``. Later another push advances each
+repository. All nodes must then give the same answer, and have the pushed ref exactly if it was ``committed``.
 """
 
 import argparse
@@ -137,7 +137,7 @@ def main() -> int:
     options = parser.parse_args()
     with lab(options.broker) as cluster:
         rounds, unknowns = Rounds(cluster, options.seed), 0
-        for number, fault in zip(range(options.count + 10), cycle(FAULTS)):  # a round may bring none
+        for number, fault in zip(range(options.count + 10), cycle(FAULTS)):  # a round may produce no unknown outcome
             rounds.play(fault, options.together, rival=number % 2 == 1)
             unknowns = sum(rounds.counts[outcome] for outcome in ("committed", "aborted", "not known"))
             sys.stderr.write(f"round {number + 1}, peers {fault}: {unknowns} unknown so far\n")

@@ -1,4 +1,4 @@
-"""Uploads of large files while nodes are killed. After each 200 a quorum of disks has the file, so any one may go.
+"""Uploads large files while nodes are killed. After each 200 a quorum of disks has the file, so any one may be lost.
 
     python -m tests.nemesis.uploads [--uploads 200] [--mb 50] [--kill-every 8] [--seed 1] [--bucket]
 
@@ -39,10 +39,10 @@ class Run:
         self.counts: Counter[str] = Counter()
         self.wrong: list[str] = []
         self._disks = threading.Lock()
-        """Held from the last byte's answer to the look at the disks, and while one is taken away."""
+        """Held while the disks are checked after an upload, and while a disk is destroyed."""
 
     def upload(self, number: int) -> None:
-        """As git-lfs does: again, until it hears 200."""
+        """Uploads a file, retrying until it gets a 200, as git-lfs does."""
         rng = random.Random(f"{self.seed} {number}")
         content = rng.randbytes(1000) * int(1000 * rng.uniform(min(1, self.mb), self.mb))
         file = file_of(content)

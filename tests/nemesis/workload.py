@@ -1,9 +1,9 @@
-"""What the clients do: a town of repositories that come and go, and people who push, read, delete and create in them.
+"""The clients' workload: pushes, reads, deletions and creations on a changing set of repositories.
 
-Everybody works on what is newest to the town's knowledge, so that two often replace the same value; some push on old values on
-purpose. A repository retires after so many operations, which keeps each history short enough to be judged as a whole; one of
-the living ones is deleted and created again and again. One more has a single client and lives much longer, so that its history
-gets old (K7).
+All clients build on the newest value that any of them has seen, so two often replace the same value. Some deliberately push on
+old values. A repository is retired after a fixed number of operations, which keeps each history short enough to check as a
+whole. One active repository is repeatedly deleted and recreated. Another has a single client and is used for much longer, so
+that its history gets old enough to be compressed (K7).
 """
 
 import asyncio
@@ -29,20 +29,20 @@ CHURN_OPERATIONS_MAX = 150
 OLD_OPERATIONS_MAX = 4000
 SWEEP_PAUSE_S = (0.5, 2.5)
 LARGE_BYTES = 150_000
-"""Above 64 KiB: the pack goes by claim check."""
+"""Larger than 64 KiB, so that the pack is sent by claim check."""
 OLD_KEPT = 20
 PAUSE_S = (0.02, 0.15)
-"""Between two operations of a client. ``pace`` multiplies this and the other pauses."""
+"""The pause between two operations of a client. ``pace`` multiplies this and the other pauses."""
 BRANCH_PAUSE_S = (0.1, 0.5)
 BRANCH_TIMEOUT_S = 3.0
 BRANCHES = 3
 REFUSED_PAUSE_S = 0.3
-"""And longer after one that the cluster could not do: its answer came at once, and would again."""
+"""An extra pause after an operation that the cluster could not perform, since a retry would fail just as quickly."""
 
 
 @dataclass
 class Repository:
-    """What the town knows of it; ``latest`` may be wrong."""
+    """What the clients know about a repository. ``latest`` may be out of date."""
 
     name: str
     churns: bool
@@ -52,7 +52,7 @@ class Repository:
     old: list[Update] = field(default_factory=list)
 
     def learn(self, operation: Operation) -> None:
-        """From an answer that says something for certain."""
+        """Updates this knowledge from an operation, if its outcome is definite."""
         if operation.outcome is Outcome.REJECTED and operation.kind is Kind.CREATE:
             self.exists = True
         if operation.outcome is not Outcome.COMMITTED or operation.kind is Kind.LOCAL_READ:
@@ -98,7 +98,7 @@ class Town:
         return self.old
 
     def visit(self, rng: Random) -> Repository:
-        """One of the living; its last visit retires it."""
+        """Picks an active repository, and retires it if this is its last operation."""
         repository = rng.choice(self.living)
         repository.operations_left -= 1
         if repository.operations_left <= 0:
@@ -108,7 +108,7 @@ class Town:
 
 
 class Person:
-    """A client of HTTP with a will. Number 0 has the old repository to itself."""
+    """An HTTP client that chooses random operations. Number 0 has the long-lived repository to itself."""
 
     def __init__(self, number: int, seed: int, urls: Mapping[int, str], town: Town, recorder: Recorder) -> None:
         self._rng = Random(f"{seed}/person/{number}")
@@ -151,13 +151,13 @@ class Person:
         return await self.client.push(node, repository.name, updates, commits[-1].pack)
 
     async def _push_on_old(self, repository: Repository, node: int) -> Operation:
-        """A value that was replaced some time ago, most likely."""
+        """Pushes on an old value, which has most likely been replaced."""
         update = self._rng.choice(repository.old)
         return await self._push(repository, node, {update.ref: update.old})
 
 
 class GitUser:
-    """Somebody who uses stock git."""
+    """A client that uses stock git."""
 
     def __init__(self, number: int, seed: int, urls: dict[int, str], town: Town, recorder: Recorder, folder: Path) -> None:
         self._rng = Random(f"{seed}/git/{number}")
@@ -190,7 +190,7 @@ async def write_branches(place: Field, ledger: Ledger, seed: int, until: asyncio
 
 
 async def sweep(place: Field, town: Town, seed: int, until: asyncio.Event, pace: float = 1.0) -> None:
-    """K3. Without ``now``: whatever a ref has reached must stay, so every acknowledged push can be looked for in the end."""
+    """Sweeps (K3) without ``now``, which keeps all that a ref has reached, so every acknowledged push can be checked later."""
     rng = Random(f"{seed}/sweep")
     while not until.is_set():
         await place.post(rng.choice(place.members), f"/repos/{rng.choice([*town.living, town.old]).name}/sweep", {})

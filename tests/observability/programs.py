@@ -38,7 +38,7 @@ def alerts() -> dict[str, dict[str, Any]]:
 
 
 def tool(*command: str | Path, stdin: bytes = b"") -> Ran:
-    """It must succeed."""
+    """Runs a tool, which must succeed."""
     return run([str(word) for word in command], os.environ, SHIPPED, stdin=stdin)
 
 
@@ -70,7 +70,7 @@ class Prometheus:
 
 @contextmanager
 def prometheus(home: Path, folder: Path, times: int, alertmanager_url: str) -> Iterator[Prometheus]:
-    """It runs on copies of the files in ``home``, ``times`` as fast, and with the test's Alertmanager."""
+    """Runs Prometheus on copies of the files in ``home``, ``times`` as fast, and with the test's Alertmanager."""
     for name in ("prometheus.yml", "rules.yml"):
         text = (home / name).read_text().replace("127.0.0.1:9093", alertmanager_url.removeprefix("http://"))
         (folder / name).write_text(faster(text, times))
@@ -80,7 +80,7 @@ def prometheus(home: Path, folder: Path, times: int, alertmanager_url: str) -> I
 
 @contextmanager
 def alertmanager(home: Path, folder: Path, times: int) -> Iterator[str]:
-    """Yields its URL."""
+    """Runs Alertmanager and yields its URL."""
     (folder / "alertmanager.yml").write_text(faster((home / "alertmanager.yml").read_text(), times))
     options = ("--config.file=alertmanager.yml", "--storage.path=silences", "--cluster.listen-address=")
     with _running(folder, ALERTMANAGER, *options) as url:

@@ -1,4 +1,4 @@
-"""Who Alertmanager sends to in tests: a webhook and a mail server, each on a free port."""
+"""Receivers for Alertmanager in tests: a webhook and a mail server, each on a free port."""
 
 import json
 import threading
@@ -12,7 +12,7 @@ from typing import Any
 
 @contextmanager
 def webhook() -> Iterator[tuple[str, list[dict[str, Any]]]]:
-    """Yields its URL, and a list that grows by every alert that it hears."""
+    """Yields the webhook's URL, and a list that collects the alerts it receives."""
     heard: list[dict[str, Any]] = []
 
     class Handler(BaseHTTPRequestHandler):
@@ -28,7 +28,7 @@ def webhook() -> Iterator[tuple[str, list[dict[str, Any]]]]:
 
 @contextmanager
 def mail_server() -> Iterator[tuple[str, list[str]]]:
-    """Yields its address, and a list that grows by every line that a client says."""
+    """Yields the server's address, and a list that collects the lines that clients send."""
     heard: list[str] = []
     answers = {"EHLO": "250-hello\r\n250 AUTH PLAIN", "AUTH": "235 ok", "DATA": "354 go on", "QUIT": "221 bye"}
 

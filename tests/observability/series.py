@@ -16,7 +16,7 @@ Value = float | Callable[[int], float]
 
 @dataclass
 class Series:
-    """The values of a counter are its increases."""
+    """One time series. For a counter, ``values`` holds the increments."""
 
     name: str
     labels: dict[str, str]
@@ -25,7 +25,7 @@ class Series:
 
 @dataclass
 class Scraped:
-    """``busy``: each node answers a push, a clone and their refs every second."""
+    """The series of one cluster. If ``busy``, each node serves a push, a clone and their refs every second."""
 
     seconds: int
     busy: bool = True
@@ -51,7 +51,7 @@ class Scraped:
                     series.values[index] = _at(value, time)
 
     def add(self, name: str, number: int, start: int, end: int = 0, **labels: str) -> None:
-        """Events of a counter, spread evenly."""
+        """Adds ``number`` events to a counter, spread evenly over the interval."""
         for series in self._find(name, labels):
             for each in range(number):
                 series.values[(start + max(end - start, 0) * each // number) // STEP_S + 1] += 1
@@ -66,7 +66,7 @@ class Scraped:
                 self.add("write_seconds_bucket", number, start, end, node=node, le=bucket)
 
     def down(self, node: str, start: int, end: int = FOREVER) -> None:
-        """Its series end, and its counters begin again with 0."""
+        """Takes a node down: its series go stale, and its counters restart at 0."""
         self._away[node] |= {index for index, time in enumerate(self._times) if start <= time < end}
         self.set("peer_up", 0, start, end, peer=node)
 
@@ -77,7 +77,7 @@ class Scraped:
         self.set("ready", 0, start, end, role="write")
 
     def input_series(self) -> Iterator[dict[str, str]]:
-        """As ``promtool test rules`` reads them."""
+        """Yields the series in the format of ``promtool test rules``."""
         for node, away in self._away.items():
             yield self._text("up", {"node": node}, [str(int(index not in away)) for index in range(len(self._times))])
         for series in self._series:

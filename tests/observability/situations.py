@@ -21,7 +21,7 @@ class Situation:
     fires: tuple[str, ...]
     """``ALERT``, or ``ALERT NODE``. Watchdog always fires."""
     happen: Callable[[Scraped], Scraped | None]
-    """It may return another cluster of the same Prometheus."""
+    """Applies the situation to the series. It may return a second cluster that the same Prometheus scrapes."""
 
     def test(self) -> dict[str, Any]:
         main = Scraped(self.minutes * MINUTE, self.busy)

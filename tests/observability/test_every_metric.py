@@ -18,7 +18,7 @@ pytestmark = [installed, pytest.mark.cluster, pytest.mark.slow, pytest.mark.time
 
 CLIENTS, PUSHES = 4, 25
 PATIENT = {"GITQUORUM_PREPARE_TIMEOUT_S": "10"}
-"""The figures are exact, so none of the hundred pushes may abort because the broker stood still."""
+"""The expected counts are exact, so none of the hundred pushes may abort because the broker stalled."""
 
 COMMITTED, TIMED = 'writes_total{outcome="committed"}', "write_seconds_count"
 JUDGED, DECIDED = 'phase_seconds_count{phase="judge"}', 'phase_seconds_count{phase="decide"}'
@@ -39,7 +39,7 @@ ELSEWHERE = {
     "tests/cluster/test_hooks.py": "hook_events_total hook_oldest_seconds",
     "tests/unit/maintenance/test_history_compaction.py": "history_saved_bytes_total",
 }
-"""Metrics that need other settings or other faults, and who causes them."""
+"""Metrics that need other settings or faults, keyed by the test file that covers them."""
 
 
 @pytest.fixture
@@ -80,7 +80,7 @@ def damage(cluster: Cluster, node: int, name: str) -> None:
     assert cluster.post(node, f"/repair/{name}", {}).ok
 
 
-def test_every_metric_has_a_value_that_was_caused(cluster: Cluster, tmp_path: Path) -> None:
+def test_every_metric_reflects_the_activity_of_the_test(cluster: Cluster, tmp_path: Path) -> None:
     with watched(cluster, tmp_path, 15) as watch:
         names = [cluster.create() for _ in range(CLIENTS)]
         created_at = time.time()
@@ -130,7 +130,7 @@ def test_every_metric_has_a_value_that_was_caused(cluster: Cluster, tmp_path: Pa
                 'messages_refused_total{node="node-2",reason="malformed"}': 1,
             },
         )
-        # Over time: a node whose last scrape was late has no value now.
+        # Query a range, because a node whose last scrape was late has no current value.
         ((_, yes),) = watch.prometheus.query(f'sum(max_over_time({PREFIX}votes_total{{vote="yes"}}[10m]))')
         ((_, asked),) = watch.prometheus.query(f"sum(max_over_time({PREFIX}asked_total[10m]))")
         assert writes <= yes <= asked, "a busy machine may leave a peer out"

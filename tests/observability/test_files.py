@@ -1,4 +1,4 @@
-"""The files for programs that cannot be started here, and whether a wheel has them all."""
+"""Checks the configuration files of programs that cannot be started here, and that the wheel contains them all."""
 
 import json
 import sys
@@ -42,7 +42,7 @@ def leaves(value: Any, path: str = "") -> Iterator[tuple[str, Any]]:
         yield path, value
 
 
-def test_the_dashboard_is_in_step() -> None:
+def test_the_dashboard_file_is_up_to_date() -> None:
     assert dashboard.FILE.read_text() == dashboard.text(), "run: python -m tools.dashboard"
 
 
@@ -56,7 +56,7 @@ def test_grafanas_own_library_knows_every_field_and_unit_of_the_dashboard() -> N
     assert {graph.unit for graphs in dashboard.ROWS.values() for graph in graphs} <= known
 
 
-def test_no_graph_covers_another() -> None:
+def test_no_two_graphs_overlap() -> None:
     places = [panel["gridPos"] for panel in json.loads(dashboard.text())["panels"]]
     cells = [(at["x"] + x, at["y"] + y) for at in places for x in range(at["w"]) for y in range(at["h"])]
     assert len(cells) == len(set(cells))
@@ -76,7 +76,7 @@ def test_prometheus_scrapes_every_node_and_broker_of_compose(written: Path) -> N
 
 
 @pytest.mark.parametrize("name", ["prometheus", "alertmanager", "grafana", "filebeat"])
-def test_every_file_that_a_container_is_told_of_is_there_for_any_user(written: Path, name: str) -> None:
+def test_every_file_that_a_container_refers_to_exists_and_is_world_readable(written: Path, name: str) -> None:
     (mount,) = (each for each in WATCHERS[name]["volumes"] if "/etc/gitquorum" in str(each))
     folder = written / mount["source"].partition("}/")[2]
     files = [yaml.safe_load(path.read_text()) for path in folder.rglob("*.yml")]
@@ -88,7 +88,7 @@ def test_every_file_that_a_container_is_told_of_is_there_for_any_user(written: P
 
 
 @pytest.mark.parametrize("name", WATCHERS)
-def test_a_watcher_is_optional_bounded_local_and_of_one_version(name: str) -> None:
+def test_a_monitoring_service_is_optional_memory_limited_local_and_pinned(name: str) -> None:
     service = WATCHERS[name]
     assert service["profiles"] in (["observability"], ["traces"], ["elk"])
     assert service["mem_limit"]

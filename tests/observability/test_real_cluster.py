@@ -22,7 +22,7 @@ from tools import dashboard
 pytestmark = [installed, pytest.mark.cluster, pytest.mark.timeout(600)]
 
 TIMES = 15
-"""A scrape every second. A node keeps its answer for that long, so more would not help."""
+"""The speedup that gives one scrape per second. A node caches its metrics for that long, so more would not help."""
 
 NEEDS_TLS = "gitquorum_certificate_end_timestamp_seconds"
 
@@ -37,7 +37,7 @@ def cluster(tmp_path: Path) -> Iterator[Cluster]:
 @pytest.mark.slow
 @pytest.mark.long
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root may mount a small disk")
-def test_four_faults_reach_the_receiver_and_so_does_their_end(tmp_path: Path) -> None:
+def test_four_faults_and_their_resolution_reach_the_receiver(tmp_path: Path) -> None:
     night = wake(tmp_path, TIMES, one_in=2)
     sys.stdout.write("\n".join(night.lines) + "\n")
     assert night.pushes["disk full"] > 0
@@ -57,7 +57,7 @@ def test_every_graph_and_every_rule_finds_its_series(cluster: Cluster, tmp_path:
             return not empty
 
         def all_have_series() -> bool:
-            """After a late scrape a node has none, until the next one."""
+            """After a late scrape a node has no series until the next one."""
             missing.difference_update([each for each in missing if watch.prometheus.query(each)])
             return missing <= {NEEDS_TLS}
 
@@ -68,7 +68,7 @@ def test_every_graph_and_every_rule_finds_its_series(cluster: Cluster, tmp_path:
         finally:
             sys.stdout.write("\n".join(empty))
         wait(lambda: {rule["health"] for rule in watch.prometheus.rules()} == {"ok"}, 30, "every rule is evaluated", 0.5)
-        with suppress(AssertionError):  # said below
+        with suppress(AssertionError):  # reported below
             wait(all_have_series, 60, "every rule finds its series", 0.5)
         assert missing == {NEEDS_TLS}
         assert NEEDS_TLS.removeprefix(PREFIX) in METRICS
@@ -76,7 +76,7 @@ def test_every_graph_and_every_rule_finds_its_series(cluster: Cluster, tmp_path:
         tool("promtool", "check", "metrics", stdin=fetch(f"{cluster.metrics_url(node)}/metrics"))
 
 
-def test_every_label_value_that_a_rule_names_is_one_that_a_node_has() -> None:
+def test_every_label_value_in_a_rule_is_one_that_nodes_export() -> None:
     """A selector with several values finds series even if one of them is misspelt."""
     for selector in selectors() | {each for query in queries() for each in selectors(query)}:
         name = selector.partition("{")[0].removeprefix(PREFIX).removesuffix("_bucket")
@@ -86,7 +86,7 @@ def test_every_label_value_that_a_rule_names_is_one_that_a_node_has() -> None:
 
 
 def queries() -> list[str]:
-    """Those of the dashboard, with its variables as Grafana would fill them."""
+    """Returns the dashboard's queries, with their variables filled in as Grafana would."""
     text = dashboard.FILE.read_text().replace("$cluster", "gitquorum").replace("$__rate_interval", "1m")
     return [target["expr"] for panel in json.loads(text)["panels"] for target in panel.get("targets", ())]
 

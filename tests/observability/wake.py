@@ -1,4 +1,4 @@
-"""Breaks a real cluster in four ways, and waits until a receiver hears each alert through Prometheus and Alertmanager.
+"""Breaks a real cluster in four ways, and waits until each alert reaches a receiver through Prometheus and Alertmanager.
 
     python -m tests.observability.wake                # the real durations: about 20 minutes, nearly all of it waiting
     python -m tests.observability.wake --times 15     # every duration divided by 15, as the test runs it
@@ -31,13 +31,13 @@ ALERTS = {"NodeDown node-3", "NoWriteQuorum", "DiskFilling node-1", "DiskRefuses
 
 
 class Night:
-    """One run. ``lines`` has what was heard, and how long after its cause."""
+    """One run. ``lines`` lists the alerts received, each with its delay after the cause."""
 
     def __init__(self, cluster: Cluster, watch: Watched, times: int, one_in: int) -> None:
         self.lines: list[str] = []
         self.pushes = Counter[str]()
         self._cluster, self._watch, self._one_in = cluster, watch, one_in
-        self._patience_s = 240 + 1200 / times  # one late scrape, and the wait of an alert begins again
+        self._patience_s = 240 + 1200 / times  # one late scrape restarts an alert's waiting period
         self._filler = cluster.home / "node-1" / "data" / ".trash" / "filler"
         self._name, self._numbers = cluster.create(), count(1)
 
@@ -66,8 +66,8 @@ class Night:
         return time.time()
 
     def _push_round(self) -> None:
-        """The last push goes to the node with the full disk. Without git: on a busy machine its starts take so long that
-        too few pushes fail within the rule's window."""
+        """Pushes one round, the last push to the node with the full disk. It avoids git, which starts so slowly on a busy
+        machine that too few pushes would fail within the rule's window."""
         for node in (*[2] * (self._one_in - 1), 1):
             branch = f"b{next(self._numbers)}"
             tip, pack = commit(ZERO, branch)

@@ -16,11 +16,11 @@ from tests.observability.receivers import webhook
 class Watched:
     prometheus: Prometheus
     heard: list[dict[str, Any]]
-    """What the receiver has got."""
+    """The alerts that the receiver has received."""
 
     def told(self, status: str = "firing") -> dict[str, str]:
-        """The summaries that the receiver has heard, by ``ALERT`` or ``ALERT NODE``. Only those about the cluster: until
-        its first scrape Prometheus knows no node, and the shortened NoWriteQuorum may say so."""
+        """Returns the summaries received, by ``ALERT`` or ``ALERT NODE``. It skips alerts without a cluster label: before its
+        first scrape Prometheus knows no node, and the shortened NoWriteQuorum may fire."""
         alerts = [each for each in self.heard if each["status"] == status and "cluster" in each["labels"]]
         names = [f"{each['labels']['alertname']} {each['labels'].get('node', '')}".strip() for each in alerts]
         return {name: each["annotations"]["summary"] for name, each in zip(names, alerts, strict=True)}

@@ -2,16 +2,16 @@
 
     python -m tests.repair.damages --count 200 --seed 1
 
-Three real nodes; all clients are stock git and talk to node-1, whose files are damaged in turn: a byte flipped, a file emptied,
-removed or made unreadable, a folder removed. Clients clone, fetch, list refs and push all the time, among them from a real
-history (``tests/kit/history.py``). After each damage is measured how long it took from the beginning of the first
-request for that repository until the repair had ended, and which requests failed:
+There are three real nodes. All clients are stock git and use node-1, whose files are damaged in turn: a byte is flipped, a file
+is emptied, removed or made unreadable, or a folder is removed. Clients continuously clone, fetch, list refs and push, and one
+repository has a long history (``tests/kit/history.py``). For each damage, the run measures the time from the start of the first
+request for that repository to the end of the repair, and records which requests failed:
 
     begun after the damage     none may fail: no byte had left, so it has to wait for the repair
     under way already          may fail, as bytes of an answer may be broken: not more, over the run, than there were damages
 
-A file that the next push writes anyway may be whole again before anybody looks: ``overwritten``. Afterwards every node looks at
-everything and finds nothing, replicas are equal, and ``git fsck --strict`` is content.
+A file that the next push rewrites anyway may be intact before it is checked, which counts as ``overwritten``. Afterwards a full
+scrub of every node must find nothing, the replicas must be equal, and ``git fsck --strict`` must pass.
 """
 
 import argparse
@@ -40,13 +40,13 @@ VICTIM = 1
 CLIENTS = 16
 REPAIRED_S = 5.0
 OVERLOADED = "quorum not reached"
-"""What a push hears if other nodes, which nobody damages, do not answer in time: this machine is too busy. Counted apart."""
+"""The error of a push if the undamaged nodes answer too late because this machine is busy. It is counted separately."""
 
 LOOKED_S = 120.0
-"""For a look of the scrub's at one repository, paced and niced, while the clients pause."""
+"""The timeout for a paced, low-priority scrub of one repository, while the clients pause."""
 
 MET_S = 30.0
-"""Until some client asks for the repository that was damaged: on a loaded machine they take their time."""
+"""How long to wait for a client to request the damaged repository, which is slow on a loaded machine."""
 
 PACKS = "objects/pack/*"
 FILES = {
@@ -62,7 +62,7 @@ HOW = ("flipped", "emptied", "removed", "unreadable")
 FOLDERS = {"repository": ".", "packs": "objects/pack", "refs": "refs"}
 KINDS = [f"{file} {how}" for file in FILES for how in HOW if (file, how) != ("multi-pack-index", "removed")]
 KINDS += [f"folder of {folder} {how}" for folder in FOLDERS for how in ("removed", "unreadable")]
-"""git does without an index over all packs, so that its removal is no damage."""
+"""git works without a multi-pack index, so removing it does not count as damage."""
 
 
 @dataclass
@@ -87,12 +87,12 @@ class Damage:
     at: float
     outcome: str = ""
     repaired_s: float = 0.0
-    """From the beginning of the first request that could meet it."""
+    """The time to repair, from the start of the first request that could encounter the damage."""
     found: list[str] = field(default_factory=list)
 
 
 class Damages:
-    """A cluster, its clients, and what is done to it."""
+    """Runs a cluster and its clients, and damages one node."""
 
     def __init__(self, cluster: Cluster, folder: Path, seed: int, only: str = "") -> None:
         self._all_kinds = [kind for kind in KINDS if only in kind]
@@ -111,7 +111,7 @@ class Damages:
         self._reports: list[dict[str, Any]] = []
 
     def prepare(self) -> None:
-        """A real history, and two small repositories of many packs: with loose refs, packed refs, an index over all packs."""
+        """Creates a long history, and two small repositories with many packs, loose refs and packed refs."""
         self.cluster.up()
         self._add("starlette", Work(long_history(self.folder / "starlette")))
         for label in ("small", "other"):
@@ -128,7 +128,7 @@ class Damages:
             self.cluster.agree(name, timeout_s=60)
 
     def age(self, pushes: int) -> None:
-        """Gives each small repository so many packs more."""
+        """Adds ``pushes`` more packs to each small repository."""
         for name in self.names[-2:]:
             branch = Branch(Remote(self.cluster.url(VICTIM, name), {}), "old")
             for _ in range(pushes):
@@ -144,7 +144,7 @@ class Damages:
     # ------------------------------------------------------------ clients
 
     def client(self, number: int) -> None:
-        """Until the end: one in four pushes to a branch of its own, the others read."""
+        """Runs one client until the end. One in four pushes to its own branch, and the others read."""
         chance = random.Random(number)
         place = self.folder / f"client-{number}"
         place.mkdir()
@@ -169,7 +169,7 @@ class Damages:
             if what == "ls-remote":
                 self.ask(name, what, "ls-remote", url, cwd=place)
             else:
-                # Of a depth that nobody else asks for: nodes answer the same question of several clients once.
+                # Use a unique depth, because a node computes the answer to identical requests only once.
                 depth = [f"--depth={chance.randrange(1, 1_000_000)}"] if what == "shallow clone" else []
                 self.ask(name, what, "clone", "--quiet", "--bare", *depth, url, str(into), cwd=place)
                 shutil.rmtree(into, ignore_errors=True)
@@ -189,7 +189,7 @@ class Damages:
         kind, name = self._kinds.pop(), self.chance.choice(self.names)
         if "multi-pack-index" in kind:
             git("multi-pack-index", "write", cwd=self.cluster.folder_of(VICTIM, name), ok=False)
-            time.sleep(0.5)  # noticed, looked at, and found right
+            time.sleep(0.5)  # let the node notice the new file and verify it
         before = len(self.reports())
         path = self._damage(kind, name)
         damage = Damage(len(self.done) + 1, kind, name, str(path), time.time())
@@ -215,12 +215,12 @@ class Damages:
         return damage
 
     def _first(self, damage: Damage) -> Asked | None:
-        """The first that reads the repository on disk: refs are told from memory, and what many ask may be answered already."""
+        """Returns the first later request that must read the disk. Refs come from memory, and common clones may be cached."""
         later = (each for each in self.asked if each.repository == damage.repository and each.began > damage.at)
         return next((each for each in later if each.what in ("push", "shallow clone")), None)
 
     def reports(self) -> list[dict[str, Any]]:
-        """Of this life of the node; the node keeps the last hundred, so they are gathered here."""
+        """Returns all repair reports since the node started. It keeps only the last hundred, so they are collected here."""
         seen = {(each["repository"], each["found_at_ms"]) for each in self._reports}
         new = self.cluster.get(VICTIM, "/scrub").body["reports"]
         self._reports += [each for each in new if (each["repository"], each["found_at_ms"]) not in seen]
@@ -233,11 +233,11 @@ class Damages:
             if kind.endswith("unreadable"):
                 path.chmod(0)
                 return path
-            path.rename(self.folder / "removed")  # at once, as no client sees half of it
+            path.rename(self.folder / "removed")  # atomic, so that no client sees half of it
             return path
         what, how = kind.rsplit(" ", 1)
         files = sorted(path for path in bare.glob(FILES[what]) if path.is_file() and path.suffix != ".lock")
-        if not files:  # of loose refs there are none after a repair until the next push
+        if not files:  # after a repair there are no loose refs until the next push
             return self._damage(f"packed-refs {how}", name)
         path = self.chance.choice(files)
         if how == "removed":
@@ -258,7 +258,7 @@ class Damages:
     # ------------------------------------------------------------ afterwards
 
     def failures(self) -> tuple[list[dict[str, Any]], list[dict[str, Any]]]:
-        """(begun after a damage that it could meet, begun before one)."""
+        """Returns the failed requests in two lists: those begun after a damage, and those in flight during one."""
         late, early = list[dict[str, Any]](), list[dict[str, Any]]()
         for asked in (each for each in self.asked if each.error and OVERLOADED not in each.error):
             during = [d for d in self.done if d.repository == asked.repository and asked.began < d.at < asked.ended]
@@ -267,7 +267,7 @@ class Damages:
         return late, early
 
     def judge(self) -> list[str]:
-        """What is wrong after the last repair."""
+        """Returns the problems that remain after the last repair."""
         wrong = []
         for node in NODES:
             before = self.cluster.get(node, "/scrub").body["found"]
@@ -352,7 +352,7 @@ def run(
 
 
 def flaws(result: dict[str, Any]) -> list[str]:
-    """Why the run has failed; nothing if it has not."""
+    """Returns the reasons why the run failed, if any."""
     return [
         *(f"late: {damage}" for damage in result["late"]),
         *(f"failed, though begun after the damage: {asked}" for asked in result["failed_begun_after"]),
@@ -371,7 +371,7 @@ def main() -> int:
     parser.add_argument("--pushes", type=int, default=0, help="so many pushes into each small repository first")
     parser.add_argument("--log", type=Path, help="where the log of the damaged node is kept")
     given = parser.parse_args()
-    signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))  # which ends the nodes
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))  # so that the nodes are stopped too
     with tempfile.TemporaryDirectory(prefix="damages-") as folder:
         say = lambda line: print(line, file=sys.stderr, flush=True)  # noqa: T201, E731
         result = run(given.count, given.seed, Path(folder), say, given.clients, given.log, given.only, given.pushes)

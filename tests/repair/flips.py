@@ -1,12 +1,12 @@
-"""Flip a byte, anywhere in what a node stores; it must be found and repaired, without an operator, and nobody may serve it.
+"""Flips bytes anywhere in a node's data. Each flip must be found and repaired without an operator, and never be served.
 
     python -m tests.repair.flips --count 200 --seed 1 [--json]
 
-Three real nodes with several repositories. Each round flips one random byte (to another value) at a random place of a random
-file of one node, lets that node look (``POST /scrub``), and compares: refs, HEAD and ``git fsck --strict`` of each replica,
-and the rows of the journal. A journal is flipped while its node is stopped, every second time after a SIGKILL, which leaves its
-last writes in the ``-wal`` file; and every second one of those comes right after a push, so that the journal holds small packs,
-and changes that are not yet synced or applied. What a flip can come to:
+There are three real nodes with several repositories. Each round changes one random byte in a random file of one node, scrubs
+that node (``POST /scrub``), and compares refs, HEAD and ``git fsck --strict`` of each replica, and the journal's rows. A
+journal is damaged while its node is stopped. Half of the time that follows a SIGKILL, which leaves the last writes in the
+``-wal`` file. Half of those kills come right after a push, so that the journal holds small packs, and changes that are not yet
+synced or applied. The possible outcomes are:
 
     repaired     found, and everything is as before
     rejoined     an acceptor record or SQLite's own pages were hit: the node took it for amnesia, learned all again (R4)
@@ -36,7 +36,7 @@ from tests.cluster.harness import NODES, Cluster, Work, git, wait
 
 FAST = {"GITQUORUM_SCRUB_BYTES_PER_S": "1000000000"}
 KINDS = {"journal": 5, "pack": 3, "idx": 3, "loose ref": 3, "packed-refs": 3, "HEAD": 1, "config": 1, "multi-pack-index": 1}
-"""How often each kind of file is chosen, against the others."""
+"""The relative frequency with which each kind of file is chosen."""
 
 FORGETTABLE = ("transactions", "seen", "level", "followed", "tree", "tree_sums", "tree_leaves")
 DROPPED_BY_MARKS = ("inline_packs", "pack_uses")
@@ -57,14 +57,14 @@ class Flip:
     before: int
     after: int
     changed: list[str] = field(default_factory=list)
-    """Of a journal: which rows read differently, before the node starts."""
+    """For a journal, the rows that differ before the node is started."""
     outcome: str = ""
     found: list[str] = field(default_factory=list)
     seconds: float = 0.0
 
 
 class Flips:
-    """A cluster that is flipped."""
+    """Flips bytes in a cluster's files, and records the outcomes."""
 
     def __init__(self, cluster: Cluster, seed: int) -> None:
         self.cluster = cluster
@@ -106,10 +106,10 @@ class Flips:
             git("multi-pack-index", "write", cwd=folder_)
 
     def start(self, node: int) -> bool:
-        """Whether the node starts."""
+        """Starts a node, and returns whether it runs."""
         if self.cluster.cli("start", str(node), env=FAST, ok=False, timeout_s=90).code == 0:
             return True
-        with suppress(AssertionError):  # it may only be slow, or be learning everything again before it serves
+        with suppress(AssertionError):  # it may just be slow, or be rejoining before it serves
             return self.cluster.pid(node) > 0
         return False
 
@@ -155,8 +155,8 @@ class Flips:
         return flip
 
     def _file(self, node: int, kind: str, path: Path) -> Flip:
-        """While the node runs and serves."""
-        before, found = self.view(node), self.found(node)  # it may find the flip before it is asked to look
+        """Flips a byte in a file while the node is serving."""
+        before, found = self.view(node), self.found(node)  # it may find the flip before the scrub is requested
         flip = self.flip(node, kind, path)
         changed = self.view(node) != before
         reports = self.scrub(node, found)
@@ -164,7 +164,7 @@ class Flips:
         return flip
 
     def _journal(self, node: int, path: Path) -> Flip:
-        """While the node is down; its rows are compared by somebody else's SQLite, before and after."""
+        """Flips a byte in a stopped node's journal. A separate SQLite connection compares the rows before and after."""
         kill = self.chance.random() < 0.5
         if kill and self.chance.random() < 0.5:
             self.push()
@@ -199,13 +199,13 @@ class Flips:
         return flip
 
     def settle(self, flip: Flip, changed: bool, incarnation: int) -> None:
-        """The node has started with what was flipped: wait until it is well, one way or the other."""
+        """Waits until a node that started with a flipped journal is healthy, by repair or by rejoining."""
         node = flip.node
         wait(self.cluster.ready, BACK_S, "ready again")
-        time.sleep(1.0)  # heartbeats: what the others know of it
+        time.sleep(1.0)  # wait for heartbeats to tell it what its peers have seen
         wait(self.cluster.ready, BACK_S, "ready again")
         self.scrub(node)
-        # All of this life: what a vote or the node's own first look met is repaired before anybody asks.
+        # Read all reports since the start: damage found by a vote or the first scrub is repaired before ours begins.
         reports = self.cluster.get(node, "/scrub").body["reports"]
         wait(self.cluster.ready, BACK_S, "ready again")
         self.incarnations[node] = now = int(self.cluster.get(node, "/health").body["incarnation"])
@@ -217,7 +217,7 @@ class Flips:
             self.judge(flip, reports, changed, whole)
 
     def agreed(self) -> bool:
-        """Whether all replicas become equal, in what they say and in what git reads of them."""
+        """Whether all replicas converge, both in what they report and in what git reads from them."""
         try:
             for name in self.names:
                 self.cluster.agree(name, timeout_s=30)
@@ -227,13 +227,13 @@ class Flips:
         return all(view == views[0] for view in views)
 
     def said(self, node: int) -> list[str]:
-        """Why the node rejoined, in its own words."""
+        """Returns the reason that the node logged for rejoining."""
         words = ("journal lost", "acceptor record lost", "rejoin")
         lines = [line for line in self.cluster.log(node).splitlines() if any(word in line for word in words)]
         return [json.loads(line).get("reason", line)[:200] for line in lines[:1]]
 
     def flip(self, node: int, kind: str, path: Path) -> Flip:
-        """In place, as a disk does it: another byte, in the same file."""
+        """Changes one byte in place, as a failing disk would."""
         size = path.stat().st_size
         offset = self.chance.randrange(size)
         mode = path.stat().st_mode
@@ -249,11 +249,11 @@ class Flips:
         return Flip(len(self.flips) + 1, node, kind, str(path.relative_to(data)), offset, before, after)
 
     def found(self, node: int) -> int:
-        """How many damages the node has found in this life."""
+        """Returns how many damages the node has found since it started."""
         return int(self.cluster.get(node, "/scrub").body["found"])
 
     def scrub(self, node: int, since: int | None = None) -> list[dict[str, Any]]:
-        """Let the node look at everything; what it found meanwhile, or after the first ``since`` damages."""
+        """Runs a full scrub. Returns the reports made meanwhile, or those after the first ``since`` damages."""
         before = self.found(node) if since is None else since
         run = self.cluster.post(node, "/scrub", {}).body["run"]
 
@@ -277,7 +277,7 @@ class Flips:
             flip.outcome = "missed"
             flip.found += problems
 
-    # ------------------------------------------------------------ what there is
+    # ------------------------------------------------------------ inspection
 
     def view(self, node: int) -> dict[str, Any]:
         """What stock git reads of every repository: refs, HEAD, and whether all of it is sound."""
@@ -296,7 +296,7 @@ class Flips:
         return any(view != views[0] for view in views)
 
     def push(self, *, settle: bool = False) -> None:
-        """The cluster takes pushes all the time."""
+        """Pushes a commit, so that the cluster keeps changing between flips."""
         name = self.chance.choice(self.names)
         work = Work(self.folder / name.split("/")[0])
         work.commit("between", 300)
@@ -321,14 +321,14 @@ class Flips:
 
 
 NOTES = {"synced", "value_sum", "boot", "nonce", "since_ms"}
-"""Columns that a crash may set back, or that each start counts up; with the sums over them."""
+"""Columns that a crash may roll back or that each start increments, and the checksums over them."""
 
 
 def rows(path: Path) -> Any:
-    """Every row that must not be lost, as SQLite reads it from a copy, or what SQLite says instead; its own check included.
+    """Returns SQLite's integrity check and every row that must not be lost, read from a copy; or SQLite's error.
 
-    Left out is what may be forgotten at any crash (marks, records of transactions, lives that were seen), and what
-    is made again (bookmarks, the hash tree).
+    It omits what any crash may lose (marks, transaction records, the peers' journal epochs), and what is rebuilt (bookmarks,
+    the hash tree).
     """
     with tempfile.TemporaryDirectory(prefix="r3-rows-") as folder:
         for suffix in ("", "-wal"):
@@ -346,8 +346,8 @@ def rows(path: Path) -> Any:
 
 
 def _changed(before: Any, now: Any) -> bool:
-    """Whether anything differs that no crash may forget. A pack that was dropped once its repository was synced may be back:
-    that it was dropped is a mark like the others, and the next start syncs again."""
+    """Whether anything differs that a crash must preserve. A pack that was dropped after its repository was synced may
+    reappear: the drop may be lost like any other mark, and the next start syncs again."""
     if isinstance(now, str) or isinstance(before, str):
         return bool(now != before)
     lost = any(set(old) - set(now[2].get(name, ())) for name, old in before[2].items())
@@ -356,7 +356,7 @@ def _changed(before: Any, now: Any) -> bool:
 
 
 def _differences(before: Any, now: Any) -> list[str]:
-    """A few words for each table that differs, or what SQLite says."""
+    """Describes each table that differs, or returns SQLite's error."""
     if isinstance(now, str) or isinstance(before, str):
         return [] if now == before else [str(now)[:200]]
     words = [] if now[:2] == before[:2] else ["integrity check or schema"]
@@ -380,7 +380,7 @@ def _zombie(pid: int) -> bool:
 
 
 def run(count: int, seed: int, folder: Path, say: Any = None, rounds_max: int = 100_000) -> dict[str, Any]:
-    """Until ``count`` flips mattered."""
+    """Flips bytes until ``count`` flips were not harmless."""
     began = time.monotonic()
     cluster = Cluster(folder / "cluster", "direct")
     try:

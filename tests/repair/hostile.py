@@ -1,11 +1,11 @@
-"""Ask for what never was, send broken packs, hang up: it looks like damage, and must keep no node busy with looking for it.
+"""Sends bad requests that look like damage, and checks that they do not keep a node busy searching for it.
 
     python -m tests.repair.hostile --count 10000
 
-Eight clients send one node, in turn: a fetch of an object that never existed; a push whose pack is cut off, or stands on
-objects that never existed; a fetch that hangs up after the first bytes of its answer. Counted from the node's log: how often it
-read the repository as a whole (``looking for damage``), and what it repaired, which must be nothing. Then a pack is damaged for
-real, in a way that no file's time tells, and must be found as soon as git names it.
+Eight clients send one node a mix of requests: a fetch of an object that never existed, a push whose pack is truncated or
+depends on such objects, and a fetch that disconnects after the first bytes. The node's log shows how often it checked the whole
+repository (``looking for damage``), and what it repaired, which must be nothing. Then a pack is really damaged, without
+changing its modification time, and the damage must be found as soon as git reports it.
 """
 
 import argparse
@@ -28,14 +28,14 @@ from tests.cluster.harness import Cluster, Work, wait
 from tests.kit.wire import ZERO, call, push
 
 LOOKS_MAX = 8
-"""A handful: the first at once, the others after a minute and each time twice as long."""
+"""The limit on full checks. The first is immediate, the second follows after a minute, and then the interval doubles."""
 
 CLIENTS = 8
 V2 = {"Content-Type": "application/x-git-upload-pack-request", "Git-Protocol": "version=2"}
 
 
 class Hostile:
-    """One node and one repository, and what is sent to it."""
+    """Sends bad requests for one repository to one node."""
 
     def __init__(self, cluster: Cluster, name: str, work: Work) -> None:
         self.url = cluster.url(1)
@@ -51,13 +51,13 @@ class Hostile:
         chance = random.Random(seed)
         for _ in range(count):
             kind = chance.choice((self.absent, self.broken, self.standing_on_nothing, self.hanging_up))
-            struck = kind(chance)  # first: others count meanwhile
+            struck = kind(chance)  # call it first, because other threads count meanwhile
             self.struck[kind.__name__] += struck
 
     def absent(self, chance: random.Random) -> bool:
         try:
             data = call(self.url, "POST", f"/{self.name}.git/git-upload-pack", _fetch(chance.randbytes(20).hex()), V2).data
-        except http.client.IncompleteRead as cut:  # git took over a second to exit, so its refusal had left already
+        except http.client.IncompleteRead as cut:  # git took over a second to exit, so its refusal was already sent
             data = cut.partial
         return b"not our ref" in data
 
@@ -89,7 +89,7 @@ def _events(cluster: Cluster, event: str) -> list[dict[str, Any]]:
 
 
 def run(count: int, folder: Path) -> dict[str, Any]:
-    """What struck, and what the node made of it."""
+    """Returns how many bad requests had their intended effect, and how the node reacted."""
     began = time.monotonic()
     cluster = Cluster(folder / "cluster", "direct")
     try:
@@ -118,7 +118,7 @@ def run(count: int, folder: Path) -> dict[str, Any]:
 
 
 def _found(cluster: Cluster, name: str, folder: Path) -> float:
-    """Seconds until a byte that rotted below the file system is repaired, with clients who come again as people do."""
+    """Corrupts a pack silently, and returns the seconds until it is repaired while a client keeps retrying."""
     pack = max(cluster.bare(1, name).glob("objects/pack/*.pack"), key=lambda path: path.stat().st_size)
     kept = pack.stat()
     content = bytearray(pack.read_bytes())
@@ -137,7 +137,7 @@ def _found(cluster: Cluster, name: str, folder: Path) -> float:
 
 
 def flaws(result: dict[str, Any]) -> list[str]:
-    """Why the run has failed; nothing if it has not."""
+    """Returns the reasons why the run failed, if any."""
     kinds = ("absent", "broken", "standing_on_nothing", "hanging_up")
     looks = sum(result["looks"].values())
     return [
@@ -151,7 +151,7 @@ def main() -> int:
     parser = argparse.ArgumentParser(description=(__doc__ or "").splitlines()[0])
     parser.add_argument("--count", type=int, default=10_000)
     given = parser.parse_args()
-    signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))  # which ends the nodes
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))  # so that the nodes are stopped too
     with tempfile.TemporaryDirectory(prefix="hostile-") as folder:
         result = run(given.count, Path(folder))
     print(json.dumps(result, indent=2))  # noqa: T201

@@ -1,4 +1,4 @@
-"""A short run of each; ``python -m tests.repair.damages`` and ``tests.repair.hostile`` do hundreds and thousands."""
+"""Short runs of ``tests.repair.damages`` and ``tests.repair.hostile``, which by default run hundreds and thousands of cases."""
 
 from pathlib import Path
 
@@ -12,7 +12,7 @@ from tests.repair import damages, hostile
 @pytest.mark.long
 @pytest.mark.timeout(600)
 @pytest.mark.alone
-def test_what_is_damaged_under_clients_is_repaired_before_they_notice(tmp_path: Path) -> None:
+def test_damage_under_load_is_repaired_before_clients_notice(tmp_path: Path) -> None:
     result = damages.run(count=20, seed=6, folder=tmp_path, clients=8)
     assert not damages.flaws(result), result
 
@@ -21,6 +21,6 @@ def test_what_is_damaged_under_clients_is_repaired_before_they_notice(tmp_path: 
 @pytest.mark.long
 @pytest.mark.cluster
 @pytest.mark.timeout(600)
-def test_what_only_looks_like_damage_keeps_no_node_busy(tmp_path: Path) -> None:
+def test_bad_requests_that_look_like_damage_do_not_keep_a_node_busy(tmp_path: Path) -> None:
     result = hostile.run(count=200, folder=tmp_path)
     assert not hostile.flaws(result), result

@@ -1,4 +1,4 @@
-"""K10 for a test node, like ``maintenance/backfill.py``: skipped history comes back, from the newest version down."""
+"""Fills in a test node's skipped history, newest version first, like ``maintenance/backfill.py`` (K10)."""
 
 from dataclasses import replace
 from itertools import takewhile
@@ -18,7 +18,7 @@ PAUSE_S = 1.0
 
 
 class Backfill:
-    """Of a node until it dies."""
+    """Fetches skipped history from peers, until the node crashes."""
 
     def __init__(self, node: "Node") -> None:
         self._node = node

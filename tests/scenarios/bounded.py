@@ -10,7 +10,7 @@ if TYPE_CHECKING:
 
 
 class BoundedReader:
-    """Of a node until it dies."""
+    """Serves one node's bounded reads, until the node crashes."""
 
     def __init__(self, node: "Node") -> None:
         self._node = node

@@ -102,13 +102,13 @@ class Node:
         self.world = world
         self.disk = Disk(Register(REPOSITORY, world.voters), epoch=new_epoch(f"{name}-1"))
         self.up = self.open = self.restoring = False
-        """Whether the process runs, whether it may speak for its repository (R4), or must restore that first (P6)."""
+        """Whether the process runs, may answer for its repository (R4), or must first restore it (P6)."""
         self.epoch = 0
         self.requests = 0
         self.rate, self.skew_s, self.wall_skew_s = 1.0, 0.0, 0.0
         self.paused_until = 0.0
         self.moved_at: list[float] = []
-        """When each version began to count here."""
+        """The time at which this node committed each version."""
 
     # ------------------------------------------------------------ epoch
 
@@ -123,7 +123,7 @@ class Node:
         self.membership.start()
 
     def begin(self) -> None:
-        """The node may speak: its machines are built from the disk."""
+        """Builds the state machines from the disk, once the node is allowed to answer."""
         if self.disk.unrestored:
             self.restoring = True
             Restorer(self).ask()
@@ -147,13 +147,13 @@ class Node:
         self.replica = Replica(self.voter, self.coordinator, disk.register, disk.aside, world.value)
         self.applied = disk.register
         disk.applied = disk.register.position.version
-        """V6: refs that are missing on the disk are replayed before anything else."""
+        """Refs that are missing on the disk are replayed before anything else (V6)."""
         self._senders: dict[int, NodeId] = {}
         self._boxes: dict[NodeId, list[Message]] = {}
         self._ticks: Counter[int] = Counter()
         self._written_at = self._synced_at = world.now
         self.queued: list[WriteLater] = []
-        """J1: commits that count, and are not in the log yet."""
+        """Commits that are already in effect, but not yet in the log (J1)."""
         self._decided: Decided | None = None
         self._settling = False
         self._prepare: tuple[Prepare, Prepare] | None = None
@@ -187,7 +187,7 @@ class Node:
 
     @property
     def member(self) -> bool:
-        """Whether it answers a node that rejoins."""
+        """Whether this node answers a rejoining node."""
         return self.open or self.restoring
 
     @property
@@ -196,7 +196,7 @@ class Node:
 
     @property
     def departure(self) -> Moved | None:
-        """P7: later voters than its copy knows."""
+        """The newer voter set that this node knows of, if its copy is behind it (P7)."""
         return self.disk.departure if self.disk.departed > self.register.voters.number else None
 
     def clock(self) -> float:
@@ -246,35 +246,35 @@ class Node:
         self.feed(Submitted(kind, request, deadline_at, name=name, patient_until=patient_until, after=after, listed=listed))
 
     def join(self, txn: TxnId, replaces: Iterable[str]) -> None:
-        """K1. As with git, the same packs give the same joined pack."""
+        """Submits a repack (K1). As with git, the same packs give the same joined pack."""
         replaced = tuple(sorted(replaces))
         self.submit(txn, ChangeKind.PACK, (), (pack(" ".join(replaced)),), replaces=replaced)
 
     def sweep(self, txn: TxnId) -> None:
-        """K3: the sweep if packs wait for one, else a mark."""
+        """Submits a sweep if marked packs are waiting for one, and otherwise a mark (K3)."""
         if marked := self.register.marked_packs:
             self.submit(txn, ChangeKind.SWEEP, (), (pack(f"swept {self.register.marked}"),), replaces=marked)
         else:
             self.submit(txn, ChangeKind.MARK, ())
 
     def revive(self, txn: TxnId, word: str) -> None:
-        """K3: a new branch gets an object that this node has, and the client sends nothing."""
+        """Pushes a new branch that points to an object the node already has, without sending a pack (K3)."""
         register, brought = self.register, pack(word)
         completed = register.marked_packs and brought.name not in self.world.laws.truth.reached(register.refs)
         packs = (brought,) if completed else ()
         self.submit(txn, ChangeKind.UPDATE, (update(txn, "-", word),), packs, after=register.deleted_at_version)
 
     def upload(self, txn: TxnId, word: str) -> None:
-        """L1. No peer has read along, as if all had lost the file since."""
+        """Uploads a large file to this node only, as if all peers had since lost their copies (L1)."""
         self.disk.files.add(file(word))
         self.submit(txn, ChangeKind.UPLOAD, (), lfs=LfsUpdate(adds=(file(word),)))
 
     def point(self, txn: TxnId, word: str) -> None:
-        """L4: a push of a pointer, whose file this node has found listed."""
+        """Pushes a pointer to a large file that this node has found listed (L4)."""
         self.submit(txn, ChangeKind.UPDATE, (update(txn, "-", word),), (pack(word),), after=self.register.deleted_at_version)
 
     def unneeded(self) -> tuple[Digest, ...]:
-        """L5."""
+        """Returns the large files that no pointer refers to (L5)."""
         pointed = {POINTERS.get(name) for name in self.world.laws.truth.objects(self.register.packs)}
         return tuple(sorted(name for name in self.register.files if name not in pointed))
 
@@ -305,7 +305,7 @@ class Node:
         return status
 
     def read(self, timeout_s: float, told: Callable[[Register], None]) -> None:
-        """R5. Calls ``told`` with the served value, or never."""
+        """Starts a linearizable read (R5). Calls ``told`` with the value if the read is served."""
         self.reader.read(timeout_s, told)
 
     def catch_up(self, version: int, holders: tuple[NodeId, ...], known_committed: Position | None) -> None:
@@ -411,7 +411,7 @@ class Node:
     # ------------------------------------------------------------ timers
 
     def _perform_wake(self, effect: Wake, event: Event) -> None:
-        """A new wish replaces the old one. Only an earlier one needs a new place in the queue."""
+        """Replaces the requested wake-up time. Only an earlier time needs a new timer."""
         if effect.at <= self.clock() and isinstance(event, Tick):
             raise Broken(f"{self.name} was woken at {self.clock():.3f} and asks to be woken at {effect.at:.3f}")
         self._wish_at = effect.at
@@ -438,14 +438,14 @@ class Node:
     # ------------------------------------------------------------ the journal
 
     def _flush(self, commit: WriteLater) -> None:
-        """No write has taken this commit along. If the disk is full, it is tried again (J2)."""
+        """Writes a commit that no other write has included. It is retried if the disk is full (J2)."""
         if commit in self.queued and not self.disk.failed:
             self.write(None, None)
             self.after(1.0, self._flush, commit)
 
     def write(self, op: Op | None, certificate: Certificate | None, then: Then = None) -> None:
-        """Writes reach the log, are fsynced, and return their results one after another. Each takes along the commits that
-        were queued before it (J1). ``None``: only those."""
+        """Queues a write. Writes reach the log, are fsynced and return their results in order. Each includes the commits queued
+        before it (J1). If ``op`` is ``None``, only those commits are written."""
         written_s, synced_s = self.world.conditions.journal_delays(self.name)
         now = self.world.now
         self._written_at = max(self._written_at, now + written_s)
@@ -480,7 +480,7 @@ class Node:
         self.after(max(0.0, synced_at - world.now), self._synced, op, certificate, verdict, record, pending, then)
 
     def _log_commit(self, commit: WriteLater) -> None:
-        if commit in self.queued:  # else an earlier write has taken it along
+        if commit in self.queued:  # otherwise an earlier write has included it
             self.queued.remove(commit)
             verdict, _ = self._log(commit.op, commit.certificate)
             if verdict not in (WriteVerdict.DONE, WriteVerdict.REPEATED):
@@ -568,7 +568,7 @@ class Node:
             self._apply(effect.register)
 
     def _apply(self, register: Register) -> None:
-        """V6: reads get this value. The refs on the disk follow the journal, and their last fsync has ended by now."""
+        """Makes this value visible to reads. Refs on disk follow the journal, and their last fsync has ended (V6)."""
         if register.position.version <= self.applied.position.version:
             return
         self.disk.marked, self.disk.applied = self.disk.applied, min(register.position.version, len(self.disk.history))
@@ -601,11 +601,11 @@ class Node:
         history, version = self.disk.history, certificate.position.version
         if version > len(history):
             if not self.disk.failed:
-                self.after(0.3, self._check_history, certificate)  # J3: when its commit is written
+                self.after(0.3, self._check_history, certificate)  # retry once its commit is written (J3)
             return
         entry = history[version - 1]
         if entry is None:
-            return  # K10 proves it when it comes
+            return  # backfill verifies the entry when it arrives (K10)
         if entry.change.position != certificate.position:
             raise Broken(f"{self.name}: version {version} is {entry.change.position} here, {certificate.position} elsewhere")
         if entry.certificate is None:
@@ -614,7 +614,7 @@ class Node:
     # ------------------------------------------------------------ between nodes
 
     def _transmit(self, to: NodeId, message: Message) -> None:
-        """M2: the message goes into the box of its receiver. A crash before the box is emptied loses it."""
+        """Puts a message into the outbox for its receiver (M2). A crash before the outbox is emptied loses it."""
         if (gathers_s := self.world.conditions.gathers(self.name)) is None:
             self._seal(to, (message,))
             return
@@ -626,7 +626,7 @@ class Node:
         self._seal(to, tuple(self._boxes.pop(to)))
 
     def _seal(self, to: NodeId, messages: tuple[Message, ...]) -> None:
-        """R4, M5: the envelope says from which epoch this node speaks now, and which incarnations it has granted."""
+        """Sends an envelope with this node's current epoch and the incarnations that it has granted (R4, M5)."""
         envelope = Envelope(messages, self.disk.epoch if self.world.amnesia else None, self.disk.incarnations)
         self.world.conditions.transmit(self.world, self, to, envelope)
 
@@ -654,7 +654,7 @@ class Node:
                 receiver.feed(Received(self.name, message, receiver.membership.known))
 
     def _finished(self, reply: TransportReply) -> TransportReply:
-        """What the runtime adds before sending: a yes is signed, a promise says whether the objects are staged."""
+        """Completes a reply as the runtime does: signs a yes, and adds to a promise whether the objects are staged."""
         if isinstance(reply, Vote) and reply.kind is VoteKind.YES:
             return replace(reply, signature=sign(self.name, reply.statement.encode()))
         if isinstance(reply, Promise) and reply.accepted is not None and reply.accepted.change is not None:
@@ -691,7 +691,7 @@ class Node:
         return ""
 
     def get_files(self, change: Change) -> str:
-        """L1: for a vote only. A node that learns of a change takes it without its files."""
+        """Fetches a change's large files for a vote (L1). A node that only learns of a change does not need them."""
         if missing := set(change.files) - self.disk.files:
             peers = (node for node in self.world.nodes.values() if node is not self and missing <= node.disk.files)
             if not (self.world.conditions.may_stage(self.name) and any(map(self.reaches, peers))):
@@ -710,7 +710,7 @@ class Node:
     # ------------------------------------------------------------ doubt
 
     def _settle_doubt(self, answers: Answers) -> None:
-        """R1: asks a majority and catches up. If no node knows more, the coordinator claims and settles."""
+        """Queries a majority and catches up. If no node knows more, the coordinator claims and settles (R1)."""
         if not answers:
             self._settling = False
             return

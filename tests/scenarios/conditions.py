@@ -77,10 +77,10 @@ class Conditions:
     fragile = True
     """Whether ``crashes`` is called at all."""
     far = FAR
-    """K9: a node that is more versions behind takes a snapshot."""
+    """A node that is more than this many versions behind takes a snapshot (K9)."""
 
     def gathers(self, node: NodeId) -> float | None:
-        """How long messages gather in a box before they are sealed in one envelope; ``None``: each travels alone."""
+        """How long messages collect in the outbox before they are sent in one envelope. ``None`` sends each one separately."""
         return None
 
     def transmit(self, world: "World", sender: "Node", to: NodeId, envelope: Envelope) -> None:
@@ -107,7 +107,7 @@ class Conditions:
         return self.journal_s, 0.0
 
     def linger(self) -> float:
-        """J1: how long a commit waits for another write to take it along."""
+        """How long a commit waits for another write to include it (J1)."""
         return 0.02
 
     def disk_fault(self, node: NodeId) -> Fault:
@@ -122,19 +122,19 @@ class Conditions:
         return 0.0
 
     def download_delay(self, node: NodeId) -> float:
-        """K9: the time from the pages of a snapshot until its packs are asked for."""
+        """The time from receiving a snapshot's pages until its packs are requested (K9)."""
         return self.direct_s
 
     def backfill_delay(self) -> float:
-        """K10: the time before each page of skipped history."""
+        """The delay before each page of skipped history (K10)."""
         return 0.1
 
     def lie(self) -> Lie | None:
-        """Whether the next snapshot, or page of skipped history, is false."""
+        """How the next snapshot or page of skipped history is falsified, if at all."""
         return None
 
     def apply_delay(self) -> float:
-        """V6: the time from a durable commit until its refs are on the disk."""
+        """The time from a durable commit until its refs are on the disk (V6)."""
         return 0.0
 
     def may_stage(self, node: NodeId) -> bool:

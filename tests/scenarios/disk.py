@@ -63,7 +63,7 @@ class Disk:
     register: Register
     record: AcceptorRecord = field(default_factory=AcceptorRecord)
     history: list[HistoryEntry | None] = field(default_factory=list)
-    """``None``: a snapshot has skipped that version (K10)."""
+    """The committed changes. An entry is ``None`` if a snapshot has skipped that version (K10)."""
     stage: dict[str, set[Digest]] = field(default_factory=dict)
     """Packs by owner: a change (its digest), a running request, or a snapshot."""
     loose: set[str] = field(default_factory=set)
@@ -81,18 +81,18 @@ class Disk:
     """After a failed fsync every later write is refused, until the next start."""
     tail: list[Pending] = field(default_factory=list)
     epoch: JournalEpoch = field(default_factory=lambda: new_epoch(""))
-    """R4: the identity of this journal, and how many writes are in it."""
+    """The identity of this journal and its write count (R4)."""
     member_record: MemberRecord = field(default_factory=lambda: MemberRecord(MemberState.MEMBER))
     enrolled: dict[NodeId, tuple[int, str]] = field(default_factory=dict)
     """Newer incarnations of other nodes that were granted here, and the attempt that got each of them."""
     set_back: bool = False
-    """A fault has put an old copy here, and no node knows yet. For the simulation, not for the node."""
+    """Whether a fault has restored an old copy that no node has noticed yet. Only the simulation may read this."""
     attempt: str = ""
     """The name of the last attempt to rejoin."""
     unrestored: bool = False
-    """P6: the node has rejoined, and has not restored the repository yet."""
+    """Whether the node has rejoined but not yet restored the repository (P6)."""
     departure: Moved | None = None
-    """P7: all that is left of a dropped copy."""
+    """The record that remains after the copy was dropped (P7)."""
 
     @property
     def departed(self) -> int:
@@ -105,7 +105,7 @@ class Disk:
         self.applied = self.marked = 0
 
     def is_whole(self, version: int) -> bool:
-        """P3, P13: whether it has all history up to ``version``, and its packs."""
+        """Whether the disk has all history up to ``version``, and its packs (P3, P13)."""
         return (
             len(self.history) >= version
             and all(self.history)
@@ -122,7 +122,7 @@ class Disk:
         return max((version for version, entry in enumerate(self.history, 1) if entry is None), default=0)
 
     def copy(self) -> "Disk":
-        """Of the durable data."""
+        """Returns a copy of the durable data."""
         return replace(
             self,
             history=list(self.history),

@@ -17,7 +17,7 @@ class Envelope:
 
     messages: tuple[Message, ...]
     epoch: JournalEpoch | None
-    """M5: where the sender's journal stood when it was sealed. ``None`` in worlds where no disk is lost."""
+    """The sender's journal epoch when the envelope was sealed (M5). It is ``None`` in worlds where no disk is lost."""
     known: Incarnations
     """Newer incarnations that the sender has granted."""
 

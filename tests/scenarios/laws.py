@@ -83,9 +83,9 @@ class Laws:
         self.skipped: set[str] = set()
         """Requests that were in doubt at their node when it skipped their version. Their last answer is ``unknown``."""
         self.judged: dict[str, int] = {}
-        """N5: the version of the list by which each request was judged."""
+        """The version of the list against which each request was checked (N5)."""
         self.spoilt = False
-        """Whether a fault has changed a value in memory. Then alarms are right."""
+        """Whether a fault has changed a value in memory, in which case alarms are expected."""
 
     # ------------------------------------------------------------ disks
 
@@ -107,13 +107,13 @@ class Laws:
         self._world.occasions[Occasion.SKIPPED] += after.committed.version > before.committed.version + 1
 
     def agrees(self, node: NodeId, register: Register, disk: Disk) -> None:
-        """``node`` says yes."""
+        """Checks that a node that votes yes has all packs that its register lists."""
         for each in register.packs.values():
             if each.version > self.truth.deleted_at_version and not disk.holds((each.pack,)):
                 raise Broken(f"{node} says yes at version {register.position.version} without the pack of {each.version}")
 
     def said(self, node: NodeId, incarnation: int, reply: TransportReply) -> None:
-        """A reply leaves ``node``."""
+        """Records the promise or vote in a reply that ``node`` sends."""
         key = (node, incarnation)
         self._world.occasions[Occasion.MOVED] += isinstance(reply, Refused) and bool(reply.moved)
         if isinstance(reply, Promise):
@@ -123,8 +123,8 @@ class Laws:
             self._voted[key] = max(self._voted.get(key, NO_BALLOT), reply.ballot)
 
     def woken(self, node: NodeId, incarnation: int, record: AcceptorRecord, departed: int) -> None:
-        """``node`` starts with this record on its disk. What it has told others in this incarnation must be in it, except
-        for the sets that it has left."""
+        """Checks that the record with which ``node`` starts has every promise and vote that it sent in this incarnation, except
+        in voter sets that it has left."""
         key = (node, incarnation)
         if (told := self._promised.get(key, NO_BALLOT)) > record.promised and told.set_number >= departed:
             raise Broken(f"{node} promised {told}, and wakes with {record.promised}: a promise fell")
@@ -154,7 +154,7 @@ class Laws:
             raise Broken(f"{node} drops its copy, and {copies} whole ones are left for {len(register.voters.nodes)} voters")
 
     def restored_without_copy(self, node: NodeId, voters: VoterSet) -> None:
-        """``node`` has lost its disk, and is none of these voters. Another disk may be lost from now on."""
+        """Checks a node that lost its disk and is not among ``voters``. From now on, another disk may be lost."""
         version = min(version for version, each in self.truth.in_force.items() if each.number == voters.number)
         having = 0
         for name in voters.nodes:
@@ -165,7 +165,7 @@ class Laws:
             raise Broken(f"{node} counts as restored, and only {having} of the new voters know of their handover")
 
     def _holders(self, position: Position, voters: VoterSet | None = None) -> int:
-        """Among ``voters``, or those that decide this version."""
+        """Counts the disks that hold ``position`` among ``voters``, by default those that decide this version."""
         voters = voters or self.truth.in_force[position.version - 1]
         return sum(self._holds(name, self._world.nodes[name].disk, position) for name in voters.nodes)
 

@@ -26,7 +26,7 @@ PAUSE_S_MAX = 1.0
 
 
 class Learner:
-    """The catch-up of a node until it dies. Concurrent calls are combined."""
+    """Catches a node up, until it crashes. Concurrent calls are combined."""
 
     def __init__(self, node: "Node") -> None:
         self._node = node
@@ -35,7 +35,7 @@ class Learner:
         self._known_committed: set[Position] = set()
         self._busy = False
         self.skipping = False
-        """From the pages of a snapshot until the result of its write."""
+        """Whether a snapshot is being taken, from the arrival of its pages until its write returns."""
 
     def to(self, version: int, holders: tuple[NodeId, ...], known_committed: Position | None) -> None:
         node = self._node
@@ -81,7 +81,7 @@ class Learner:
         return True
 
     def _skip(self, peers: list["Node"], failures: int) -> None:
-        """The first proved snapshot of these peers. While its packs are downloaded, everything else goes on."""
+        """Takes the first valid snapshot from these peers. Other work continues while its packs are downloaded."""
         node = self._node
         for number, peer in enumerate(peers, 1):
             if node.reaches(peer) and (snapshot := snapshot_of(peer, node.register.position, self._known_committed)):

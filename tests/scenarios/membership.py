@@ -1,5 +1,5 @@
-"""R4 for a test node, like ``node/membership/``: whether the node may speak, and how it comes back after a lost disk. The
-machine is the real one (``node/protocol/rejoin.py``).
+"""Decides whether a test node may answer, and rejoins it after a lost disk, like ``node/membership/`` (R4). The state machine
+is the real one (``node/protocol/rejoin.py``).
 
 Without ``World.amnesia`` none of this happens. With it, a starting node asks all others what they have seen of it before it
 sends anything else. A new journal is told that its cluster was founded without it. A node that is older than what was seen of
@@ -51,14 +51,14 @@ RESTORE_PAUSE_S = 0.5
 
 
 class Membership:
-    """The membership of a node until it dies."""
+    """Manages a node's membership, until the node crashes."""
 
     def __init__(self, node: "Node") -> None:
         self._node = node
         self._seen: dict[NodeId, JournalEpoch] = {}
         self._told: Incarnations = ()
         self._arrived: dict[NodeId, JournalEpoch] = {}
-        """The epoch with the most writes in any message of each node. For the law, not for the node."""
+        """The epoch with the most writes in any message from each node. Only the law uses it, not the node."""
         self._heard: dict[NodeId, tuple[str, MemberRecord]] = {}
         self.machine: Rejoin | None = None
         self._wish = 0
@@ -118,7 +118,7 @@ class Membership:
         return arrived is not None and (arrived.incarnation, arrived.writes) > (epoch.incarnation, epoch.writes_at_boot)
 
     def _consider(self) -> None:
-        """The other nodes have had enough time to answer."""
+        """Decides whether the node may start, once the other nodes have had time to answer."""
         node, disk = self._node, self._node.disk
         if node.member or self.machine is not None:
             return
@@ -137,7 +137,7 @@ class Membership:
             node.begin()
 
     def lose(self, reason: str) -> None:
-        """From now on the node answers nothing. The mark is durable."""
+        """Durably marks the node as rejoining. From now on it answers nothing."""
         node, disk = self._node, self._node.disk
         node.world.tell(node.name, f"must rejoin: {reason}")
         was_open = node.member
@@ -150,7 +150,7 @@ class Membership:
             self._rejoin()
 
     def hears(self, sender: "Node", envelope: Envelope) -> bool:
-        """Remembers what an envelope says of its sender. False for an older epoch than was seen: it does not count."""
+        """Records the sender's state from an envelope. Returns False if its epoch is outdated, so that it must be ignored."""
         self.learn(envelope.known)
         epoch = envelope.epoch
         if epoch is None:
@@ -200,7 +200,7 @@ class Membership:
     # ------------------------------------------------------------ answers to a rejoining node
 
     def enrol(self, sender: NodeId, message: Enrol) -> Enrolment:
-        """Durable, and known to every machine, before it is granted. A question alone changes nothing."""
+        """Grants an incarnation once it is durable and known to every machine. A mere query changes nothing."""
         node, disk = self._node, self._node.disk
         known = disk.enrolled.get(sender, (FIRST, ""))
         if message.incarnation > known[0]:
@@ -216,7 +216,7 @@ class Membership:
     def page(self, sender: NodeId, message: AcceptorRecords) -> AcceptorPage:
         disk = self._node.disk
         enrolment = self.enrol(sender, Enrol(message.incarnation, message.life))
-        # P14: a node that names repositories already has its incarnation from a majority.
+        # A node that names repositories already has its incarnation from a majority (P14).
         granted = enrolment.newest == message.incarnation if message.repositories else enrolment.granted
         known = disk.record.promised.round > 0 or disk.record.committed.version > 0
         record = disk.record
@@ -304,7 +304,7 @@ class Membership:
         self._feed(Kept(incarnation, disk.attempt))
 
     def restore(self, wanted: Restore) -> str:
-        """Why it has failed, if so."""
+        """Restores the repository. Returns the reason if that failed."""
         return self._learn(wanted) or self._take_over(wanted)
 
     def _restore(self, wanted: Restore) -> None:
@@ -314,7 +314,7 @@ class Membership:
             self._feed(Restored(wanted.repository))
 
     def _learn(self, wanted: Restore) -> str:
-        """R4.3: history first, from any node that has it. Where that is of no use, a snapshot (K9)."""
+        """Copies history from any node that has it, and falls back to a snapshot (R4.3, K9)."""
         node, disk, world = self._node, self._node.disk, self._node.world
         for peer in (world.nodes[name] for name in wanted.holders):
             here = disk.register.position
@@ -354,7 +354,7 @@ class Membership:
         node.world.tell(node.name, f"rejoining: took a snapshot of version {record.committed.version}")
 
     def _take_over(self, wanted: Restore) -> str:
-        """``promised`` and ``accepted``, with their ballots. No vote is sent for it."""
+        """Adopts ``promised`` and ``accepted`` with their ballots, without sending a vote."""
         node, disk = self._node, self._node.disk
         accepted = wanted.accepted
         change = accepted.change if accepted is not None else None
@@ -374,7 +374,7 @@ class Membership:
         return ""
 
     def keep(self, incarnations: Incarnations) -> None:
-        """What the sources know of other nodes includes what this node had granted."""
+        """Adopts the incarnations that the sources know, which include those that this node had granted."""
         disk = self._node.disk
         for peer, number in incarnations:
             if peer != self._node.name and number > disk.enrolled.get(peer, (FIRST, ""))[0]:

@@ -19,7 +19,7 @@ POLL_S = 0.1
 
 
 class Mover:
-    """Of a node until it dies."""
+    """Performs a node's part in handovers, until the node crashes."""
 
     def __init__(self, node: "Node") -> None:
         self._node = node

@@ -1,4 +1,4 @@
-"""Asks a majority (R5's question) for a test node, and serves linearizable reads, like ``node/replica/reads.py``.
+"""Queries a majority and serves linearizable reads for a test node, like ``node/replica/reads.py`` (R5).
 
 Questions and answers take time over direct HTTP, and any of them may be lost. The first answers that make a majority, the own
 one included, count. A read waits until the version that they name is applied on this node. If a change is only accepted, the
@@ -58,7 +58,7 @@ class Reading:
 
 
 class Reader:
-    """The questions and reads of a node until it dies."""
+    """Runs a node's queries and reads, until the node crashes."""
 
     def __init__(self, node: "Node") -> None:
         self._node = node
@@ -124,7 +124,7 @@ class Reader:
     # ------------------------------------------------------------ reads
 
     def read(self, timeout_s: float, told: Callable[[Register], None]) -> None:
-        """R5. Calls ``told`` with the served value, or never."""
+        """Starts a linearizable read (R5). Calls ``told`` with the value if the read is served."""
         world = self._node.world
         self._ask_again(Reading(world.now, world.now + timeout_s, world.laws.seen, told))
 

@@ -1,4 +1,4 @@
-"""P6 and P14 for a test node that is a member again: it has no machine for the repository until it has restored it.
+"""Restores the repository on a test node that has rejoined. Until then the node has no state machine for it (P6, P14).
 
 The decision is the real one (``node/protocol/rejoin_repository.py``). Answers are from different moments, and any may be lost.
 """
@@ -19,7 +19,7 @@ ROUND_S = 0.5
 
 
 class Restorer:
-    """Of a node until it has restored the repository, or dies."""
+    """Queries the peers until the repository is restored or the node crashes."""
 
     def __init__(self, node: "Node") -> None:
         self._node = node

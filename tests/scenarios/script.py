@@ -97,7 +97,7 @@ class Stage(Conditions):
 
 
 def effect_name(effect: Effect | Written) -> str:
-    """``decide``, ``send commit``, ``reply vote``, ``answer`` …"""
+    """Returns the effect's name in scripts, such as ``decide``, ``send commit`` or ``reply vote``."""
     name = type(effect).__name__.lower()
     if isinstance(effect, Send | Reply):
         return f"{name} {type(effect.message).__name__.lower()}"
@@ -118,7 +118,7 @@ class Script:
         return self._said
 
     def play(self, text: str) -> str:
-        """The same text, with the results of this run."""
+        """Runs a script, and returns its text with the results of this run."""
         out: list[str] = []
         lines = iter(text.splitlines())
         block: list[str] = []

@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 
 
 def history_of(peer: "Node", since: int) -> HistoryPage:
-    """The page ends before a version that the peer has skipped. It is empty if a snapshot is the shorter way."""
+    """Returns a peer's history up to its first skipped version. The page is empty if a snapshot would be shorter."""
     world, register, rows = peer.world, peer.disk.register, peer.disk.history[since:]
     entries = tuple(filter(None, takewhile(bool, rows)))
     world.occasions[Occasion.HISTORY_MISSING] += len(entries) < len(rows)
@@ -51,7 +51,7 @@ def snapshot_of(peer: "Node", here: Position, known_committed: Collection[Positi
 
 
 def _false(peer: "Node", honest: Snapshot) -> SnapshotPage | None:
-    """``None``: the peer tells the truth, or has nothing to lie about."""
+    """Returns a falsified snapshot page, or ``None`` if the peer is honest or has nothing to falsify."""
     lie, doubt = peer.world.conditions.lie(), peer.disk.record.in_doubt
     if lie is Lie.REF and honest.register.refs:
         return replace(page := honest.page(0), refs=page.refs[1:])

@@ -1,4 +1,4 @@
-"""C7: clients push to one repository through all nodes, without a pause. Each node gets its turn."""
+"""Clients push continuously to one repository through all nodes, and each node must get its turn (C7)."""
 
 import random
 from collections import Counter
@@ -16,7 +16,7 @@ from tests.scenarios.values import creation, update
 from tests.scenarios.world import World
 
 HOPS = 1500
-"""How long a crowd pushes."""
+"""The duration of a run, in network hops."""
 
 
 class Uneven(Conditions):

@@ -1,4 +1,4 @@
-"""C1, C7: a change whose prepare takes longer than the usual deadline gets an outcome, whatever other clients do meanwhile."""
+"""A change whose prepare outlasts the usual deadline gets an outcome, whatever other clients do meanwhile (C1, C7)."""
 
 import re
 from functools import partial
@@ -13,7 +13,7 @@ from tests.scenarios.script import Script, Stage
 from tests.scenarios.world import World
 
 LARGE = "branches node-1 large 40"
-"""Eight times what is in time here, as 20,000 refs are."""
+"""Eight times as many refs as fit the normal deadline here, which corresponds to 20,000 refs in production."""
 READS = "; ".join(["run 0.5; read node-2; run 0.5; read node-3"] * 20)
 
 
@@ -53,22 +53,22 @@ def played(commands: str) -> str:
     ],
     ids=["a read", "many reads", "a push in the same moment", "a push through another node"],
 )
-def test_it_is_committed_in_its_time(meanwhile: str) -> None:
+def test_a_large_change_commits_within_its_extended_deadline(meanwhile: str) -> None:
     said = played(f"{LARGE}; {meanwhile}; run 20")
     assert re.search(r"ANSWER large\S* committed", said)
 
 
-def test_steady_reads_abort_it_if_no_other_voter_can_learn_of_it_in_their_time(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_steady_reads_abort_a_large_change_that_no_other_voter_sees_in_time(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(Slow, "kinds", (Prepare, Promise))
     said = played(f"{LARGE}; {READS}; run 20; push node-2 small x - a; run 1")
     assert re.search(r"ANSWER large\S* aborted", said)
     assert "ANSWER small committed at version 2" in said
 
 
-def test_others_finish_it_when_its_coordinator_dies(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_other_nodes_finish_a_large_change_when_its_coordinator_dies(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(Slow, "kinds", (Prepare, Promise))
     assert "decided large" in played(f"{LARGE}; run 3.025; crash node-1; run 30")
 
 
-def test_the_node_that_gave_way_takes_pushes_as_soon_as_it_is_decided() -> None:
+def test_a_node_that_yielded_accepts_pushes_once_the_large_change_is_decided() -> None:
     assert "ANSWER small committed" in played(f"{LARGE}; run 0.1; read node-2; run 12; push node-1 small x - a; run 1")

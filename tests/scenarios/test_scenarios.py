@@ -1,4 +1,4 @@
-"""Every ``*.txt`` in this folder is a story of the protocol that must go the same way every time (see ``script.py``).
+"""Every ``*.txt`` in this folder is a protocol scenario that must produce the same transcript every time (see ``script.py``).
 
 After an intended change of behaviour: ``pytest tests/scenarios --rewrite-transcripts``, then read the diff line by line.
 """
@@ -36,12 +36,12 @@ WANTED = {
 }
 
 
-def test_every_wanted_story_is_told() -> None:
+def test_every_expected_scenario_exists() -> None:
     assert {story.stem for story in STORIES} == WANTED
 
 
 @pytest.mark.parametrize("story", STORIES, ids=lambda path: path.stem)
-def test_story_goes_as_written(story: Path, request: pytest.FixtureRequest) -> None:
+def test_a_scenario_matches_its_transcript(story: Path, request: pytest.FixtureRequest) -> None:
     text = story.read_text()
     played = Script().play(text)
     if request.config.getoption("--rewrite-transcripts"):
@@ -50,8 +50,7 @@ def test_story_goes_as_written(story: Path, request: pytest.FixtureRequest) -> N
 
 
 @pytest.mark.parametrize("story", STORIES, ids=lambda path: path.stem)
-def test_story_ends_settled(story: Path) -> None:
-    """Every story ends with the state of all journals: equal, and nothing in doubt."""
+def test_a_scenario_ends_with_equal_journals_and_nothing_in_doubt(story: Path) -> None:
     lines = story.read_text().splitlines()
     ending = [line for line in lines if "; promised " in line][-3:]
     positions = {line.split("committed version ")[1].split(";")[0] for line in ending}

@@ -16,14 +16,14 @@ from tests.scenarios.values import POINTERS
 
 
 class Truth:
-    """``take`` gets every committed change once, in order."""
+    """A reference model of the repository. ``take`` must get every committed change once, in order."""
 
     def __init__(self, voters: VoterSet) -> None:
         self.values: dict[int, Digest] = {}
         self.deleted_at_version = 0
         self.voters = voters
         self.in_force = {0: voters}
-        """By version."""
+        """The voter set in force at each version."""
         self.labeled = 0
         self._exists = False
         self._name, self._head = "", DEFAULT_HEAD
@@ -33,7 +33,7 @@ class Truth:
         """The objects of each joined or swept pack. A pushed pack has one object: its name."""
         self._marked = 0
         self._stays: dict[int, set[str]] = {}
-        """By mark: the objects that refs reached then."""
+        """For each mark, the objects that refs reached at that time."""
         self._had: set[str] = set()
         """Every object since the creation. Other values of refs stand for no object."""
         self._files: dict[Digest, ListedFile] = {}
@@ -41,7 +41,7 @@ class Truth:
         self._locks: dict[str, Lock] = {}
 
     def take(self, change: Change) -> str:
-        """What is wrong with the change, if anything."""
+        """Applies a change, and returns what is wrong with it, if anything."""
         position, before = change.position, self.objects(self._packs)
         if change.kind is ChangeKind.CREATE:
             self._name, self._head = change.name, change.requests[0].head or DEFAULT_HEAD

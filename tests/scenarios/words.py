@@ -36,7 +36,7 @@ def describe_op(op: Op) -> str:
 
 
 def describe(message: TransportRequest | TransportReply) -> str:
-    """One message on one line, for people."""
+    """Describes a message in one line."""
     match message:
         case Claim():
             return f"claim {message.ballot}"

@@ -58,7 +58,7 @@ class World:
         self.laws = Laws(self)
         self.say = say
         self.forgers = False
-        """Whether messages are forged. Then a worthless certificate is refused, and is no reason to give up."""
+        """Whether messages may be forged. If so, an invalid certificate is refused instead of failing the test."""
         self.amnesia = amnesia
         """Whether disks are lost. Then nodes ask each other at every start what was seen of them (R4)."""
         self.unnoticed = self.rejoined = self.attempts = 0
@@ -84,7 +84,7 @@ class World:
         self.at(self.now + delay_s, what, *args)
 
     def at(self, when: float, what: Callable[..., object], *args: Any) -> None:
-        """What is due at one time happens in the order in which it was asked for."""
+        """Schedules a call. Calls that are due at the same time run in the order in which they were scheduled."""
         self._count += 1
         if self._count > EVENTS_MAX:
             raise Broken(f"{EVENTS_MAX} events: something spins, last {getattr(what, '__qualname__', what)}")
@@ -99,7 +99,7 @@ class World:
         self.now = until
 
     def value(self, register: Register, change: Change) -> Register:
-        """``register.applied(change)``."""
+        """Returns ``register.applied(change)``, cached."""
         key = (id(register), id(change))
         known = self._values.get(key)
         if known is None:
@@ -107,14 +107,14 @@ class World:
         return known[2]
 
     def flaw(self, certificate: Certificate, voters: VoterSet) -> str | None:
-        """``certificate.flaw(voters, …)``, with signatures that need no key."""
+        """Returns ``certificate.flaw(voters, …)``, cached, using signatures that need no key."""
         known = self._flaws.get(id(certificate))
         if known is None or known[1] != voters:
             known = self._flaws[id(certificate)] = (certificate, voters, certificate.flaw(voters, genuine))
         return known[2]
 
     def steps(self, here: Register, page: HistoryPage, known_committed: Collection[Position]) -> list[Step]:
-        """R2, P12: the proved part of a page."""
+        """Returns the verified part of a history page (R2, P12)."""
         voters = deciders(here, page.entries)
         return steps(here.position, page, lambda change, proof: self.flaw(proof, voters[change.base]), known_committed)
 

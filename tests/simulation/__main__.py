@@ -59,7 +59,7 @@ class Progress:
 
 
 def table(report: Report, first: int) -> str:
-    """The results of a run, for people."""
+    """Formats the results of a run as text."""
     lines = [
         f"{report.schedules} schedules from seed {first} in {report.seconds:.1f} s: {report.schedules / report.seconds:.0f}/s",
         f"clients were told: {', '.join(f'{count} {kind}' for kind, count in sorted(report.outcomes.items()))}",

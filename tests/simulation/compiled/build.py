@@ -45,7 +45,7 @@ def compile_copy(folder: Path, files: list[str]) -> None:
 
 
 def differing(folder: Path, count: int) -> list[int]:
-    """Among the first seeds of each kind, those whose trace in the copy is not the original's."""
+    """Returns the seeds, among the first ``count`` of each kind, whose trace differs between the copy and the original."""
     seeds = [first + number for first in (0, HANDOVER_SEEDS, REGION_SEEDS) for number in range(count)]
     traces = zip(seeds, _traces(ROOT, seeds), _traces(folder, seeds), strict=True)
     return [seed for seed, original, copied in traces if original != copied]

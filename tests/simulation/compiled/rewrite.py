@@ -152,7 +152,7 @@ class _Field:
 
 
 def _methods(name: str, fields: list[_Field], options: str, checked: bool) -> str:
-    """What ``dataclass`` would add."""
+    """Returns the source of the methods that ``dataclass`` would add."""
     given = [each for each in fields if each.given]
     names = [each.name for each in given]
     lines = [
