@@ -20,7 +20,7 @@ class Fault(Enum):
     POWER_CUT = "crash with unsynced loss"
     """Writes that were not fsynced are lost: any suffix of the journal's tail, refs, staged files."""
     TORN = "torn record"
-    """As above, and the first lost record is half on the disk: its checksum is wrong, and it is dropped with all after it."""
+    """Like a power cut, but the first lost record is half written. It fails its checksum and is dropped with the rest."""
     FSYNC = "fsync error"
     """A write may be on the disk or not. Every later one is refused until the node is restarted."""
     FULL = "disk full"
@@ -46,7 +46,7 @@ class Fault(Enum):
     DELAY = "delay"
     """A message takes seconds, or arrives after its receiver's restart."""
     GATHERED = "several messages in one envelope"
-    """They are lost, late or doubled together (M2)."""
+    """Several messages share an envelope, and are lost, delayed or duplicated together (M2)."""
     REORDER = "reorder"
     """A message overtakes an earlier one of the same pair."""
     CUT = "partition both ways"
@@ -62,7 +62,7 @@ class Fault(Enum):
     RIVALS = "concurrent coordinators"
     """Several nodes receive a write for the same repository at the same moment."""
     SUSPICION = "wrong suspicion"
-    """A node takes live peers for dead."""
+    """A node suspects peers that are alive."""
     UNSTAGED = "objects out of reach"
     FORGED = "forged message"
     """A message with the signature of another node, or for another receiver. Its receiver refuses it."""
@@ -116,7 +116,7 @@ class Profile:
     """Forged and replayed messages."""
     grudges: tuple[int, ...] = (0, 0, 1)
     against: tuple[str, ...] = ("Claim", "Promise", "Prepare", "Vote", "Vote", "Commit", "Abort")
-    """Kinds of messages for grudges."""
+    """The kinds of messages that targeted losses and delays (grudges) may affect."""
     unstaged: tuple[float, ...] = (0.0, 0.0, 0.2)
     withheld: tuple[int, ...] = (0, 0, 0, 1)
     """Nodes that get no objects from others for some time."""
@@ -130,11 +130,11 @@ class Profile:
     sweeps: tuple[int, ...] = (0, 0, 0, 2)
     """How often a node marks or sweeps, and a client pushes to an old object (K3)."""
     files: int = 0
-    """How often two nodes are asked at nearly the same time for something with large files or locks."""
+    """How often two nodes get requests for large files or locks at nearly the same time."""
     stranded: tuple[int, ...] = (0,)
     """How often a node is cut off from all others a moment after a push has reached it."""
     far: tuple[int, ...] = (FAR, FAR, 1)
-    """A node that is more versions behind takes a snapshot (K9)."""
+    """A node that is more than this many versions behind takes a snapshot (K9)."""
     lies: tuple[float, ...] = (0.0, 0.0, 0.3)
     """The share of false snapshots, and of false pages of skipped history."""
     voters: tuple[int, ...] = ()
@@ -273,4 +273,4 @@ PROFILES = (
         network_s=(0.02, 0.08, 0.2),
     ),
 )
-"""One with weight 0 is drawn only if it is the only one."""
+"""A profile with weight 0 is drawn only if it is the only candidate."""

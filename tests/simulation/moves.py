@@ -43,7 +43,7 @@ class Moves:
         added = [] if shrinks else rng.sample(others, 2 if grows and len(old.nodes) == 1 else 1)
         removed = [] if grows else [rng.choice(old.nodes)]
         if rng.random() < 0.05:
-            added = others[:2]  # P9 forbids it
+            added = others[:2]  # more than one new voter, which must be refused (P9)
         self._listed += 1
         listed = self._listed if rng.random() < 0.9 else 1
         nodes = {*old.nodes, *added} - {*removed}
@@ -65,7 +65,7 @@ class Moves:
             self._troubles[Fault.HANDOVER_PUSH](self._rng.choice(node.register.voters.nodes))
 
     def may_stay_dead(self) -> list[NodeId]:
-        """P8: all nodes that have left and are not about to return, and any other one unless some set is too small."""
+        """Returns all nodes that have left and will not return, plus one voter unless some set is too small (P8)."""
         world = self._world
         number = world.laws.truth.voters.number
         needed = {name for voters in self._proposed if voters.number >= number for name in voters.nodes}
@@ -83,7 +83,7 @@ class Moves:
         return node.disk.departure is not None and not node.disk.history and not voted_since
 
     def _voter(self) -> Node | None:
-        """A node that takes itself for one."""
+        """Picks a node that believes it is a voter."""
         nodes = [node for node in self._world.nodes.values() if node.awake and node.voter.abstains is None]
         return self._rng.choice(nodes) if nodes else None
 

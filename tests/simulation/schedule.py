@@ -40,7 +40,7 @@ HANDOVER_SEEDS = 10**9
 """Seeds from here on draw only from the profiles with handovers."""
 
 REGION_SEEDS = 2 * 10**9
-"""From here on, only the profile with read replicas."""
+"""Seeds from here on use only the profile with read replicas."""
 
 Say = Callable[[float, NodeId, str], None]
 
@@ -63,7 +63,7 @@ class Schedule:
         first = VoterSet.of(NodeId(f"node-{n}") for n in range(1, (voters or size) + 1))
         history = [creation(first)] if rng.random() < 0.9 else []
         losses = rng.choice(profile.amnesia)
-        timing = Timing(turn_s=0.0) if seed % 3 == 0 else Timing()  # C7: without turns, nodes overtake each other more often
+        timing = Timing(turn_s=0.0) if seed % 3 == 0 else Timing()  # without turns, nodes overtake each other more often (C7)
         self.world = World(
             size, self.weather, timing=timing, quorum=quorum, say=say, history=history, amnesia=losses > 0, voters=voters
         )
@@ -172,7 +172,7 @@ class Schedule:
         self.world.after(self._rng.uniform(0, self.profile.faults_s), what, *args)
 
     def _any(self) -> NodeId:
-        """Mostly a voter."""
+        """Picks a random node, usually a voter."""
         voting = self.world.placed and self._rng.random() < 0.8
         return self._rng.choice(self.world.laws.truth.voters.nodes if voting else self._names)
 
@@ -290,7 +290,7 @@ class Schedule:
 
     def _wall(self, name: NodeId | None = None) -> None:
         node = self.world.nodes[name or self._any()]
-        if node.name in self._slept:  # B2 needs one clock that works
+        if node.name in self._slept:  # bounded reads need one clock that works (B2)
             return
         self._stepped.add(node.name)
         node.wall_skew_s = self._rng.uniform(-1e6, 1e6)
@@ -371,7 +371,7 @@ class Schedule:
                 return
             old = known.oid if known and rng.random() < 0.9 else ZERO_OID
             made = type(made)(made.ref, old, made.new)
-            # The pack of a branch comes again and again, also after it was replaced.
+            # A branch's pack is pushed repeatedly, even after it was replaced.
             node.submit(txn, ChangeKind.UPDATE, (made,), rng.choice(((), (), (pack(txn),), (pack(branch),))))
 
     def _join(self) -> None:
@@ -460,7 +460,7 @@ class Schedule:
         """Does the work of the runtime's summaries: learns the position of another node's history, and fetches it."""
         node = self.world.nodes[name]
         other = self.world.nodes[self._any()]
-        if self.world.placed and self.weather.calm:  # among many nodes, chance would take too long
+        if self.world.placed and self.weather.calm:  # among many nodes, random choice would take too long
             other = max(self.world.nodes.values(), key=lambda each: each.open * len(each.disk.history))
         if node.open and other.open and other is not node and name in other.disk.register.voters.nodes:
             position = other.disk.register.position
@@ -567,7 +567,7 @@ class Schedule:
             world.run(world.now + 1.0)
             told = world.laws.told.get(txn, [])
             if told and told[-1].kind is OutcomeKind.ABORTED and name not in world.laws.truth.voters.nodes:
-                continue  # P15: its claim has found a handover that replaces it, on a node that came back meanwhile
+                continue  # its claim found a handover that replaces it, on a node that has since come back (P15)
             if not told or told[-1].kind is not OutcomeKind.COMMITTED:
                 raise Broken(f"in peace {txn} of {name} is told {told}")
             if self._rng.random() < 0.7:

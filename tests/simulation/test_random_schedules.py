@@ -49,13 +49,12 @@ def test_the_same_seed_is_the_same_schedule_whatever_the_hash_seed() -> None:
     assert len(set(traces[0].split())) == len(seeds)
 
 
-def test_a_trace_does_not_change_what_happens() -> None:
-    """A listener must not change the schedule: the outcomes with and without one are the same."""
+def test_running_a_seed_twice_gives_the_same_trace_and_outcomes() -> None:
     assert replay(7) == replay(7)
     assert run_block([7]).as_json() == run_block([7]).as_json()
 
 
 def test_a_seed_can_be_looked_at(request: pytest.FixtureRequest) -> None:
-    """One schedule, line by line: pytest tests/simulation -k looked --seed N -s"""
+    """Prints one schedule line by line: pytest tests/simulation -k looked --seed N -s"""
     _, broken = replay(int(request.config.getoption("--seed")), aloud=True)
     assert broken is None, broken

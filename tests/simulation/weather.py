@@ -39,14 +39,14 @@ AIMS: tuple[tuple[type[Effect | Written | Pending], type[Message] | None], ...] 
 
 
 def aim_name(aim: tuple[type[Effect | Written | Pending], type[Message] | None]) -> str:
-    """``Decide``, ``Send Commit`` …"""
+    """Returns the name of a crash point, such as ``Decide`` or ``Send Commit``."""
     return aim[0].__name__ + (f" {aim[1].__name__}" if aim[1] else "")
 
 
 RECENT_MAX = 6
-"""Deliveries that a broker may repeat."""
+"""How many recent deliveries the broker may repeat."""
 SAMPLE_MAX = 40
-"""Messages that an intruder has recorded."""
+"""How many messages an intruder records."""
 BACKLOG_MAX = 30
 
 
@@ -236,7 +236,7 @@ class Weather(Conditions):
     # ------------------------------------------------------------ grudges
 
     def bear_grudge(self, names: tuple[NodeId, ...], faults_s: float) -> None:
-        """One kind of message, from or to certain nodes, is lost, or late by up to so many seconds, always or for a while."""
+        """Loses or delays one kind of message from or to certain nodes, for a while or for the whole schedule."""
         rng = self.rng
         kind = KINDS[rng.choice(self._against)]
         who: tuple[NodeId | None, NodeId | None] = rng.choice(
@@ -262,7 +262,7 @@ class Weather(Conditions):
     # ------------------------------------------------------------ direct HTTP
 
     def reaches(self, world: World, one: NodeId, other: NodeId) -> bool:
-        """A question needs both directions."""
+        """Whether a request can get through, which needs both directions of the link."""
         if self.calm or not self.cut:
             return True
         for pair in ((one, other), (other, one)):
@@ -278,7 +278,7 @@ class Weather(Conditions):
         return (0.01 if self.calm else self._network_s) * self.rng.random()
 
     def download_delay(self, node: NodeId) -> float:
-        """Some downloads are long, and some nodes die at one of their next writes, or its fsync fails."""
+        """Returns a download's delay, sometimes a long one. It may also arrange a crash or a failed fsync at a next write."""
         if self.calm:
             return self.direct_delay()
         if (draw := self.rng.random()) < 0.15:
@@ -381,7 +381,7 @@ class Weather(Conditions):
         world.after(rng.uniform(0.01, self._down_s) if down_s is None else down_s, self.restart, world, name, node.epoch)
 
     def restart(self, world: World, name: NodeId, epoch: int = 0) -> None:
-        """Does nothing if the node was started, or has died again, meanwhile (``life``)."""
+        """Restarts a node, unless it is running or has died again since ``epoch``."""
         node = world.nodes[name]
         if node.up or (epoch and node.epoch != epoch):
             return

@@ -1,4 +1,4 @@
-"""What operators see is explained: each field of /health in docs/monitoring.md, each event of the log in docs/reference.md."""
+"""Every field of /health is documented in docs/monitoring.md, and every log event in docs/reference.md."""
 
 import ast
 import re
@@ -18,7 +18,7 @@ WRITTEN = {
 
 
 def rows(part: str) -> Iterator[tuple[list[str], str]]:
-    """(the names in the first column, the second column) of the table between ``part``'s marks."""
+    """Yields the names in the first column, and the second column, of each table row between ``part``'s markers."""
     table = PAGES.partition(f"<!-- {part}:")[2].partition(f"<!-- end of {part} -->")[0]
     for line in table.splitlines():
         cells = line.split("|")
@@ -27,7 +27,7 @@ def rows(part: str) -> Iterator[tuple[list[str], str]]:
 
 
 def emitted() -> Iterator[tuple[str, str]]:
-    """(event, level) of every line that the code logs."""
+    """Yields the event and level of every line that the code logs."""
     for folder in ("node", "broker", "api"):
         for path in (ROOT / folder).rglob("*.py"):
             for call in ast.walk(ast.parse(path.read_text())):
@@ -41,7 +41,7 @@ def emitted() -> Iterator[tuple[str, str]]:
                         assert level not in WRITTEN[logger], f"{path}:{call.lineno}: an event's name is a constant"
 
 
-def test_every_event_of_the_log_is_explained_at_its_level_and_no_other() -> None:
+def test_the_documented_log_events_and_levels_match_the_code() -> None:
     explained = {(name, level) for names, levels in rows("log events") for name in names for level in levels.split(", ")}
     assert explained == set(emitted())
 

@@ -16,7 +16,7 @@ def generator() -> ModuleType:
     return module
 
 
-def test_diagrams_and_tables_are_in_step_with_the_code() -> None:
+def test_diagrams_and_tables_match_the_code() -> None:
     text = (DOCS / "protocol.md").read_text()
     assert generator().filled(text) == text, "run: python docs/generate_protocol.py"
 

@@ -8,7 +8,7 @@ from pathlib import Path
 
 ROOT = Path(__file__).parents[2]
 RULE = re.compile(r"(?<![\w-])([BCFGHIJKLMNOPRSUVW])(\d{1,2})(?:–[BCFGHIJKLMNOPRSUVW](\d+))?(?![\w-])")
-"""``C4``, or ``C1–C8``."""
+"""Matches a rule's label such as ``C4``, or a range such as ``C1–C8``."""
 
 
 def defined() -> set[str]:
@@ -17,7 +17,7 @@ def defined() -> set[str]:
 
 @cache
 def cited(folder: str) -> dict[str, str]:
-    """Each rule that a comment or a string names, and a file that does."""
+    """Maps each rule that a comment or a string cites to one place that cites it."""
     found = {}
     for path in sorted((ROOT / folder).rglob("*.py")):
         if not RULE.search(text := path.read_text()):

@@ -1,4 +1,4 @@
-"""What ``tests/conftest.py`` promises of a run in several processes, tried on a few tests of its own."""
+"""Checks how ``tests/conftest.py`` schedules a run in several processes, using a few sample tests."""
 
 import os
 import subprocess
@@ -31,7 +31,7 @@ def test_slow(): raise AssertionError("it is left out")
 
 
 @pytest.mark.slow
-def test_alone_is_alone_and_what_is_left_out_is_said(tmp_path: Path) -> None:
+def test_tests_marked_alone_run_alone_and_deselected_slow_tests_are_reported(tmp_path: Path) -> None:
     (tmp_path / "pytest.ini").write_text("[pytest]\nmarkers =\n  slow\n  alone\n")
     # A copy, because the lock is on the file, and this very test holds it.
     (tmp_path / "conftest.py").write_text((ROOT / "tests" / "conftest.py").read_text())

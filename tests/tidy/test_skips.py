@@ -1,4 +1,4 @@
-"""Continuous integration promises that nothing is skipped: ``tests/conftest.py`` keeps the promise, and says what broke it."""
+"""In CI no test may be skipped. ``tests/conftest.py`` enforces that, and names the skipped test."""
 
 import os
 import subprocess
@@ -14,7 +14,7 @@ ROOT = Path(__file__).parents[2]
 @pytest.mark.parametrize(
     "skip", ["@pytest.mark.skip('no git')\ndef test_it(): ...", "pytest.skip('no git', allow_module_level=True)"]
 )
-def test_a_skipped_test_fails_the_run_where_none_may_be(tmp_path: Path, required: str, code: int, skip: str) -> None:
+def test_a_skip_fails_the_run_only_if_skips_are_forbidden(tmp_path: Path, required: str, code: int, skip: str) -> None:
     (tmp_path / "pytest.ini").write_text("[pytest]\n")
     (tmp_path / "test_some.py").write_text(f"import pytest\n\n{skip}\n")
     (tmp_path / "test_other.py").write_text("def test_other(): ...\n")

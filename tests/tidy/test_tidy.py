@@ -1,4 +1,4 @@
-"""What a machine can check of how the code is written; one tool a test, its own words on failure."""
+"""Automated checks of style and consistency. Each tool runs in its own test, and its output is shown on failure."""
 
 import re
 import subprocess
@@ -33,19 +33,19 @@ def test_types_are_strict() -> None:
     run(sys.executable, "-m", "mypy")
 
 
-def test_imports_keep_their_direction() -> None:
+def test_imports_follow_the_layer_contracts() -> None:
     run(str(BIN / "lint-imports"))
 
 
-def test_the_table_of_settings_is_in_step() -> None:
+def test_the_table_of_settings_is_up_to_date() -> None:
     run(sys.executable, "docs/generate_settings.py", "--check")
 
 
-def test_the_table_of_metrics_is_in_step() -> None:
+def test_the_table_of_metrics_is_up_to_date() -> None:
     run(sys.executable, "docs/generate_metrics.py", "--check")
 
 
-def test_the_asyncapi_document_is_in_step() -> None:
+def test_the_asyncapi_document_is_up_to_date() -> None:
     run(sys.executable, "docs/generate_asyncapi.py", "--check")
 
 
@@ -76,7 +76,7 @@ def test_every_folder_says_what_it_is_for() -> None:
 
 
 def test_top_level_names_have_one_owner() -> None:
-    """``node`` and ``api`` are common words: nobody else in the environment may bring them along."""
+    """``node`` and ``api`` are common names, so no other installed package may use them."""
     wanted = set(tomllib.loads((ROOT / "pyproject.toml").read_text())["tool"]["hatch"]["build"]["targets"]["wheel"]["packages"])
     site = next(Path(path) for path in sys.path if path.endswith("site-packages"))
     strangers = {path.name for path in site.iterdir() if path.name in wanted or (path.stem in wanted and path.suffix == ".py")}

@@ -23,7 +23,7 @@ MEMORY_MIB = 6000
 
 
 def main(words: Sequence[str]) -> int:
-    """0: no law was broken. 1: one was. 2: wrong arguments (argparse says why)."""
+    """Returns 0 if no law was broken and 1 if one was. argparse exits with 2 for invalid arguments."""
     asked = _parser().parse_args(words)
     if asked.list:
         for bound in BOUNDS.values():
@@ -83,7 +83,7 @@ def _chosen(names: list[str] | None) -> list[Bound]:
 
 
 def _side_by_side(bounds: list[Bound], asked: argparse.Namespace) -> list[Found]:
-    """Each bound in its own process, which gets its share of the time that is left when it begins."""
+    """Runs each bound in its own process, which gets its share of the time that is left when it starts."""
     until = time.monotonic() + asked.seconds
     left, lock = len(bounds), Lock()
 

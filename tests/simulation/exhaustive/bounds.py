@@ -12,7 +12,7 @@ class Budget:
     crashes: int = 0
     losses: int = 0
     duplicates: int = 0
-    """Both are only for the check of the reductions; see ``Bound.copies``."""
+    """Losses and duplicates are used only to check the reductions; see ``Bound.copies``."""
     timers: int = 0
     claims: int = 1
     refusals: int = 0
@@ -22,7 +22,7 @@ class Budget:
     leaves: int = 0
 
     def less(self, costs: tuple[Cost, ...]) -> "Budget | None":
-        """What is left, or ``None`` if it is not enough."""
+        """Returns the budget that remains after ``costs``, or ``None`` if it is not enough."""
         if not costs:
             return self
         left = {field.name: getattr(self, field.name) for field in fields(self)}
@@ -56,14 +56,14 @@ class Bound:
     copies: bool = True
     """Messages may be delivered any number of times, or never. If false, once; then the budget counts losses and duplicates."""
     prompt: bool = False
-    """The machines are told of a write before anything else happens on their node. Crashes before the write is durable, and
+    """Whether a write's result is delivered before any other event on its node. Crashes before the write is durable, and
     between that and the notification, are still explored. Only other events on the node in that time are left out."""
     quick: bool = False
-    """Complete within seconds, so ``make test`` runs it."""
+    """Whether the search completes within seconds, so that ``make test`` runs it."""
     reduced: bool = True
     """Whether messages that can have no effect any more are removed at once (``space.py``)."""
     first: int = 0
-    """For handovers: only so many of the nodes vote at first, and a lost disk is restored by P14."""
+    """With handovers, the number of nodes that vote at first. A lost disk is then restored per repository (P14)."""
     spare: int = 1
     """For handovers: how many nodes may be gone for good while the others settle."""
     created: bool = True

@@ -55,7 +55,7 @@ class Keys:
         return number
 
     def settle(self, machine: object) -> Hashable:
-        """Sets every deadline of ``machine`` to ``FAR`` (this changes it), and returns its key."""
+        """Sets every deadline of ``machine`` to ``FAR``, in place, and returns its key."""
         return self._key(machine, {})
 
     def _key(self, thing: Any, seen: dict[int, int]) -> Hashable:

@@ -21,7 +21,7 @@ class Dead:
     """Decides which messages are dead, and remembers the results."""
 
     def __init__(self, parts: Parts, *, restarts: bool, prompt: bool) -> None:
-        """``prompt``: a claim that is promised already is answered at once, without another running write."""
+        """With ``prompt``, a claim that is already promised is answered at once, unless another write is running."""
         self._prompt = prompt
         self._parts = parts
         self._restarts = restarts
@@ -30,7 +30,7 @@ class Dead:
         self.known: dict[tuple[int, int, int], bool] = {}
 
     def tried(self, key: tuple[int, int, int]) -> bool:
-        """Whether a message can have no effect: its number, its receiver's part, its sender's part."""
+        """Tests whether a message has no effect. ``key`` holds its number and its receiver's and sender's parts."""
         verdict = self.known[key] = self._try(*key)
         return verdict
 
@@ -43,14 +43,14 @@ class Dead:
             return False
         request = isinstance(message, Claim | Prepare | Abort)
         if isinstance(message, Claim | Prepare | Abort):
-            writes = isinstance(message, Claim) and (not self._prompt or bool(receiver.writes))  # it takes a commit along
+            writes = isinstance(message, Claim) and (not self._prompt or bool(receiver.writes))  # its write includes a commit
             dead = _answered_in_vain(message, receiver, parts.locals[sender], writes=writes)
         else:
             dead = _over(message, receiver)
         if dead:
             results = parts.deliver(to, parcel)
             if not results:
-                return False  # it waits already; see Parts.deliver
+                return False  # a copy is already waiting; see Parts.deliver
             result = results[0]
             if result.node != to or result.facts or (result.parcels and not request):
                 self.surprises += 1

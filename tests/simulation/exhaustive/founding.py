@@ -69,7 +69,7 @@ class Disk(NamedTuple):
     pushes: tuple = ()
     files: Files = Files()
     outdated: bool = False
-    """Known to the laws only: this node has since said more in the same cluster, from another directory."""
+    """Whether this node has since reached a later state in the same cluster, from another directory. Only the laws read it."""
 
 
 class Node(NamedTuple):
@@ -147,7 +147,7 @@ def _config(at, founders):
 
 
 class Explorer:
-    """Searches one bound breadth first. ``confirms`` can take the second round of a founding out."""
+    """Searches one bound breadth first. ``confirms=False`` removes the second round of a founding."""
 
     def __init__(self, bound, *, confirms=True):
         self.bound, self.confirms = bound, confirms
@@ -155,7 +155,7 @@ class Explorer:
         self._compared, self._started = cache(self._compare), cache(self._start)
 
     def run(self):
-        """Returns the number of states. Raises ``Broken`` with the shortest way to a violation."""
+        """Returns the number of states. Raises ``Broken`` with the shortest path to a violation."""
         first = self._first()
         ways, queue = {first: None}, deque([first])
         with capture_logs():
@@ -285,7 +285,7 @@ class Explorer:
         return _with_node(state, at, _left_new(self._compared(node, verdict.founders)[1], MEMBER))
 
     def _accept(self, state, receiver, sender):
-        """Whether a member's message counts at this node."""
+        """Whether the receiver accepts a message from the sender as coming from a member."""
         mine, theirs = state.nodes[receiver].disk, state.nodes[sender].disk
         known = mine.record.founders and not rules.foreign(mine.record.founders, theirs.record.founders)
         return known and theirs.record.state is MEMBER and merge_epochs(mine.seen[sender], theirs.epoch)[0]

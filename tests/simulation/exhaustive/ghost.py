@@ -1,4 +1,4 @@
-"""Everything that was said so far and that the laws need: the part of a state that belongs to no node.
+"""The ghost state: the record of past events that the laws need, and that belongs to no node.
 
 The laws are those of ``tests/scenarios/laws.py``, on immutable values: one history; nothing that is certainly aborted is
 committed; nothing is answered twice; a push whose client got "committed" is in history, and one whose client got "aborted" is
@@ -18,7 +18,7 @@ from tests.simulation.exhaustive.happenings import Aborted, Committed, Decided, 
 
 @dataclass(frozen=True, slots=True)
 class Ghost:
-    """Everything is sorted, so that equal knowledge is an equal value."""
+    """The record of past events. All fields are sorted, so that equal records compare equal."""
 
     history: tuple[tuple[int, Digest], ...] = ()
     """Version and digest of everything that any journal committed."""
@@ -39,7 +39,7 @@ class Ghost:
         return next(voters for since, voters in reversed(self.sets) if since <= version)
 
     def after(self, facts: Iterable[Fact]) -> "Ghost":
-        """Raises ``Broken`` if the facts contradict what was said before."""
+        """Returns the ghost state with these facts added. Raises ``Broken`` if they contradict earlier ones."""
         ghost = self
         for fact in facts:
             match fact:

@@ -46,7 +46,7 @@ class Parcel:
     to: NodeId
     message: TaggedMessage
     known: Incarnations = ()
-    """R4: newer incarnations that its sender has granted."""
+    """The newer incarnations that its sender has granted (R4)."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -80,7 +80,7 @@ class Timer:
 
 @dataclass(frozen=True, slots=True)
 class Learn:
-    """R2: the node has a peer's history, and writes its commits. ``known_committed``: the position in the peer's summary."""
+    """The node writes the commits of a peer's history (R2). ``known_committed`` is the position in the peer's summary."""
 
     entries: tuple[HistoryEntry, ...]
     deleted_at_version: int
@@ -89,7 +89,7 @@ class Learn:
 
 @dataclass(frozen=True, slots=True)
 class Skip:
-    """K9: the node has a peer's snapshot, and writes it. The ``skipped`` history comes with it: no machine reads that."""
+    """The node writes a peer's snapshot (K9). The ``skipped`` history comes with it, because no machine reads that."""
 
     page: SnapshotPage
     position: Position
@@ -110,15 +110,15 @@ class Start:
 
 @dataclass(frozen=True, slots=True)
 class Wipe:
-    """R4: the whole disk is lost. The node comes back at once and knows that it must rejoin."""
+    """The whole disk is lost. The node restarts at once and knows that it must rejoin (R4)."""
 
     by_repository: bool = False
-    """P14: it has its new incarnation at once, which no other node knows yet, and must restore the repository."""
+    """Whether it gets its new incarnation at once, unknown to other nodes, and must then restore the repository (P14)."""
 
 
 @dataclass(frozen=True, slots=True)
 class Page:
-    """P14: a source that has stored the new incarnation reports its record."""
+    """A source that has stored the new incarnation reports its record (P14)."""
 
     sender: NodeId
     page: AcceptorPage
@@ -126,7 +126,7 @@ class Page:
 
 @dataclass(frozen=True, slots=True)
 class Confirm:
-    """P3: these new voters stand at the base of the handover."""
+    """These new voters have reached the base of the handover (P3)."""
 
     nodes: tuple[NodeId, ...]
     base: Position
@@ -134,12 +134,12 @@ class Confirm:
 
 @dataclass(frozen=True, slots=True)
 class Leave:
-    """P7, P13: a replaced voter drops its copy and its acceptor record."""
+    """A replaced voter drops its copy and its acceptor record (P7, P13)."""
 
 
 @dataclass(frozen=True, slots=True)
 class Restored:
-    """R4.3: a rejoining node takes over the records of its sources, with a peer's history."""
+    """A rejoining node adopts the records of its sources, with a peer's history (R4.3)."""
 
     entries: tuple[HistoryEntry, ...]
     deleted_at_version: int
@@ -158,7 +158,7 @@ class Committed:
 
 @dataclass(frozen=True, slots=True)
 class Decided:
-    """C4: a coordinator has counted a quorum."""
+    """A coordinator has counted a quorum (C4)."""
 
     position: Position
     quorum: int

@@ -1,8 +1,8 @@
-"""``python -m tests.simulation.exhaustive.hunt``: the whole catalogue of planted bugs through the small bounds.
+"""``python -m tests.simulation.exhaustive.hunt``: runs the catalogue of planted bugs through the small bounds.
 
-Which of ``tests/simulation/planted``'s mutations of the protocol core the explorer finds, in which bound, after how many states
-and by how many steps. Mutations of a test cluster (rules that the runtime keeps), of rejoining and of what no small bound has
-are left to the seeded simulation and said to be.
+It reports which mutations of the protocol core (``tests/simulation/planted``) the explorer finds, in which bound, after how
+many states and in how many steps. Mutations of the test cluster (rules that the runtime keeps), of rejoining, and of features
+outside the small bounds are left to the seeded simulation, and reported as such.
 """
 
 import argparse
@@ -28,7 +28,7 @@ WAYS = (
     TWO,
     replace(TWO, name="pushes-at-one", pushes=((1, "t1"), (1, "t2")), budget=Budget(crashes=1, timers=1, claims=2)),
 )
-"""Tried in this order, each for its share of the time."""
+"""The bounds to try, in this order, each for its share of the time."""
 
 _CORE = ("node.protocol.", "node.protocol")
 _ELSEWHERE = ("node.protocol.rejoin", "node.protocol.epochs", "node.protocol.incarnations")
@@ -36,7 +36,7 @@ _ELSEWHERE = ("node.protocol.rejoin", "node.protocol.epochs", "node.protocol.inc
 
 @dataclass(frozen=True, slots=True)
 class Hunted:
-    """The result for one mutation. ``bound``: where it was found, or empty; ``passed``: fully explored without finding it."""
+    """The result for one mutation. ``bound`` is where it was found, if at all; ``passed`` were fully explored in vain."""
 
     name: str
     rule: str
@@ -73,7 +73,7 @@ def _of_core(owner: object) -> bool:
 
 
 def main(words: Sequence[str]) -> int:
-    """Always 0: a mutation that survives here is reported, and left to the simulation."""
+    """Always returns 0. A mutation that survives here is reported, and left to the simulation."""
     parser = argparse.ArgumentParser(prog="python -m tests.simulation.exhaustive.hunt", description=__doc__)
     parser.add_argument("--seconds", type=float, default=20.0, help="of the processor, for each mutation in each bound (20)")
     parser.add_argument("--only", action="append", metavar="NAME", help="this mutation; several times for several")

@@ -95,7 +95,7 @@ from tests.simulation.exhaustive.copying import FAR, NOW, Keys, copied
 from tests.simulation.exhaustive.timers import fire, fire_at
 
 TIMING = Timing(hold_s=0.0, turn_s=0.0, grace_s=0.0)
-"""C7's delay of a claim is like a slow network. An answer that waits for others' votes only comes later, when more is known."""
+"""No delays: holding a claim back is like a slow network (C7), and waiting for more votes only postpones an answer."""
 
 DEADLINE_S = TIMING.prepare_s
 """All deadlines in messages are taken to be this, since any timer may fire at any time."""
@@ -108,35 +108,35 @@ class Under:
     op: Op
     certificate: Certificate | None
     queued: bool = False
-    """J1: a commit that counts already."""
+    """Whether this is a queued commit, which is already in effect (J1)."""
     skipped: tuple[HistoryEntry, ...] = ()
     """The history before a snapshot."""
 
 
 class Local:
-    """``up`` nodes have a voter and a coordinator. While the node is down, its volatile state is empty."""
+    """One node's state. A node that is ``up`` has a voter and a coordinator; otherwise its volatile state is empty."""
 
     def __init__(self, me: NodeId, record: AcceptorRecord, register: Register, history: tuple[HistoryEntry, ...]) -> None:
         self.me = me
         self.record = record
         self.durable_register = register
         self.history = history
-        """All that counts here. It is durable up to ``durable_register``."""
+        """All changes committed here. They are durable up to ``durable_register``."""
         self.incarnation = FIRST
         self.enrolled: tuple[tuple[NodeId, int, str], ...] = ()
-        """R4, durable: the newest incarnation of each other node that has ever asked for one, and its attempt."""
+        """The newest incarnation that each other node has requested, and its attempt. It is durable (R4)."""
         self.rejoining = False
-        """R4's mark, durable."""
+        """The durable mark that the node must rejoin (R4)."""
         self.tried = 0
         """The highest incarnation that it has ever asked for; durable."""
         self.inputs: tuple[TxnId, ...] = ()
-        """Pushes whose clients have not come yet."""
+        """The pushes that have not been submitted yet."""
         self.first_voters = register.voters
         self.members = register.voters.nodes
         self.departure: Moved | None = None
-        """P7, durable."""
+        """The durable record of a dropped copy (P7)."""
         self.unrestored = False
-        """P6, durable: it rejoins by repository."""
+        """The durable mark that the repository must still be restored (P6)."""
         self.lost()
 
     def lost(self) -> None:
@@ -172,7 +172,7 @@ class Local:
         return any(isinstance(under.op, CommitOp | SnapshotOp) for under in self.awaited)
 
     def wiped(self, by_repository: bool) -> None:
-        """The disk is empty except for the mark."""
+        """Erases the disk, leaving only the mark that the node must rejoin."""
         self.incarnation = self.incarnation + 1 if by_repository else FIRST
         self.enrolled, self.tried, self.rejoining, self.unrestored, self.departure = (), 0, True, by_repository, None
         self.emptied()
@@ -183,7 +183,7 @@ class Local:
         self.lost()
 
     def page(self) -> AcceptorPage:
-        """P14: its answer as a source."""
+        """Returns the record that this node reports as a source (P14)."""
         held = HeldRecord(REPOSITORY, self.register.voters, self.record.promised, self.record.accepted, self.register.position)
         if self.departure and self.departure.committed.version > held.committed.version:
             held = HeldRecord(REPOSITORY, self.departure.voters, NO_BALLOT, None, self.departure.committed)
@@ -205,7 +205,7 @@ class Local:
         return twin
 
     def key(self, keys: Keys) -> tuple[Hashable, ...]:
-        """Identifies this node's part. Brings the machines into their settled form."""
+        """Returns the key that identifies this node's part. It also normalizes the machines in place."""
         if self.catch_to <= self.register.position.version:
             self.catch_to, self.known_committed = 0, ()
         if self.voter is not None and not self.voter_key:
@@ -439,7 +439,7 @@ class Step:
         commits, local.writes = local.writes[:at], local.writes[at + 1 :]
         self._senders_of_sessions()
         if refused:
-            local.writes = (*commits, *local.writes)  # J2
+            local.writes = (*commits, *local.writes)  # refused commits stay queued (J2)
             self._feed(Written(under.op, WriteVerdict.REFUSED, self.voter.record))
             return
         for commit in commits:
@@ -468,7 +468,7 @@ class Step:
     # ------------------------------------------------------------ rejoining (R4)
 
     def _announce(self) -> None:
-        """P14: asks every member to store the new incarnation. Their answers are ``Parts.asks``."""
+        """Asks every member to store the new incarnation (P14). ``Parts.asks`` produces their answers."""
         local = self.local
         question = AcceptorRecords(local.incarnation, "attempt", repositories=(REPOSITORY,))
         for node in local.members:
@@ -523,7 +523,7 @@ class Step:
                     pass
 
     def _answer_rejoining(self, sender: NodeId, message: Enrol | AcceptorRecords) -> None:
-        """Durable, and known to both machines, before it is granted. A question alone changes nothing."""
+        """Grants an incarnation once it is durable and known to both machines. A mere query changes nothing."""
         local = self.local
         table = {node: (number, epoch) for node, number, epoch in local.enrolled}
         known = table.get(sender, (FIRST, ""))
@@ -543,7 +543,7 @@ class Step:
         self._leave(hp.Parcel(local.me, sender, page))
 
     def _restore(self, entries: tuple[HistoryEntry, ...], deleted_at_version: int) -> None:
-        """R4.3: history first, then ``promised`` and ``accepted``, with their ballots."""
+        """Adopts the history first, then ``promised`` and ``accepted`` with their ballots (R4.3)."""
         local = self.local
         wanted, *rest = local.restoring
         local.restoring = tuple(rest)
@@ -686,7 +686,7 @@ class Step:
     # ------------------------------------------------------------ results
 
     def cuts(self) -> Iterable[tuple[Local, list[hp.Parcel | hp.Fact], str]]:
-        """Every crash inside the step, with every number of durable writes. The last moment is a crash after the step."""
+        """Yields every crash inside the step, with every number of durable writes. A crash after the step is left out."""
         for moment in self.moments:
             then, last = moment.local, self.local
             if (moment.out, then.writes, then.record) == (len(self.out), last.writes, last.record):
@@ -713,7 +713,7 @@ class _Half:
 
 
 def renumbered(voter: Voter) -> None:
-    """Numbers the requests again, in their order of arrival. A number is only a name."""
+    """Renumbers the requests in their order of arrival. The numbers are only identifiers."""
     sessions = list(voter._sessions.values())
     voter._sessions.clear()
     for number, session in enumerate(sessions, 1):

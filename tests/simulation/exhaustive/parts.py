@@ -1,4 +1,4 @@
-"""All different parts of nodes, all different messages, and the results of each event at each part: computed only once.
+"""Tables of all distinct node parts and messages, and of each event's results at each part, each computed only once.
 
 The result of an event at a node depends on that node's part alone. So the real machines run once for each (part, event), not
 once for each state of the cluster. Parts and messages are identified by numbers, in the order in which they were first seen.
@@ -73,7 +73,7 @@ class Parts:
         self._crashers = {n - 1 for n in bound.crashers} if bound.budget.crashes else set()
 
     def first(self) -> list[int]:
-        """Every node after its first start: each has a copy of the new repository, unless the bound creates it."""
+        """Returns every node's part after its first start. Each has the new repository, unless the bound creates it."""
         change = creation(self.voters)
         certificate = founding_certificate(change, self.voters)
         record, _ = CommitOp(REPOSITORY, change).on(AcceptorRecord())
@@ -141,7 +141,7 @@ class Parts:
         return found
 
     def _step(self, number: int, happening: hp.Happening, cost: hp.Cost | None) -> tuple[hp.Result, ...]:
-        """The first result is the one without a crash."""
+        """Runs an event at a part, and returns its possible results. The first is the one without a crash."""
         self.steps += 1
         local = self.locals[number]
         step = Step.on(local, prompt=self.bound.prompt)
@@ -207,7 +207,7 @@ class Parts:
         return list(pending(local.voter, local.coordinator))
 
     def learns(self, number: int, row: Iterable[int], *, gossip: bool) -> Iterator[Way]:
-        """R2, from every peer that is up and knows more."""
+        """Yields a catch-up from every peer that is up and ahead (R2)."""
         local = self.locals[number]
         wants = self.wants[number]
         if not local.up or local.rejoining or not (wants or gossip) or local.learning:
@@ -222,7 +222,7 @@ class Parts:
                     yield self._learn(number, other, told=True)
 
     def skips(self, number: int, row: Iterable[int]) -> Iterator[Way]:
-        """K9, at any moment, from every peer that is up and two versions ahead."""
+        """Yields a snapshot from every peer that is up and at least two versions ahead (K9)."""
         local = self.locals[number]
         here = local.register.position.version
         for other in row:
@@ -238,7 +238,7 @@ class Parts:
             yield way
 
     def restores(self, number: int, row: Iterable[int]) -> Iterator[Way]:
-        """R4.3: from every peer that is a member, is up and has enough history."""
+        """Yields a restore from every peer that is a member, is up and has enough history (R4.3)."""
         local = self.locals[number]
         if not local.restoring:
             return
@@ -266,7 +266,7 @@ class Parts:
                 yield self._answers.setdefault((number, confirm), Way(confirm, None))
 
     def leaves(self, number: int, row: Sequence[int]) -> Iterator[Way]:
-        """P13, at the first moment or any later one."""
+        """Yields the event that drops a replaced voter's copy, whenever that is allowed (P13)."""
         local = self.locals[number]
         voters, version = local.register.voters, local.register.position.version
         if (

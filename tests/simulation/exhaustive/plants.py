@@ -29,7 +29,7 @@ from tests.simulation.planted.hunt import named
 
 @dataclass(frozen=True, slots=True)
 class Plant:
-    """``bound``: the bound that finds it."""
+    """A bug to plant. ``bound`` names the bound that finds it."""
 
     name: str
     what: str

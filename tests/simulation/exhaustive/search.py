@@ -17,7 +17,7 @@ from tests.simulation.exhaustive.story import in_order, told
 
 PROGRESS_S = 5.0
 LOOK_EVERY = 512
-"""States between two looks at the clock."""
+"""The number of states between two checks of the clock."""
 
 
 @dataclass(slots=True)
@@ -35,9 +35,9 @@ class Found:
     decided_most: int = 0
     """The most changes that one run has decided. A bound that is too tight never gets to its last request."""
     at_rest: int = 0
-    """States without any running work. From each of them, all messages were dropped, and every majority continued alone."""
+    """The number of states without running work. From each, all messages were dropped and every majority continued alone."""
     settlings: int = 0
-    """Different runs for that, and (``rounds_most``) the most timers that one of them needed."""
+    """The number of distinct settling runs, and (``rounds_most``) the most timers that one of them needed."""
     rounds_most: int = 0
     parts: int = 0
     """Different parts of single nodes, and (``steps``) how often a real machine was run."""
@@ -45,7 +45,7 @@ class Found:
     beyond: int = 0
     """Events that were not explored because the bound does not allow more of them."""
     surprises: int = 0
-    """See ``dead.Dead``."""
+    """The number of messages that were wrongly assumed to be dead; see ``dead.Dead``."""
     seconds: float = 0.0
     cpu_seconds: float = 0.0
     memory_mib: int = 0
@@ -130,7 +130,7 @@ class Search:
         return found
 
     def _problem(self, state: bytes) -> str:
-        """If no node has running work: what a majority cannot settle. States that differ only in messages share the result."""
+        """For a state at rest, returns what a majority cannot settle. The result is cached, ignoring messages."""
         *row, _, said = self.space.unpacked(state)
         key = (state[:-8], self.space.ghost_of[said])
         known = self._rest.get(key)

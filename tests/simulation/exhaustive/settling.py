@@ -37,7 +37,7 @@ class Settling:
         for size in sorted({least, len(row)}):
             for live in combinations(members, size):
                 if sum(not self._space.parts.locals[row[n]].rejoining for n in live) < least:
-                    continue  # R4: a rejoining voter counts as failed until a majority of the others is up
+                    continue  # a rejoining voter counts as failed until a majority of the others is up (R4)
                 if problem := self._of(row, said, live):
                     return f"with only {', '.join(self._space.parts.names[n] for n in live)} left: {problem}"
         return ""
@@ -85,7 +85,7 @@ class _Run:
         return self._unsettled()
 
     def _take(self, n: int, results: tuple[hp.Result, ...]) -> str:
-        """The first result is the one without a crash."""
+        """Applies the first result, which is the one without a crash. Returns the law that it breaks, if any."""
         result = results[0]
         if result.broken:
             return result.broken
@@ -129,7 +129,7 @@ class _Run:
                 yield n, way
 
     def _nudge(self, turn: int) -> str:
-        """Nothing is left to do: learns of a higher version (summaries), or else lets one timer fire."""
+        """Advances an idle cluster: a node learns of a higher version from summaries, or else one timer fires."""
         space = self._space
         for n in self._live:
             for way in space.parts.learns(self._row[n], [self._row[m] for m in self._live], gossip=True):

@@ -93,7 +93,7 @@ class Space:
     # ------------------------------------------------------------ successors
 
     def successors(self, state: bytes) -> list[Next]:
-        """In the order in which their parts were first seen. ``story.in_order`` depends on the state alone."""
+        """Returns the successors in the order in which their parts were first seen. ``story.in_order`` gives a stable order."""
         *row, net, said = self.unpacked(state)
         parts, copies = self.parts, self.bound.copies
         _, budget = self.said[said]
@@ -214,10 +214,10 @@ class Space:
         flying.remove(parcel)
         return self._keep_net(tuple(flying))
 
-    # ------------------------------------------------------------ what was said
+    # ------------------------------------------------------------ ghost state and budget
 
     def _reckon(self, result: hp.Result) -> tuple[int, int, int, int]:
-        """The numbers of its effects on what was said and on the budget: as it is, doubled, with a loss, both; 0: none."""
+        """Returns the IDs of a result's effect on ghost and budget: plain, duplicated, with a loss, both. 0 means none."""
         costs = ((), (hp.Cost.DUPLICATE,), (hp.Cost.LOSS,), (hp.Cost.DUPLICATE, hp.Cost.LOSS))
         first, second, third, fourth = (self._effect(result.facts, (*result.costs, *more)) for more in costs)
         self._kept.append(result)
@@ -235,7 +235,7 @@ class Space:
         return number
 
     def _say(self, said: int, effect: int) -> int | str:
-        """What was said and the budget afterwards; a text if a law is broken; ``_OVER`` if the bound does not allow it."""
+        """Returns the ghost and budget after an effect, the text of a broken law, or ``_OVER`` if the bound is exceeded."""
         after = self._after_saying.get((said, effect))
         if after is None:
             facts, costs = self._effects[effect - 1]
@@ -243,7 +243,7 @@ class Space:
         return after
 
     def told(self, said: int, facts: tuple[hp.Fact, ...], costs: tuple[hp.Cost, ...]) -> int | str:
-        """Like ``_say``, without numbers."""
+        """Like ``_say``, but takes the facts and costs themselves instead of an effect's ID."""
         ghost, budget = self.said[said]
         left = budget.less(costs)
         if left is None:

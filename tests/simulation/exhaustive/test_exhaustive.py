@@ -19,7 +19,7 @@ from tests.simulation.exhaustive.space import Space
 from tests.simulation.exhaustive.story import told
 
 SECONDS_MAX = 100.0
-"""Processor time; ten seconds are needed."""
+"""The limit on processor time. About ten seconds are needed."""
 
 pytestmark = pytest.mark.timeout(900)
 
@@ -68,7 +68,7 @@ def test_nothing_depends_on_the_hash_seed() -> None:
     assert counts[0] == counts[1]
 
 
-def test_a_bound_that_is_cut_short_is_called_incomplete(capsys: pytest.CaptureFixture[str]) -> None:
+def test_a_search_that_runs_out_of_time_is_reported_as_incomplete(capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["--bound", "five", "--seconds", "0.3"]) == 0
     assert "incomplete: to depth" in capsys.readouterr().out
 

@@ -1,7 +1,7 @@
-"""The reductions leave nothing out: with and without them, correct and broken machines come to say the same things.
+"""The reductions lose nothing: with and without them, correct and broken machines reach the same ghost states.
 
-What was said (``ghost.py``) is all that the laws about clients and history use. Losses as events, and dead messages that stay,
-must add states but nothing that was said.
+The laws about clients and history use only the ghost state (``ghost.py``). Modeling losses as events, or keeping dead messages,
+must add states but no new ghost states.
 """
 
 import time
@@ -44,7 +44,7 @@ def test_dead_messages_add_states_and_nothing_else(bound: Bound) -> None:
 
 
 @each_small
-def test_what_losses_and_copies_can_do_is_explored_without_them(bound: Bound) -> None:
+def test_explicit_losses_and_duplicates_reach_no_new_ghost_states(bound: Bound) -> None:
     free, said = _explored(bound)
     once, said_once = _explored(replace(bound, copies=False))
     counted, said_counted = _explored(replace(bound, copies=False, budget=replace(bound.budget, losses=1, duplicates=1)))
@@ -57,7 +57,7 @@ def test_what_losses_and_copies_can_do_is_explored_without_them(bound: Bound) ->
 
 
 @pytest.mark.parametrize("name", ["forget-on-abort", "late-votes", "abort-alone"])
-def test_planted_bugs_are_found_without_reductions_by_as_many_steps(name: str) -> None:
+def test_planted_bugs_take_as_many_steps_to_find_without_reductions(name: str) -> None:
     with PLANTS[name].planted():
         reduced, whole = (
             Search(replace(SMALL[2], reduced=reduced)).run(SECONDS_MAX, clock=time.process_time) for reduced in (True, False)

@@ -28,13 +28,13 @@ class View:
     """Changes that its disk has accepted last, or committed. Running writes do not count."""
     committed: int
     rejoining: bool
-    """It counts to the failed minority: its former content is on other nodes, or there were too many failures."""
+    """A rejoining node belongs to the failed minority: its former content is on other nodes, or too many have failed."""
     status: Status | None
-    """Its answer to R5's question; none while it is down."""
+    """Its answer to a reader's query (R5), or ``None`` while it is down."""
     known: Incarnations
-    """What the envelope of that answer says."""
+    """The incarnations in the envelope of that answer."""
     departed_at: int
-    """P7: the version up to which it has left the repository to other voters."""
+    """The version up to which it has left the repository to other voters (P7)."""
 
 
 def view_of(local: Local) -> View:
@@ -71,7 +71,7 @@ def _check_reads(of: dict[NodeId, View], asked: VoterSet, ghost: Ghost, least: i
     for some in combinations(answers, majority):
         counted = reads.fresh(dict(some), merged(*(of[node].known for node, _ in some)))
         if len(counted) < majority:
-            continue  # R4: they do not count together
+            continue  # an answer from an outdated incarnation does not count (R4)
         wall = reads.barrier(counted.values())
         if wall.applied < least and wall.holds(asked, ghost.in_force(wall.applied)):
             raise Broken(f"a read would be served at version {wall.applied}, and version {least} is known already")

@@ -1,8 +1,8 @@
 """One branch at home and at its outposts. A commit is a bit, and a value is the set of commits that it contains.
 
-People commit, force the branch back, and delete it, at any end and at any time. Jobs read the ends one after the other, and
-write later, or never: a job that stops, or whose push has an unknown outcome, is one that is not scheduled for a while. Clocks
-say anything. Each end is linearizable, so a push is one compare-and-set.
+Users commit, force the branch back, and delete it, at any end and at any time. Jobs read the ends one after the other, and
+write later or never. A job that stops, or whose push has an unknown outcome, is modeled as not being scheduled for a while.
+Clocks are arbitrary. Each end is linearizable, so a push is one compare-and-set.
 
     loss          every commit is on a branch or a conflict ref, unless a person has removed it
     repetition    a job changes a branch only to bring a person's move that this end has not seen
@@ -34,9 +34,9 @@ class Bound:
     policy: str
     outposts: int
     jobs: int
-    """Of each outpost. The first has claimed it."""
+    """The number of jobs for each outpost. The first job has claimed it."""
     moves: int
-    """By people, in all."""
+    """The total number of branch moves by users."""
     claims: int = 1
     exists: bool = True
     """Whether the first outpost has created the branch at the start."""
@@ -45,7 +45,7 @@ class Bound:
 class End(NamedTuple):
     refs: frozenset
     seen: int = 0
-    """Not known to the product: the people's moves that have reached this end."""
+    """The users' moves that have reached this end. The product does not know this."""
 
     @property
     def value(self):
@@ -61,12 +61,12 @@ class End(NamedTuple):
 
 class Job(NamedTuple):
     number: int
-    """Of its outpost among the ends."""
+    """The index of its outpost among the ends."""
     name: str
     outpost: End | None = None
     home: End | None = None
     follows_only: bool = False
-    """It has read home first, as between two pages of one round."""
+    """Whether it read home first, as happens between two pages of one round."""
 
 
 class State(NamedTuple):
@@ -95,7 +95,7 @@ def _contains(commit, ancestor):
 
 
 def _written(end, updates):
-    """``None`` if an old value is stale."""
+    """Returns the end after the updates, or ``None`` if an old value is stale."""
     refs = dict(end.refs)
     if any(refs.get(each.ref, ZERO_OID) != each.old for each in updates):
         return None
@@ -108,7 +108,7 @@ def _put(items, index, item):
 
 
 class Explorer:
-    """Breadth first, so a violation comes with a shortest story."""
+    """Searches breadth first, so that a violation is reported with a shortest path."""
 
     def __init__(self, bound):
         self.bound = bound
@@ -117,7 +117,7 @@ class Explorer:
         self._pushes = cache(self._decide)
 
     def run(self):
-        """Raises ``Broken``."""
+        """Explores all states and returns the counts. Raises ``Broken`` at the first violation."""
         first = self._first()
         parents, queue = {first: None}, deque([first])
         while queue:

@@ -18,8 +18,8 @@ def test_no_commit_is_lost_no_move_is_repeated_and_the_ends_converge(policy, cou
     assert min(counts["conflicts"], counts["rejected"], counts["quiet"]) > 0
 
 
-def test_a_record_from_an_old_read_names_the_common_value_that_seems_to_stay():
-    """H8. The search needs three moves and two jobs to find this."""
+def test_a_record_from_an_old_read_also_checks_an_unchanged_common_value():
+    """Tested directly, because the search needs three moves and two jobs to find a violation (H8)."""
     explorer = Explorer(Bound(LAST, 1, 2, 0))
     home, outpost = explorer._first().ends
     ends = explorer._ends(1, outpost.refs, home.refs)
@@ -28,7 +28,7 @@ def test_a_record_from_an_old_read_names_the_common_value_that_seems_to_stay():
 
 
 def _unconditional(picks):
-    """A push whose updates that ``picks`` names are made whatever their old value is."""
+    """Returns a patch that applies the updates selected by ``picks`` without checking their old values."""
     return rewritten(model, "_written", ("for each in updates):", f"for each in updates if not ({picks})):"))
 
 
@@ -84,7 +84,7 @@ BUGS = {
 
 
 @pytest.mark.parametrize("bug", BUGS)
-def test_without_a_rule_a_law_breaks(bug):
+def test_removing_any_rule_breaks_a_law(bug):
     law, bound, patch = BUGS[bug]
     with patch.planted(), pytest.raises(Broken, match=f"^{law}"):
         Explorer(bound).run()

@@ -49,14 +49,14 @@ def _barrier_of_lowest(answers: list[Status]) -> Barrier:
 
 
 def _only_remember(self: Membership, peer: NodeId, epoch: JournalEpoch | None) -> bool:
-    """Also counts answers of an older epoch than was seen: otherwise this second check catches what the first lets through."""
+    """Accepts answers from an outdated epoch too. Otherwise this second check would catch what the mutation lets through."""
     if epoch is not None:
         self.counted(peer, epoch)
     return True
 
 
 def _both(owner: object, other: object, name: str, function: object) -> tuple[Patch, ...]:
-    """For a function that another module has imported by name."""
+    """Replaces a function both in its own module and in one that has imported it by name."""
     return (replaced(owner, name, function), replaced(other, name, function))
 
 

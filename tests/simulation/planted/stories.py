@@ -521,7 +521,7 @@ def _answered(world: World, txns: list[str]) -> None:
 
 
 def told(name: str) -> list[str]:
-    """The transcript, for authors of stories."""
+    """Returns a story's transcript, as an aid for writing stories."""
     script = Script()
     try:
         play(name, script)

@@ -73,7 +73,7 @@ def test_a_planted_bug_is_found(name: str) -> None:
 
 
 @pytest.mark.parametrize("name", STORIES)
-def test_a_directed_story_ends_well(name: str) -> None:
+def test_a_directed_story_passes_without_its_bug(name: str) -> None:
     play(name)
 
 
@@ -96,5 +96,5 @@ def test_every_mutation_still_changes_the_core(mutation: Mutation) -> None:
     assert [vars(patch.owner)[patch.name] for patch in mutation.patches] == before
 
 
-def test_the_catalogue_is_long_enough() -> None:
+def test_the_catalogue_has_at_least_25_uniquely_named_mutations() -> None:
     assert len({mutation.name for mutation in CATALOGUE}) == len(CATALOGUE) >= 25

@@ -1,4 +1,4 @@
-"""What one change of several records may do, and who may make it."""
+"""Tests which edits of access records are valid, and who may make them."""
 
 from typing import Any
 
@@ -44,8 +44,8 @@ WORLD = access(RECORDS)
         ({}, {"a": {"bb": {"ccc": None}}}, {"a": {"bb": {}}}),
     ],
 )
-def test_a_merge_patch_is_that_of_the_rfc(target: object, patch: object, result: object) -> None:
-    """RFC 7396, appendix A."""
+def test_merge_patches_follow_rfc_7396(target: object, patch: object, result: object) -> None:
+    """The cases are from appendix A of the RFC."""
     assert merged(target, patch) == result
 
 
@@ -71,11 +71,11 @@ def test_one_edit_changes_several_records() -> None:
     }
 
 
-def test_a_repositorys_record_goes_without_a_trace() -> None:
+def test_removing_a_repositorys_record_leaves_no_tombstone() -> None:
     assert edited(WORLD, {"acme/web": None}) == {"acme/web": None}
 
 
-def test_what_stays_as_it_is_is_left_out() -> None:
+def test_unchanged_records_are_left_out_of_an_edit() -> None:
     patch: dict[str, Any] = {"ada": {"admin": True}, "carol": None, "dave": None, "acme/web": {"grants": {"dave": None}}}
     assert edited(WORLD, patch) == {}
 
@@ -105,19 +105,19 @@ def test_what_stays_as_it_is_is_left_out() -> None:
         ),
     ],
 )
-def test_an_edit_that_is_not_possible_says_why(patch: dict[str, Any], words: str) -> None:
+def test_an_invalid_edit_is_refused_with_its_reason(patch: dict[str, Any], words: str) -> None:
     with pytest.raises(RecordRefused) as refused:
         edited(WORLD, patch)
     assert words in str(refused.value)
 
 
 @pytest.mark.parametrize("name", ["Bob", "acme/Web", "a/b/c", "", "*", "bob."])
-def test_only_names_have_records(name: str) -> None:
+def test_a_record_needs_a_valid_name(name: str) -> None:
     with pytest.raises(NameRefused):
         edited(WORLD, {name: {"kind": "user"}})
 
 
-def test_a_patch_of_any_depth_is_refused_in_words() -> None:
+def test_a_deeply_nested_patch_is_refused_with_a_clear_error() -> None:
     deep: object = 1
     for _ in range(100_000):
         deep = {"a": deep}
@@ -125,7 +125,7 @@ def test_a_patch_of_any_depth_is_refused_in_words() -> None:
         edited(WORLD, {"acme/web": deep})
 
 
-def test_nobody_can_fill_his_record_so_that_it_cannot_be_disabled() -> None:
+def test_an_account_with_a_full_record_can_still_be_disabled() -> None:
     by, most = "x" * edit.RECORD_BYTES_MAX, None
     while most is None:
         try:
@@ -186,11 +186,11 @@ def test_a_record_that_cannot_be_read_can_only_be_removed() -> None:
         ({"acme/web": {"public": True}, "bob": {"admin": True}}, True),
     ],
 )
-def test_what_only_admins_of_the_cluster_may_change(patch: dict[str, Any], cluster: bool) -> None:
+def test_some_changes_require_a_cluster_admin(patch: dict[str, Any], cluster: bool) -> None:
     assert takes_cluster_admin(WORLD, edited(WORLD, patch)) is cluster
 
 
-def test_a_login_is_one_accounts() -> None:
+def test_a_login_can_be_linked_to_only_one_account() -> None:
     world = access({**RECORDS, "ada": user("ada", links={"corp": "1"})})
     taken = {"bob": {"links": {"corp": "1"}}}
     with pytest.raises(RecordRefused, match="ada has this login already; to end that: gitquorum user unlink ada corp"):
@@ -203,7 +203,7 @@ def test_a_login_is_one_accounts() -> None:
 
 
 def test_one_request_changes_no_more_than_all_nodes_can_read_at_once() -> None:
-    """[a body of 13 KB made every node work for five seconds, by somebody who owned 500 repositories]"""
+    """Otherwise the owner of 500 repositories could keep every node busy for five seconds with a 13 KB request."""
     large = {"grants": dict.fromkeys((f"account-{number}" for number in range(2000)), "read")}
     world = access({"eve": user("eve"), **{f"eve/{number}": large for number in range(20)}})
     few = {f"eve/{number}": {"about": "a"} for number in range(5)}
@@ -216,7 +216,7 @@ def test_one_request_changes_no_more_than_all_nodes_can_read_at_once() -> None:
         edited(world, {"eve/new": {"protect": {f"refs/heads/{number}": {} for number in range(101)}}})
 
 
-def test_a_new_job_says_who_let_it_in_and_an_old_one_still_does() -> None:
+def test_a_new_job_records_who_added_it_and_old_jobs_keep_their_author() -> None:
     job = {"issuer": "github", "sub": "repo:octo/web"}
     first = stamped(WORLD, edited(WORLD, {"acme/web": {"jobs": {"ci": job}}}), "bob/laptop")["acme/web"]
     assert isinstance(first, RepositoryRecord)

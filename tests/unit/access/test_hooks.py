@@ -1,4 +1,4 @@
-"""A hook's record, and its URL above all."""
+"""Tests the validation of a hook's record, especially its URL."""
 
 import json
 from urllib.parse import urlsplit
@@ -45,14 +45,14 @@ HOOK = {"url": "https://ci.example.org/s3cr3t", "repos": ["acme/*"], "by": "ada"
     ],
     ids=lambda url: url[:50],
 )
-def test_a_url_that_could_be_read_in_two_ways_is_refused_and_not_repeated(url: str) -> None:
+def test_an_ambiguous_url_is_refused_without_being_echoed(url: str) -> None:
     with pytest.raises(RecordRefused, match="write the URL as") as refused:
         decode("hook:ci", json.dumps({**HOOK, "url": url}).encode())
     assert "s3cr3t" not in str(refused.value)
 
 
 @given(st.lists(st.sampled_from([*"/@:?#\\.%[]; ", "//", "%2f", "..", "evil.org", "443", "80"]), max_size=6))
-def test_libraries_connect_where_the_target_says(pieces: list[str]) -> None:
+def test_url_libraries_agree_with_the_parsed_target(pieces: list[str]) -> None:
     try:
         target, path = split_url("https://ci.example.org" + "".join(pieces))
     except ValueError:
@@ -66,7 +66,7 @@ def test_libraries_connect_where_the_target_says(pieces: list[str]) -> None:
     [{"repos": []}, {"repos": ["acme/w*"]}, {"repos": ["*/web"]}, {"repos": ["Acme/*"]}, {"by": "*"}, {"since": -1}, {"x": 1}],
     ids=str,
 )
-def test_a_record_that_is_not_exactly_a_hook_is_unreadable_and_sends_nothing(fields: dict[str, object]) -> None:
+def test_an_invalid_hook_record_is_unreadable_and_defines_no_hook(fields: dict[str, object]) -> None:
     snapshot = access({"hook:ci": {**HOOK, **fields}})
     assert (snapshot.hooks, list(snapshot.unreadable)) == ({}, ["refs/tags/hook/ci"])
 

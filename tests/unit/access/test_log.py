@@ -1,4 +1,4 @@
-"""What a change of access records did, and whom it concerns."""
+"""Tests how a change of access records is shown, and whom it concerns."""
 
 import json
 
@@ -40,12 +40,12 @@ def test_each_record_is_shown_before_and_after() -> None:
 
 
 @pytest.mark.parametrize(("blobs", "words"), [({}, "missing on this node"), ({oid(NEWER): NEWER}, "cannot be read")])
-def test_a_record_that_is_not_known_is_not_taken_for_none(blobs: dict[Oid, bytes], words: str) -> None:
+def test_a_missing_or_unreadable_record_is_reported_as_a_problem(blobs: dict[Oid, bytes], words: str) -> None:
     (change,) = changes_of(written((tag_of("ada"), None, NEWER)), blobs)
     assert words in change.problem
 
 
-def test_a_change_concerns_who_made_it_and_who_gets_or_loses_something() -> None:
+def test_a_change_concerns_its_author_and_accounts_whose_rights_change() -> None:
     def about(name: str, before: object, after: object, account: str) -> bool:
         return concerns(RecordChange(1, 0, "ada/laptop", NodeId("node-1"), name, before, after), account)  # type: ignore[arg-type]
 

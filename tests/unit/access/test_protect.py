@@ -1,4 +1,4 @@
-"""Protected refs: which rule refuses which update to whom."""
+"""Tests which updates of protected refs are refused, and for whom."""
 
 from typing import Any
 
@@ -35,7 +35,7 @@ def world(protect: dict[str, Any]) -> Snapshot:
 
 
 def judged(protect: dict[str, Any], who: str, *wanted: str) -> RefusedUpdates:
-    """``wanted``: such as ``push heads/main``."""
+    """Returns the refusals for ``who``. Each of ``wanted`` is an update such as ``push heads/main``."""
     updates = []
     for each in wanted:
         how, ref = each.split()
@@ -91,7 +91,7 @@ def test_the_default_branch_and_tags_are_protected_from_the_start(who: str, want
         ({"refs/heads/main": {"force": ["write"]}}, "bob-all", "push heads/main", f"if rewound, {ADMIN}"),
     ],
 )
-def test_what_a_rule_refuses(protect: dict[str, Any], who: str, wanted: str, answer: str) -> None:
+def test_a_rule_refuses_only_the_updates_that_it_restricts(protect: dict[str, Any], who: str, wanted: str, answer: str) -> None:
     assert told(protect, who, wanted) == answer
 
 

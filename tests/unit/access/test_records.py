@@ -72,7 +72,7 @@ def test_defaults_are_not_stored() -> None:
         ("acme/web", None, "Expected `object`, got `null`"),
     ],
 )
-def test_what_is_not_exactly_a_record_is_refused(name: str, record: object, words: str) -> None:
+def test_an_invalid_record_is_refused(name: str, record: object, words: str) -> None:
     with pytest.raises(RecordRefused) as refused:
         decode(name, json.dumps(record).encode())
     assert str(refused.value).startswith(f"{name}: ")
@@ -80,7 +80,7 @@ def test_what_is_not_exactly_a_record_is_refused(name: str, record: object, word
 
 
 @pytest.mark.parametrize("blob", [b"", b"{", b"\xff", b'{"public": true} {}', b"[" * 100_000])
-def test_what_is_no_json_is_refused(blob: bytes) -> None:
+def test_invalid_json_is_refused(blob: bytes) -> None:
     with pytest.raises(RecordRefused):
         decode("acme/web", blob)
 
@@ -102,13 +102,13 @@ def test_a_tag_has_the_name_of_what_it_describes(name: str, tag: str) -> None:
         "refs/heads/owner/a",
     ],
 )
-def test_other_refs_are_no_records(tag: str) -> None:
+def test_other_refs_are_not_records(tag: str) -> None:
     with pytest.raises(NameRefused):
         name_of(tag)
 
 
 def test_no_owner_is_named_like_an_address_or_a_role() -> None:
-    """Else ``/repos/web`` could be a page about a repository, or an answer of REST."""
+    """Otherwise ``/repos/web`` could be either a repository's page or a REST resource."""
     something: Any = SimpleNamespace(public_url=None)
     app = create_app(something, something, integrity=something, rejoins=something, isolation=something)
     first = {route.path.split("/")[1] for router in app.state.routers for route in router.routes} | {"openapi.json"}

@@ -1,4 +1,4 @@
-"""The policy: each line of it as a table, all of it against a slow model."""
+"""Tests the access policy: each rule with a table of cases, and the whole policy against a slow model."""
 
 from collections.abc import Iterator
 from datetime import timedelta
@@ -54,7 +54,9 @@ def asked(who: Credential | str, right: Right, on: str, world: Snapshot = WORLD)
         ("a wrong token", Right.NONE, Right.NONE, Right.NONE, Right.NONE),
     ],
 )
-def test_what_each_client_may_do(who: Credential | str, private: Right, public: Right, group: Right, cluster: Right) -> None:
+def test_each_client_has_exactly_its_expected_rights(
+    who: Credential | str, private: Right, public: Right, group: Right, cluster: Right
+) -> None:
     for on, highest in (("acme/web", private), ("acme/site", public), ("acme", group), (CLUSTER, cluster)):
         allowed = [right for right in Right if asked(who, right, on) is Ruling.ALLOWED]
         assert allowed == [right for right in Right if right <= highest], on
@@ -102,13 +104,13 @@ def test_a_repository_that_does_not_exist_is_answered_like_a_hidden_one() -> Non
     assert decision == hidden(decision.who, RepoId("acme/web"))
 
 
-def test_an_archived_repository_can_be_read_and_opened_again() -> None:
+def test_an_archived_repository_can_be_read_and_unarchived() -> None:
     assert asked("bob-all", Right.READ, "acme/old") is Ruling.ALLOWED
     assert asked("bob-all", Right.WRITE, "acme/old") is Ruling.FORBIDDEN
     assert asked("bob-all", Right.ADMIN, "acme/old") is Ruling.ALLOWED
 
 
-def test_history_has_the_name_of_the_token() -> None:
+def test_a_client_is_named_in_history_by_its_token() -> None:
     names = [identify(WORLD, each, NOW).name for each in (shows("bob-all"), shows("acme/web-read"), OPERATOR, NOBODY)]
     assert names == ["bob/all", "acme/web/read", "operator/node-1", "anonymous"]
 
@@ -122,7 +124,7 @@ def test_a_token_works_until_its_last_day_ends() -> None:
     assert (late.answer, late.reason) == (Ruling.UNIDENTIFIED, "the token bob/old ended on 2027-06-01: use another one")
 
 
-def test_a_disabled_account_can_do_nothing_and_its_repositories_tokens_go_on() -> None:
+def test_a_disabled_account_has_no_rights_but_its_repository_tokens_work() -> None:
     world = access({"bob": user("bob", disabled=True), "bob/x": {"public": True, "tokens": tokens("bob/x", "write")}})
     decision = decide(world, shows("bob-all"), NOW, Right.FETCH, check_name("bob/x"))
     assert decision.answer is Ruling.UNIDENTIFIED
@@ -130,7 +132,7 @@ def test_a_disabled_account_can_do_nothing_and_its_repositories_tokens_go_on() -
     assert asked("bob/x-write", Right.WRITE, "bob/x", world) is Ruling.ALLOWED
 
 
-def test_repo_access_lists_who_may_what_and_why() -> None:
+def test_repo_access_lists_each_holder_with_its_role_and_the_reason() -> None:
     records = {
         "ada": user("ada", admin=True),
         "bob": user("bob"),
@@ -162,8 +164,8 @@ def test_rights_are_those_of_the_slow_model(world: World, account: str, reposito
 
 
 @given(worlds, st.sampled_from(REPOSITORIES))
-def test_repo_access_tells_the_same_as_the_slow_model(world: World, repository: str) -> None:
-    """Accounts that have no more than everybody may be left out."""
+def test_repo_access_agrees_with_the_slow_model(world: World, repository: str) -> None:
+    """Accounts that have only public access may be left out."""
     told = {who: str(may) for who, may, _ in roles_of(access(world), RepoId(repository), NOW)}
     for account in ACCOUNTS:
         active = account in world and not world[account]["disabled"]
@@ -173,7 +175,7 @@ def test_repo_access_tells_the_same_as_the_slow_model(world: World, repository: 
 
 
 def lesser(world: World) -> Iterator[World]:
-    """Without one record, one grant or one member."""
+    """Yields every variant of the world that lacks one record, one grant or one member."""
     for name, record in world.items():
         yield {other: world[other] for other in world if other != name}
         for field in record.keys() & {"grants", "members"}:
@@ -182,7 +184,7 @@ def lesser(world: World) -> Iterator[World]:
 
 
 @given(worlds.flatmap(lambda world: st.tuples(st.just(world), st.sampled_from([world, *lesser(world)]))))
-def test_less_in_the_records_never_gives_a_right(pair: tuple[World, World]) -> None:
+def test_removing_a_record_grant_or_member_never_adds_a_right(pair: tuple[World, World]) -> None:
     before, after = map(access, pair)
     for secret in [f"{holder}-{may}" for holder in (*ACCOUNTS, *REPOSITORIES) for may in ("read", "all")]:
         for repository in map(RepoId, REPOSITORIES):
@@ -209,7 +211,7 @@ def signed(issuer: str, subject: str, **claims: str) -> Credential:
     return Credential(login=Login(issuer, subject, frozenset(claims.items())))
 
 
-def test_a_linked_login_is_the_account() -> None:
+def test_a_linked_login_acts_as_its_account() -> None:
     bob = signed("corp", "00u1")
     assert identify(LOGINS, bob, NOW).name == "bob/corp"
     assert asked(bob, Right.ADMIN, "bob", LOGINS) is Ruling.ALLOWED
@@ -224,7 +226,7 @@ def test_an_unlinked_login_shows_what_an_admin_has_to_type() -> None:
     assert "gitquorum repo job bob/x NAME corp 'auth0|5; rm'" in told
 
 
-def test_a_job_may_use_what_names_it_and_all_its_claims() -> None:
+def test_a_job_gets_access_only_if_issuer_subject_and_all_claims_match() -> None:
     said = {"repository_id": "456", "event_name": "push", "ref": "refs/heads/main"}
     job = signed("github", SUBJECT, **said)
     for on, highest in (("acme/web", Right.WRITE), ("acme/docs", Right.READ), ("acme/api", Right.NONE)):

@@ -1,4 +1,4 @@
-"""All records at one version: how one snapshot follows another, and what an unreadable record closes."""
+"""Tests snapshots of the access records: how they are updated, and what an unreadable record blocks."""
 
 import json
 
@@ -26,7 +26,7 @@ def blobs(world: World) -> dict[RefName, bytes | None]:
 
 
 @given(worlds, worlds)
-def test_the_next_snapshot_is_the_same_as_a_new_one(before: World, after: World) -> None:
+def test_an_updated_snapshot_equals_one_built_from_scratch(before: World, after: World) -> None:
     gone = {tag_of(name): None for name in before.keys() - after.keys()}
     assert access(before).updated(blobs(after) | gone) == access(after)
 
@@ -42,12 +42,12 @@ def test_a_snapshot_never_changes() -> None:
     assert before == access(WORLD)
 
 
-def test_the_tag_of_keys_is_no_record() -> None:
+def test_the_keys_tag_is_not_a_record() -> None:
     assert Snapshot().updated({KEYS_TAG: b"any"}) == Snapshot()
 
 
 @pytest.mark.parametrize("tag", ["refs/tags/owner/eve", "refs/tags/repo/acme/api", "refs/tags/hook/ci"])
-def test_a_node_that_cannot_read_a_record_never_says_no_to_a_token(tag: str) -> None:
+def test_a_node_with_an_unreadable_record_answers_unknown_instead_of_refusing(tag: str) -> None:
     world = access(WORLD).updated({RefName(tag): b'{"kind":"user","from":"a newer version"}'})
     assert list(world.unreadable) == [tag]
     for secret in ("wrong", "bob-read"):
@@ -56,7 +56,7 @@ def test_a_node_that_cannot_read_a_record_never_says_no_to_a_token(tag: str) -> 
     assert access(WORLD) == world.updated({RefName(tag): None} | blobs({"eve": user("eve")}))
 
 
-def test_an_unreadable_record_closes_what_it_describes() -> None:
+def test_an_unreadable_record_blocks_access_to_what_it_describes() -> None:
     world = access(WORLD).updated({tag_of("acme/web"): b"{", tag_of("bob"): b""})
     for secret, right, answer in (
         ("ada-all", Right.READ, Ruling.ALLOWED),

@@ -1,4 +1,4 @@
-"""Which SSH keys are taken, and that each has one holder."""
+"""Tests which SSH keys are accepted, and that each has one holder."""
 
 import asyncio
 import subprocess
@@ -37,13 +37,13 @@ def test_a_fingerprint_is_the_one_that_openssh_shows(tmp_path: Path) -> None:
     assert fingerprint_of_line(line) == shown.split()[1]
 
 
-def test_usual_keys_are_taken_without_their_comment() -> None:
+def test_common_keys_are_accepted_and_their_comment_is_dropped() -> None:
     others = ec.generate_private_key(ec.SECP384R1()), rsa.generate_private_key(65537, 2048)
     for line in (KEY, security_key(), *map(public_line, others)):
         assert public_key(f" {line}\tada's läptop\r\n") == line
 
 
-def test_what_is_no_usable_key_is_refused_with_advice_and_never_repeated() -> None:
+def test_an_unusable_key_is_refused_with_advice_and_never_echoed() -> None:
     kind, blob = KEY.split()
     for text, said in (
         (new_pair(), "a private key"),
@@ -65,7 +65,7 @@ def test_what_is_no_usable_key_is_refused_with_advice_and_never_repeated() -> No
 
 
 def test_a_key_has_one_holder_and_may_move() -> None:
-    """S3."""
+    """A key identifies its holder, so it may be in only one record (S3)."""
     world = access({"ada": user("ada", **DESK), "bob": user("bob")})
     for patch in ({"bob": DESK}, {"bob/web": {"keys": {"ci": {"key": f"{KEY} with a comment"}}}}):
         with pytest.raises(KeyTaken) as taken:
@@ -79,15 +79,15 @@ def test_a_key_has_one_holder_and_may_move() -> None:
     assert keys_of(moved["bob"])["k"].by == "bob/all"
 
 
-def test_a_key_in_two_records_opens_neither() -> None:
-    """S3."""
+def test_a_key_in_two_records_authenticates_as_neither() -> None:
+    """Its holder would be ambiguous (S3)."""
     world, by = access({"ada": user("ada", **DESK), "bob": user("bob", **DESK)}), Credential(key=fingerprint_of_line(KEY))
     for name in ("ada/web", "bob/web"):
         assert decide(world, by, NOW, Right.FETCH, RepoId(name)).answer is Ruling.UNIDENTIFIED
 
 
-async def test_of_additions_of_one_key_on_three_nodes_at_once_one_succeeds(tmp_path: Path) -> None:
-    """S3: they change different records."""
+async def test_only_one_of_three_concurrent_additions_of_a_key_succeeds(tmp_path: Path) -> None:
+    """The additions change different records, but the key must still have only one holder (S3)."""
     holders = {A: "ada", B: "bob", C: "eve"}
     async with site(tmp_path, (A, B, C)) as made:
         await made.edit({name: {"kind": "user"} for name in holders.values()})

@@ -1,4 +1,4 @@
-"""Who might try what. Each test is a line of the threat table."""
+"""Tests attacks on access control. Each test is a row of the threat table."""
 
 import json
 
@@ -17,13 +17,13 @@ from tests.unit.access.worlds import ACCOUNTS, GROUPS, REPOSITORIES, World, worl
 
 
 def after(world: Snapshot, patch: dict[str, object]) -> Snapshot:
-    """The next snapshot, by the way that records take through the register."""
+    """Returns the snapshot after a patch, with the records encoded as they are in the register."""
     changed = edited(world, patch)
     return world.updated({tag_of(name): None if record is None else encode(record) for name, record in changed.items()})
 
 
-def test_only_a_secret_is_a_password() -> None:
-    """Not a hash, a public key, a subject, a name, nor anything else that a record shows."""
+def test_only_a_secret_authenticates() -> None:
+    """A hash, a public key, a subject, a name or anything else that a record shows must not work as a password."""
     key = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5"
     records = {
         "ada": user("ada", admin=True, keys={"desk": {"key": key}}, links={"corp": "00u1"}),
@@ -52,11 +52,11 @@ def test_nothing_new_inherits_old_rights() -> None:
     )
     # The repository is deleted, its record is still there: bob cannot create it again.
     assert decide(world, shows("bob-all"), NOW, Right.ADMIN, OwnerId("acme")).answer is Ruling.FORBIDDEN
-    # Whoever creates it removes the record first.
+    # Recreating the repository removes the old record first.
     new = after(world, {"acme/web": None})
     for secret in ("bob-all", "acme/web-write"):
         assert decide(new, shows(secret), NOW, Right.FETCH, RepoId("acme/web")).answer is not Ruling.ALLOWED
-    # A grant to bob stays, and his name is never given to somebody else.
+    # A grant to bob remains after his removal, and his name is never reused.
     gone = after(world, {"bob": None})
     assert gone.repository("acme/web").grants == {"bob": "admin"}
     assert decide(gone, shows("bob-all"), NOW, Right.FETCH, RepoId("acme/web")).answer is Ruling.UNIDENTIFIED
@@ -72,7 +72,7 @@ def test_nothing_new_inherits_old_rights() -> None:
     st.sampled_from(["read", "write", "all"]),
 )
 def test_no_token_creates_a_stronger_one(world: World, maker: str, holder: str, may: str) -> None:
-    """Whoever may create a token for ``holder`` could do before all that it allows."""
+    """A client that may create a token for ``holder`` already has every right that the token gives."""
     before = access(world)
     if decide(before, shows(maker), NOW, Right.ADMIN, check_name(holder)).answer is not Ruling.ALLOWED:
         return
@@ -87,8 +87,8 @@ def test_no_token_creates_a_stronger_one(world: World, maker: str, holder: str, 
 
 
 @given(worlds, st.sampled_from([*ACCOUNTS, *GROUPS, *REPOSITORIES]), st.sampled_from(list(Right)[1:]))
-def test_everything_is_closed_by_default(world: World, on: str, right: Right) -> None:
-    """Without records a client has no right, and on what has no record only the owner and admins have one."""
+def test_access_is_denied_by_default(world: World, on: str, right: Right) -> None:
+    """Without records a client has no rights. Where a name has no record, only its owner and admins have rights."""
     name = check_name(on)
     assert decide(access(world), shows("a guess"), NOW, right, name).answer is Ruling.UNIDENTIFIED
     assert decide(Snapshot(), shows("ada-all"), NOW, right, name).answer is Ruling.UNIDENTIFIED

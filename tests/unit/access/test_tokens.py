@@ -1,4 +1,4 @@
-"""Secrets, and what becomes of a token that is replaced."""
+"""Tests token secrets, expiry and replacement."""
 
 from datetime import UTC, date, datetime, timedelta
 
@@ -9,12 +9,12 @@ NOW = datetime(2027, 6, 1, tzinfo=UTC)
 OLD, NEW = sha256_of("old"), sha256_of("new")
 
 
-def test_a_secret_is_one_word_that_shows_what_it_is() -> None:
+def test_a_secret_is_one_word_with_a_recognizable_prefix() -> None:
     assert new_secret(b"\xff" * RANDOM_BYTES) == "gqt_" + "_" * 32
     assert new_secret(bytes(RANDOM_BYTES)) == "gqt_" + "A" * 32
 
 
-def test_any_text_can_be_shown_as_a_secret() -> None:
+def test_any_text_can_be_hashed_as_a_secret() -> None:
     assert len(sha256_of("\udcff é")) == 64
 
 
@@ -34,6 +34,6 @@ def test_a_replaced_token_never_lives_longer_than_before() -> None:
     assert patch["laptop~"] == {"sha256": OLD, "may": "write", "ends": NOW.date(), "by": "", "expires_at": None, "refs": ()}
 
 
-def test_a_new_token_takes_nothing_over_from_one_of_its_name() -> None:
+def test_a_new_token_inherits_nothing_from_an_old_one_with_its_name() -> None:
     kept = {"ci": {"sha256": OLD, "may": "all", "ends": "2020-01-01", "by": "eve"}}
     assert merged(kept, added("ci", Token(NEW), None, NOW)) == {"ci": {"sha256": NEW, "may": "write", "by": "", "refs": ()}}

@@ -1,4 +1,4 @@
-"""Random worlds of accounts, groups and repositories, and a slow judge of them that anybody can check by reading."""
+"""Random worlds of accounts, groups and repositories, and a slow but obviously correct model of their rights."""
 
 from typing import Any
 
@@ -10,7 +10,7 @@ ACCOUNTS = ("ada", "bob", "eve")
 GROUPS = ("acme", "qa")
 REPOSITORIES = ("ada/notes", "acme/web", "acme/api", "gone/old")
 ROLES = ("none", "read", "write", "admin")
-"""From weak to strong: a role's place is its strength."""
+"""The roles from weakest to strongest."""
 
 World = dict[str, dict[str, Any]]
 
@@ -46,7 +46,7 @@ worlds: st.SearchStrategy[World] = st.fixed_dictionaries({}, optional={**_accoun
 
 
 def role(world: World, account: str, repository: str) -> str:
-    """The strongest role of an account: one search through all records for each line of the policy."""
+    """Returns an account's strongest role, by checking every record against each rule of the policy."""
     found = ["none"]
     under = repository.split("/")[0]
     settings = world.get(repository, {"public": False, "grants": {}})

@@ -46,7 +46,7 @@ def cut_up(data: bytes, size: int) -> list[bytes]:
 
 
 @given(st.binary(max_size=3000), st.integers(1, 700), st.sampled_from(["", "identity", "gzip", "x-gzip", "deflate"]))
-def test_every_encoding_comes_out_as_it_went_in(data: bytes, size: int, encoding: str) -> None:
+def test_every_encoding_is_decoded_to_the_original_data(data: bytes, size: int, encoding: str) -> None:
     encoders: dict[str, Callable[[bytes], bytes]] = {"gzip": gzip.compress, "x-gzip": gzip.compress, "deflate": zlib.compress}
     encode = encoders.get(encoding)
     packed = encode(data) if encode else data
@@ -84,7 +84,7 @@ async def test_a_bomb_is_refused_by_its_ratio_in_bounded_memory() -> None:
     assert peak < 4 * 1024**2
 
 
-async def test_an_honest_body_that_packs_well_is_taken() -> None:
+async def test_a_legitimate_body_that_compresses_well_is_accepted() -> None:
     data = bytes(900_000)
     assert len(gzip.compress(data)) < len(data) / 100
     assert await read(body_of([gzip.compress(data)], {b"content-encoding": b"gzip"})) == data
@@ -132,7 +132,7 @@ async def test_time_that_the_server_takes_does_not_count_against_the_client() ->
 
 
 @simulated
-async def test_skipping_ends_at_its_bounds() -> None:
+async def test_skipping_a_body_stops_at_its_size_and_time_limits() -> None:
     body = body_of([b"x" * 10] * 10)
     await body.skip(35, 1)
     early = body.ended

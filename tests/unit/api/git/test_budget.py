@@ -1,4 +1,4 @@
-"""The memory that gathered requests share."""
+"""Tests the memory budget that buffered requests share."""
 
 import asyncio
 
@@ -12,7 +12,7 @@ LARGE, MOST = 2 * SMALL_BYTES, BYTES_MAX // 4
 
 
 @simulated
-async def test_a_full_budget_refuses_a_large_request_in_the_end_and_never_a_small_one() -> None:
+async def test_a_full_budget_refuses_a_large_request_after_a_wait_but_never_a_small_one() -> None:
     budget = Budget(MOST, 1)
     with Share(budget, BYTES_MAX) as first, Share(budget, MOST) as second:
         await first.take(LARGE)
@@ -58,8 +58,8 @@ async def test_equal_requests_keep_one_copy_until_the_last_has_ended() -> None:
 
 
 @simulated
-async def test_those_that_wait_are_bounded_too() -> None:
-    """[a client that hung up left its request waiting, with 300 KB, and sent the next one]"""
+async def test_the_number_of_waiting_requests_is_limited() -> None:
+    """Otherwise a client could repeatedly disconnect and leave a 300 KB request waiting each time."""
     budget = Budget(MOST, 3)
     await budget.reserve(BYTES_MAX)
     waiting = [asyncio.create_task(budget.reserve(1)) for _ in range(5)]

@@ -1,4 +1,4 @@
-"""Stock git clients against smart HTTP: what they see is what they see from any good server."""
+"""Tests that stock git clients see the same behavior over smart HTTP as from any correct server."""
 
 import os
 import subprocess
@@ -40,7 +40,7 @@ def test_push_is_committed_and_says_so(server: Server) -> None:
     assert server.service.calls.count("push") == 1
 
 
-def test_the_quarantine_goes_soon_after_the_client_has_its_answer(server: Server) -> None:
+def test_the_quarantine_is_removed_soon_after_the_response(server: Server) -> None:
     server.git("push", "origin", "main", cwd=server.work())
     deadline = time.monotonic() + 60
     while server.service.quarantines():
@@ -62,7 +62,7 @@ def test_progress_is_shown_at_a_terminal_only_and_the_outcome_always(server: Ser
 
 
 @pytest.mark.parametrize("protocol", PROTOCOLS)
-def test_clone_is_whole_in_every_protocol(filled: Server, protocol: str) -> None:
+def test_a_clone_is_complete_in_every_protocol(filled: Server, protocol: str) -> None:
     filled.git("-c", f"protocol.version={protocol}", "clone", "--quiet", filled.url(), "copy")
     copy = filled.folder / "copy"
     assert (
@@ -198,7 +198,7 @@ done
 """
 
 
-def test_a_program_of_the_operators_reads_the_push_and_may_refuse_it(tmp_path: Path) -> None:
+def test_a_pre_receive_hook_can_read_the_push_and_refuse_it(tmp_path: Path) -> None:
     program = tmp_path / "hook"
     program.write_text(HOOK)
     with serve(tmp_path, pre_receive=program) as server:
@@ -244,7 +244,7 @@ def test_mirror_push_writes_what_may_be_written(filled: Server) -> None:
     assert filled.refs().keys() == {"refs/heads/main", "refs/tags/v1", "refs/notes/commits"}
 
 
-def test_push_options_are_taken(filled: Server) -> None:
+def test_push_options_are_accepted(filled: Server) -> None:
     work = filled.folder / "work"
     filled.git("push", "-o", "ci.skip", "-o", "x=ü", "origin", "main:one", cwd=work)
     filled.git("-c", "push.pushOption=two", "push", "origin", "main:two", cwd=work)
@@ -288,20 +288,20 @@ def test_one_branch_is_listed_without_the_others(filled: Server) -> None:
     assert filled.git("ls-remote", filled.url(), "main").out.endswith("\trefs/heads/main\n")
 
 
-def test_an_absent_repository_is_named_to_the_person(server: Server) -> None:
+def test_git_shows_the_name_of_a_missing_repository(server: Server) -> None:
     ran = server.git("clone", server.url("alice/absent"), ok=False)
     assert "remote: repository alice/absent does not exist" in ran.err
     assert "not found" in ran.err
 
 
-def test_a_name_in_other_capitals_takes_pushes(server: Server) -> None:
+def test_a_push_may_use_the_name_in_a_different_case(server: Server) -> None:
     work = server.work()
     server.git("push", server.url("Alice/Project"), "main", cwd=work)
     assert "refs/heads/main" in server.refs()
 
 
 @pytest.mark.parametrize("protocol", PROTOCOLS)
-def test_one_ls_remote_asks_the_others_once_and_local_asks_nobody(filled: Server, protocol: str) -> None:
+def test_ls_remote_makes_one_read_at_the_requested_consistency(filled: Server, protocol: str) -> None:
     version = ("-c", f"protocol.version={protocol}")
     for header, consistency in (("X-Gitquorum-Consistency: local", "local"), ("X-Nothing: 1", "linearizable")):
         filled.service.consistencies.clear()
@@ -309,13 +309,13 @@ def test_one_ls_remote_asks_the_others_once_and_local_asks_nobody(filled: Server
         assert [each.value for each in filled.service.consistencies] == [consistency]
 
 
-def test_a_clone_asks_for_its_refs_and_for_its_objects_and_no_more(filled: Server) -> None:
+def test_a_clone_makes_exactly_two_reads(filled: Server) -> None:
     filled.service.consistencies.clear()
     filled.git("clone", "--quiet", filled.url(), "copy")
     assert len(filled.service.consistencies) == 2
 
 
-def test_a_fetch_of_an_exact_id_shows_no_refs_and_is_linearizable_all_the_same(filled: Server) -> None:
+def test_a_fetch_by_object_id_is_linearizable_although_it_lists_no_refs(filled: Server) -> None:
     oid = filled.git("rev-parse", "main~2", cwd=filled.folder / "work").out.strip()
     filled.git("init", "--quiet", "copy")
     filled.service.consistencies.clear()
@@ -324,8 +324,8 @@ def test_a_fetch_of_an_exact_id_shows_no_refs_and_is_linearizable_all_the_same(f
 
 
 @pytest.mark.parametrize("protocol", PROTOCOLS)
-def test_a_read_that_cannot_be_served_is_said_in_words_that_git_shows(filled: Server, protocol: str) -> None:
-    """Also where only a later request of the command finds out: of that one's status git says nothing but the number."""
+def test_git_shows_why_a_read_cannot_be_served(filled: Server, protocol: str) -> None:
+    """This must also work if a later request of the command fails, for which git shows only the status code."""
     why = "an up-to-date read needs 2 of 3 voters; no answer from node-2, node-3"
     filled.service.fails["read"] = ReadUnavailable(why)
     for command in (("ls-remote", filled.url()), ("clone", filled.url(), "copy")):
@@ -335,21 +335,19 @@ def test_a_read_that_cannot_be_served_is_said_in_words_that_git_shows(filled: Se
 
 
 @pytest.mark.parametrize("protocol", PROTOCOLS)
-def test_a_busy_node_is_said_in_words_that_git_shows_at_the_last_request_too(filled: Server, protocol: str) -> None:
+def test_git_shows_that_a_node_is_busy_even_at_the_last_request(filled: Server, protocol: str) -> None:
     filled.service.fails["upload_pack"] = Busy("16 fetches run on this node already")
     ran = filled.git("-c", f"protocol.version={protocol}", "clone", filled.url(), "copy", ok=False)
     assert ran.code == 128
     assert "remote error: 16 fetches run on this node already" in ran.err
 
 
-# v2 without side-bands for everything: older than git 2.21, and other programs.
+# Protocol v2 without sideband-all, as in git before 2.21 and in other clients.
 OLDER = {"GIT_TEST_SIDEBAND_ALL": "0"}
 
 
 @pytest.mark.parametrize(("protocol", "environment"), [("0", {}), ("2", {}), ("2", OLDER)])
-def test_who_waits_for_a_turn_is_told_how_many_are_before_him(
-    filled: Server, protocol: str, environment: dict[str, str]
-) -> None:
+def test_a_queued_client_is_told_its_position(filled: Server, protocol: str, environment: dict[str, str]) -> None:
     filled.service.queue = (12, 7)
     quietly = filled.git("-c", f"protocol.version={protocol}", "clone", filled.url(), "quiet", **environment)
     assert [line.strip() for line in quietly.err.splitlines() if "turn" in line] == [
@@ -371,7 +369,7 @@ def test_who_waits_for_a_turn_is_told_how_many_are_before_him(
 
 
 @pytest.mark.parametrize(("protocol", "environment"), [("0", {}), ("2", {}), ("2", OLDER)])
-def test_who_waited_in_vain_hears_why(filled: Server, protocol: str, environment: dict[str, str]) -> None:
+def test_a_queued_client_is_told_why_it_failed(filled: Server, protocol: str, environment: dict[str, str]) -> None:
     filled.service.queue = (1,)
     filled.service.fails["upload_pack"] = Busy("no turn came free within 60 minutes; try again later")
     ran = filled.git("-c", f"protocol.version={protocol}", "clone", filled.url(), "copy", ok=False, **environment)
@@ -385,10 +383,8 @@ def test_who_waited_in_vain_hears_why(filled: Server, protocol: str, environment
 
 
 @pytest.mark.parametrize("protocol", ["0", "2"])
-def test_a_fetch_that_git_could_not_answer_is_refused_in_words_and_not_kept(
-    filled: Server, protocol: str, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """git said only that a pack follows. Whoever asked within a minute got that again, though git was well."""
+def test_a_failed_fetch_is_explained_and_not_cached(filled: Server, protocol: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Otherwise git's truncated response would be served again for a minute, even after git has recovered."""
 
     def clone(name: str) -> Ran:
         return filled.git("-c", f"protocol.version={protocol}", "clone", filled.url(), name, ok=False)
@@ -402,7 +398,7 @@ def test_a_fetch_that_git_could_not_answer_is_refused_in_words_and_not_kept(
     assert clone("third").code == 0
 
 
-def test_a_reader_names_the_version_it_has_seen(filled: Server) -> None:
+def test_a_reader_can_require_a_minimum_version(filled: Server) -> None:
     version = 2
     seen = ("-c", f"http.extraHeader=X-Gitquorum-Min-Version: {version}")
     local = ("-c", "http.extraHeader=X-Gitquorum-Consistency: local")
@@ -415,8 +411,8 @@ def test_a_reader_names_the_version_it_has_seen(filled: Server) -> None:
     assert "returned error: 400" in garbage.err
 
 
-def test_a_push_that_finds_no_room_is_told_before_it_sends_its_pack_and_in_words(server: Server) -> None:
-    """At the first request by its status, which git shows with the text; later by the report: of a status git shows no more."""
+def test_a_push_to_a_busy_node_is_refused_early_and_with_a_reason(server: Server) -> None:
+    """The first request gets a status, whose text git shows. Later ones need a report, since git shows only the status code."""
     work = server.work()
     why = "64 writes of this repository are under way and 128 wait; try again in a second"
     server.service.fails["check_push"] = Busy(why)
@@ -431,7 +427,7 @@ def test_a_push_that_finds_no_room_is_told_before_it_sends_its_pack_and_in_words
     assert server.refs() == {}
 
 
-def test_a_pack_with_a_forbidden_tree_is_refused_in_gits_words(server: Server) -> None:
+def test_a_pack_with_a_forbidden_tree_is_refused_with_gits_message(server: Server) -> None:
     work = server.work()
     blob = server.git("hash-object", "-w", "file", cwd=work).out.strip()
     entry = f"100644 blob {blob}\t.git\n".encode()

@@ -19,10 +19,10 @@ from tests.kit.wire import ZERO, push_body, push_request
 
 BIG_BYTES = 100 * 1024**2
 GROWTH_BYTES_MAX = 40 * 1024**2
-"""What the server may grow by, whatever goes through it: a few buffers of each of its connections."""
+"""How much the server's memory may grow, whatever it transfers: a few buffers for each connection."""
 
 FORBIDDEN = (ZERO, "1" * 40, "refs/changes/1")
-"""A command that is refused before its pack is looked at."""
+"""A command that is refused before its pack is read."""
 
 UNPACKED = ("-c", "core.compression=0", "-c", "pack.compression=0", "-c", "core.bigFileThreshold=1m", "-c", "pack.depth=0")
 
@@ -56,7 +56,7 @@ def foreign(tmp_path: Path) -> Iterator[tuple[Server, psutil.Process]]:
 
 @contextmanager
 def peak_of(process: psutil.Process) -> Iterator[list[int]]:
-    """The most resident memory while the block runs."""
+    """Records the process's peak resident memory while the block runs."""
     peak, done = [process.memory_info().rss], threading.Event()
 
     def sample() -> None:
@@ -82,7 +82,7 @@ def big_work(server: Server, size_bytes: int) -> Path:
 
 
 @pytest.mark.slow
-def test_a_pack_of_100_mb_goes_in_and_out_in_flat_memory(foreign: tuple[Server, psutil.Process]) -> None:
+def test_a_100_mb_pack_is_pushed_and_cloned_in_constant_memory(foreign: tuple[Server, psutil.Process]) -> None:
     server, process = foreign
     server.git("ls-remote", server.url())
     work = big_work(server, BIG_BYTES)
@@ -142,7 +142,7 @@ def test_two_hundred_garbage_pushes_do_not_disturb_an_honest_one(server: Server)
 
 
 def exchange(connection: socket.socket, request: bytes) -> bytes:
-    """One request, and its answer up to its end: a flush packet."""
+    """Sends one request, and reads the response up to its final flush packet."""
     connection.sendall(request)
     answer = b""
     while not answer.endswith(b"0000") or b"\r\n\r\n" not in answer:
@@ -152,7 +152,7 @@ def exchange(connection: socket.socket, request: bytes) -> bytes:
     return answer
 
 
-def test_one_connection_carries_request_after_request(server: Server) -> None:
+def test_one_connection_serves_several_requests(server: Server) -> None:
     ask = b"GET /alice/project.git/info/refs?service=git-receive-pack HTTP/1.1\r\nHost: localhost\r\n\r\n"
     push = push_request("alice/project", push_body([FORBIDDEN], b"x" * 50_000, "report-status"))
     with socket.create_connection(("127.0.0.1", server.port), timeout=60) as connection:
@@ -160,7 +160,7 @@ def test_one_connection_carries_request_after_request(server: Server) -> None:
             assert exchange(connection, request).startswith(b"HTTP/1.1 200 OK")
 
 
-def test_a_refused_push_reads_the_rest_away_before_it_ends_its_answer(server: Server) -> None:
+def test_a_refused_push_drains_the_request_before_ending_the_response(server: Server) -> None:
     begun = push_body([FORBIDDEN], bytes(600_000), "report-status")
     connection = connect(server, begun, len(begun) + 2_400_000)
     with connection:

@@ -1,4 +1,4 @@
-"""Git shows only the number of a 413, so it gets the limit in the error side-band."""
+"""For a 413, git shows only the status code, so it is sent the limit in the error side-band instead."""
 
 from api.git.pkt import FLUSH_PKT, packets, pkt
 from api.git.smart_http import SmartHttp

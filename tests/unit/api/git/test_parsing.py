@@ -42,7 +42,7 @@ def parse(data: bytes, bytes_max: int = 1 << 20) -> tuple[PushRequest | None, by
 
 
 @given(COMMANDS, st.integers(1, 50), st.binary(max_size=100))
-def test_commands_come_back_wherever_the_bytes_are_cut(commands: list[Command], size: int, pack: bytes) -> None:
+def test_commands_are_parsed_however_the_input_is_split(commands: list[Command], size: int, pack: bytes) -> None:
     data = encoded(commands) + pack
     parser, request, fed = PushRequestParser(1 << 20), None, 0
     while request is None:
@@ -54,7 +54,7 @@ def test_commands_come_back_wherever_the_bytes_are_cut(commands: list[Command], 
 
 
 @given(st.binary(max_size=400))
-def test_garbage_is_no_push(garbage: bytes) -> None:
+def test_garbage_is_never_parsed_as_a_push(garbage: bytes) -> None:
     try:
         request, _ = parse(garbage)
     except (BadPktLine, BadPushRequest):
@@ -103,7 +103,7 @@ def test_deletes_alone_come_without_a_pack() -> None:
         pkt(b"shallow x"),
     ],
 )
-def test_what_no_client_sends_is_refused(data: bytes) -> None:
+def test_a_malformed_push_request_is_refused(data: bytes) -> None:
     with pytest.raises(BadPushRequest):
         parse(data)
 
@@ -115,7 +115,7 @@ def test_options_beyond_the_limit_are_dropped_and_the_push_is_refused(options):
     assert request.refusal == "at most 256 push options of 4096 bytes each"
 
 
-def test_a_delimiter_is_no_part_of_a_push() -> None:
+def test_a_delimiter_packet_is_refused_in_a_push() -> None:
     with pytest.raises(BadPktLine):
         parse(b"0001")
 
@@ -128,7 +128,7 @@ def test_a_command_list_beyond_its_bound_is_refused() -> None:
 # ---------------------------------------------------------------- commands and reports
 
 
-def test_every_command_that_cannot_become_a_change_is_taken_out_with_its_reason() -> None:
+def test_every_invalid_command_is_refused_with_its_reason() -> None:
     commands = (
         Command("refs/heads/good", ZERO_OID, A),
         Command("refs/replace/x", ZERO_OID, A),
@@ -173,7 +173,7 @@ OTHER = RefName("refs/heads/other")
 
 
 def lines_of(outcome: Outcome | NodeError, *refs: RefName, atomic: bool = False) -> list[str]:
-    """Of a report about pushes of these refs."""
+    """Returns the lines of the report for a push of these refs."""
     commands = [Command(ref, A, B) for ref in refs or (REF,)]
     said = report(commands, outcome, atomic=atomic, url="http://node-1:3001")
     return [packet.decode() + "\n" for packet in packets(said) if isinstance(packet, bytes)]
@@ -200,7 +200,7 @@ def lines_of(outcome: Outcome | NodeError, *refs: RefName, atomic: bool = False)
         (Outcome(OutcomeKind.REJECTED, TxnId("t1"), reason="repository does not exist"), "repository does not exist"),
     ],
 )
-def test_every_outcome_has_its_words(outcome: Outcome, reason: str | None) -> None:
+def test_every_outcome_has_its_report_line(outcome: Outcome, reason: str | None) -> None:
     line = f"ng {REF} {reason}\n" if reason else f"ok {REF}\n"
     assert lines_of(outcome) == ["unpack ok\n", line]
 
@@ -227,7 +227,7 @@ def test_an_atomic_push_fails_for_all_refs_when_it_fails_for_one() -> None:
     assert lines_of(outcome, REF, OTHER, atomic=True) == lines
 
 
-def test_the_remark_shows_the_quorum_at_work() -> None:
+def test_the_remark_shows_version_votes_and_quorum_of_a_committed_push() -> None:
     assert remark(committed(TxnId("t1"), 42)) == "gitquorum: version 42 committed on 3/3 (quorum 2) tx t1"
     assert remark(Outcome(OutcomeKind.ABORTED, TxnId("t1"))) == ""
 
@@ -270,7 +270,7 @@ def clone(capabilities: str, *lines: str) -> Objects:
     return asked
 
 
-def test_two_requests_are_the_same_if_only_who_asks_differs() -> None:
+def test_requests_share_a_key_if_only_the_client_differs() -> None:
     assert fetch("want " + A, "done").same == fetch("want " + A, "done", agent="git/2.47.3").same
     assert clone("ofs-delta agent=git/2.39.5 session-id=7", "done").same == clone("ofs-delta agent=git/2", "done").same
     others = [("want " + B, "done"), ("want " + A,), ("want " + A, "want " + A, "done"), ("want " + A, "ofs-delta", "done")]
@@ -279,15 +279,15 @@ def test_two_requests_are_the_same_if_only_who_asks_differs() -> None:
     assert clone("ofs-delta", "done").same != clone("", "done").same
 
 
-def test_nobody_can_spoil_the_answer_to_somebody_elses_request() -> None:
+def test_a_crafted_agent_cannot_poison_another_clients_cached_response() -> None:
     for agent in ("agent=\0", "agent=a\tno-progress"):
         assert clone(f"{agent} side-band-64k", "done").same != clone("agent=git/2 side-band-64k", "done").same
-    with pytest.raises(BadFetchRequest, match="unknown capability"):  # it is not offered, and git dies of it
+    with pytest.raises(BadFetchRequest, match="unknown capability"):  # it is not offered, and would make git exit
         read_request(pkt(b"session-id=7") + FETCH, 2)
 
 
-def test_nobody_can_ask_for_less_under_the_key_of_somebody_elses_request() -> None:
-    """git ignores capabilities that it does not know; a line that is hidden in one is no line to it."""
+def test_a_request_for_fewer_objects_cannot_share_another_requests_key() -> None:
+    """git ignores unknown capabilities, so it does not see a line that is hidden in one."""
     second = pkt(f"want {B}".encode())
     whole = read_request(pkt(f"want {A} ofs-delta\n".encode()) + second + b"0000" + pkt(b"done\n"), 0)
     less = read_request(pkt(f"want {A} ofs-delta{second.decode()}\n".encode()) + b"0000" + pkt(b"done\n"), 0)
@@ -311,18 +311,18 @@ def test_nobody_can_ask_for_less_under_the_key_of_somebody_elses_request() -> No
         (clone("side-band-64k"), None),
     ],
 )
-def test_it_is_known_from_when_on_the_person_may_be_told_something(asked: Objects, opening: bytes | None) -> None:
+def test_the_opening_that_must_precede_progress_messages_is_known(asked: Objects, opening: bytes | None) -> None:
     assert asked.opening == opening
 
 
-def test_ls_refs_arguments_are_read_and_prefixes_made_the_shortest() -> None:
+def test_ls_refs_arguments_are_parsed_and_redundant_prefixes_dropped() -> None:
     arguments = (b"peel\n", b"symrefs\n", b"unborn\n", b"ref-prefix refs/tags/v", b"ref-prefix HEAD", b"ref-prefix refs/tags/")
     asked = read_request(pkt(b"command=ls-refs\n") + b"0001" + b"".join(map(pkt, arguments)) + b"0000", 2)
     assert asked == LsRefs(True, True, True, ("HEAD", "refs/tags/"))
 
 
 @given(st.lists(st.text("ab/", max_size=4), max_size=8), st.sets(st.text("ab/", max_size=6)).map(sorted))
-def test_prefixes_match_as_the_simple_way_would(prefixes: list[str], names: list[RefName]) -> None:
+def test_prefix_matching_agrees_with_a_naive_implementation(prefixes: list[str], names: list[RefName]) -> None:
     lines = b"".join(pkt(b"ref-prefix " + prefix.encode()) for prefix in prefixes)
     asked = read_request(pkt(b"command=ls-refs") + b"0001" + lines + b"0000", 2)
     assert isinstance(asked, LsRefs)
@@ -356,13 +356,13 @@ def test_prefixes_match_as_the_simple_way_would(prefixes: list[str], names: list
         (2, b"0001"),
     ],
 )
-def test_what_is_no_fetch_is_refused(version: int, body: bytes) -> None:
+def test_a_malformed_fetch_request_is_refused(version: int, body: bytes) -> None:
     with pytest.raises((BadFetchRequest, BadPktLine)):
         read_request(body, version)
 
 
 @given(st.binary(max_size=300), st.sampled_from([0, 2]))
-def test_garbage_is_no_fetch(garbage: bytes, version: int) -> None:
+def test_garbage_is_never_parsed_as_a_fetch(garbage: bytes, version: int) -> None:
     try:
         asked = read_request(garbage, version)
     except (BadFetchRequest, BadPktLine):

@@ -1,4 +1,4 @@
-"""pkt-lines: what git would frame is read back, whatever the cuts; everything else is refused, cheaply."""
+"""Tests that valid pkt-lines are parsed however the input is split, and that everything else is refused cheaply."""
 
 import contextlib
 import itertools
@@ -30,7 +30,7 @@ def parsed(pieces: list[bytes], bytes_max: int = 1 << 30) -> tuple[list[bytes | 
 
 
 @given(LINES, st.lists(st.integers(0, 4000), max_size=6), st.binary(max_size=3))
-def test_lines_come_back_wherever_the_bytes_are_cut(lines: list[bytes | Special], cuts: list[int], rest: bytes) -> None:
+def test_lines_are_parsed_however_the_input_is_split(lines: list[bytes | Special], cuts: list[int], rest: bytes) -> None:
     whole = framed(lines) + rest
     marks = sorted({0, len(whole), *(cut for cut in cuts if cut < len(whole))})
     pieces = [whole[a:b] for a, b in itertools.pairwise(marks)]
@@ -40,7 +40,7 @@ def test_lines_come_back_wherever_the_bytes_are_cut(lines: list[bytes | Special]
 
 
 @given(st.binary(max_size=200))
-def test_garbage_is_refused_or_read_but_never_anything_else(garbage: bytes) -> None:
+def test_garbage_raises_nothing_but_bad_pkt_line(garbage: bytes) -> None:
     for read in (lambda: parsed([garbage]), lambda: list(packets(garbage))):
         with contextlib.suppress(BadPktLine):
             read()
@@ -86,16 +86,16 @@ def test_an_announced_packet_beyond_the_bound_is_refused_before_it_comes() -> No
         parser.take()
 
 
-def test_flush_packets_count_too() -> None:
+def test_flush_packets_count_toward_the_limit() -> None:
     with pytest.raises(TooManyBytes):
         parsed([b"0000" * 100], bytes_max=100)
 
 
-def test_an_empty_line_is_a_line() -> None:
+def test_an_empty_line_is_valid() -> None:
     assert parsed([b"0004"]) == ([b""], b"")
 
 
-def test_bytes_behind_the_lines_are_kept_for_the_next_reader() -> None:
+def test_bytes_after_the_lines_are_kept_for_the_next_reader() -> None:
     parser = PktParser(1000)
     parser.feed(pkt(b"a") + b"0000PACKxxxx")
     assert [parser.take(), parser.take()] == [b"a", Special.FLUSH]

@@ -1,4 +1,4 @@
-"""What stock git shows of protected refs."""
+"""Tests what stock git shows when it pushes to protected refs."""
 
 import asyncio
 from collections.abc import Coroutine, Iterator
@@ -17,7 +17,7 @@ FORCE = "(protected: force needs admin)"
 
 @pytest.fixture
 def work(tmp_path: Path) -> Iterator[tuple[Server, Path]]:
-    """Bob may write. He has pushed main and v1, and rewritten both at home."""
+    """Yields a server and a working copy. Bob has write access, has pushed main and v1, and has rewritten both locally."""
     with serve(tmp_path, access="tokens") as server:
 
         def run(what: Coroutine[Any, Any, Any]) -> None:
@@ -37,7 +37,7 @@ def work(tmp_path: Path) -> Iterator[tuple[Server, Path]]:
         yield server, path
 
 
-def test_each_protected_ref_is_refused_with_the_rule_and_an_admin_may(work: tuple[Server, Path]) -> None:
+def test_each_protected_ref_is_refused_with_its_rule_except_for_an_admin(work: tuple[Server, Path]) -> None:
     server, path = work
     ran = server.git("push", "--force", "bob", "main", "v1", "main:topic", cwd=path, ok=False)
     assert f"! [remote rejected] main -> main {FORCE}" in ran.err

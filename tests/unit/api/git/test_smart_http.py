@@ -35,9 +35,9 @@ UPLOAD_TYPE = ("Content-Type", "application/x-git-upload-pack-request")
 RECEIVE_TYPE = ("Content-Type", PUSH_TYPE)
 V2 = ("Git-Protocol", "version=2")
 GONE = (ZERO_OID, "1" * 40, "refs/heads/gone")
-"""A command whose objects nobody has."""
+"""A command that refers to a missing object."""
 BEGUN = 2
-"""Transactions before the test: the repository was created, and filled."""
+"""The number of transactions before a test: one created the repository, and one filled it."""
 
 
 @pytest.fixture
@@ -71,7 +71,7 @@ def push_of(service: GitNode, *refs: str, capabilities: str = CAPABILITIES, pack
 
 
 def delay(service: GitNode, wait: Callable[[Callable[[str], None]], Awaitable[None]]) -> None:
-    """Pushes begin when their packs are whole and ``wait`` has ended."""
+    """Delays each push until its pack has been received and ``wait`` has returned."""
 
     async def push(
         name: RepositoryName, commands: Any, pack: Any, *, progress: Callable[[str], None], **others: Any
@@ -97,14 +97,14 @@ def bands(answer: Answer) -> dict[int, bytes]:
 
 
 def agentless(advertisement: bytes) -> list[object]:
-    """Its packets, without the agent's name and the one command that is left out."""
+    """Returns the advertisement's packets without the agent and ``object-info``, which the node does not offer."""
     lines = [line if isinstance(line, bytes) else str(line).encode() for line in packets(advertisement)]
     return [b" ".join(w for w in line.split(b" ") if not w.startswith(b"agent=")) for line in lines if line != b"object-info"]
 
 
 @pytest.mark.parametrize("protocol", ["", "version=1", "version=2"])
 @pytest.mark.parametrize("repository", ["project", "empty"])
-async def test_what_is_offered_for_fetches_is_what_git_itself_offers(
+async def test_the_fetch_advertisement_matches_stock_git(
     app: SmartHttp, service: GitNode, protocol: str, repository: str
 ) -> None:
     await service.make("alice/empty")
@@ -113,7 +113,7 @@ async def test_what_is_offered_for_fetches_is_what_git_itself_offers(
     )
     env = {"GIT_PROTOCOL": "" if protocol == "version=1" else protocol}
     path = str(service.bare(f"alice/{repository}"))
-    # The setting is the node's own, for its processes.
+    # The node uses this setting for its own git processes.
     real = git("-c", "uploadpack.allowSidebandAll=true", "upload-pack", "--http-backend-info-refs", path, env=env)
     if b" capabilities^{}" in real:  # newer git lists them without refs, to name a hash other than SHA-1; clients accept both
         real = b"0000"
@@ -123,7 +123,7 @@ async def test_what_is_offered_for_fetches_is_what_git_itself_offers(
 
 
 @pytest.mark.parametrize("repository", ["project", "empty"])
-async def test_what_is_offered_for_pushes_is_what_git_itself_offers(app: SmartHttp, service: GitNode, repository: str) -> None:
+async def test_the_push_advertisement_matches_stock_git(app: SmartHttp, service: GitNode, repository: str) -> None:
     await service.make("alice/empty")
     path = service.bare(f"alice/{repository}")
     answer = await ask(app, "GET", f"/alice/{repository}.git/info/refs?service=git-receive-pack")
@@ -144,7 +144,7 @@ async def test_what_is_offered_for_pushes_is_what_git_itself_offers(app: SmartHt
     ],
 )
 @pytest.mark.parametrize("repository", ["project", "empty"])
-async def test_ls_refs_answers_what_git_itself_answers(
+async def test_the_ls_refs_response_matches_stock_git(
     app: SmartHttp, service: GitNode, arguments: list[str], repository: str
 ) -> None:
     await service.make("alice/empty", head="refs/heads/trunk")
@@ -166,14 +166,14 @@ async def test_answers_are_never_cached_and_carry_the_version(app: SmartHttp, se
     assert answer.headers["x-gitquorum-consistency"] == "linearizable"
 
 
-async def test_a_local_read_says_that_it_is_one(app: SmartHttp) -> None:
+async def test_a_local_read_is_marked_as_local(app: SmartHttp) -> None:
     local = [("X-Gitquorum-Consistency", "local")]
     answer = await ask(app, "GET", f"{REPOSITORY}/info/refs?service=git-upload-pack", headers=local)
     assert answer.headers["x-gitquorum-consistency"] == "local"
 
 
 async def test_every_answer_carries_version_digest_and_consistency(app: SmartHttp, service: GitNode) -> None:
-    """The capabilities of v2 are made without a question, and say so; a push's answer shows the version it made."""
+    """The v2 capabilities need no majority and are marked local. A push's response shows the version that it created."""
     before = await service.position("alice/project")
     ls_refs = b"".join(map(pkt, (b"command=ls-refs\n", b"object-format=sha1"))) + b"0000"
     fetch = pkt(f"want {main_of(service)} side-band-64k".encode()) + b"0000" + pkt(b"done\n")
@@ -232,7 +232,7 @@ async def test_a_refused_read_shows_the_version_this_node_has(app: SmartHttp, se
         ("GET", f"{REPOSITORY}/info/refs?service=git-upload-pack", [("X-Gitquorum-Consistency", "strong")], 400),
     ],
 )
-async def test_what_cannot_be_answered_is_refused_with_a_problem(
+async def test_an_invalid_request_is_refused_with_a_problem_document(
     app: SmartHttp, service: GitNode, method: str, target: str, headers: list[tuple[str, str]], status: int
 ) -> None:
     answer = await ask(app, method, target, headers=headers)
@@ -245,11 +245,11 @@ async def test_what_cannot_be_answered_is_refused_with_a_problem(
 
 
 @pytest.mark.parametrize("lonely", [False, True], ids=["others are slow", "no majority"])
-async def test_a_push_to_an_unknown_repository_is_no_404_before_the_others_were_asked(
+async def test_a_push_gets_no_404_before_the_peers_have_answered(
     app: SmartHttp, service: GitNode, monkeypatch: pytest.MonkeyPatch, lonely: bool
 ) -> None:
-    """Created a moment ago on another node. The look at the others took longer than a push's look may, what this node knew
-    by itself was taken for an answer, and git said that the repository was not found."""
+    """The repository was just created on another node. If the peers answer more slowly than a push normally waits, this node
+    must not fall back on its own knowledge and report the repository as missing."""
 
     async def read(name: RepositoryName, consistency: Consistency, at_least: int = 0, *, client: str = "") -> Register:
         if consistency is Consistency.LOCAL:
@@ -273,7 +273,7 @@ async def test_a_push_to_an_unknown_repository_is_no_404_before_the_others_were_
         (StorageError("the journal refuses writes"), 503, "10"),
     ],
 )
-async def test_what_may_be_tried_again_says_when(
+async def test_a_retryable_error_has_retry_after(
     app: SmartHttp, service: GitNode, error: Exception, status: int, retry: str
 ) -> None:
     service.fails["read"] = error
@@ -320,18 +320,18 @@ async def test_malformed_and_oversized_bodies_are_refused_before_anything_is_sta
     assert set(service.calls) <= {"check_push", "read"}
 
 
-async def test_a_client_that_stalls_hears_408_and_is_closed(app: SmartHttp) -> None:
+async def test_a_client_that_stalls_gets_408_and_is_disconnected(app: SmartHttp) -> None:
     answer = await push(app, b"0032", then="stall")
     assert (answer.status, answer.headers["connection"]) == (408, "close")
 
 
-async def test_a_client_that_hangs_up_hears_nothing_and_leaves_nothing(app: SmartHttp, service: GitNode) -> None:
+async def test_a_client_that_hangs_up_gets_no_response_and_leaves_no_files(app: SmartHttp, service: GitNode) -> None:
     answer = await push(app, [push_of(service, "refs/heads/x")[:-10]], then="hang up")
     assert answer.events == []
     assert (service.transactions, service.quarantines()) == (BEGUN, [])
 
 
-async def test_a_pack_cut_off_by_a_stall_is_408_whatever_the_intake_makes_of_it(app: SmartHttp, service: GitNode) -> None:
+async def test_a_stall_in_the_middle_of_a_pack_is_408(app: SmartHttp, service: GitNode) -> None:
     assert (await push(app, [push_of(service, "refs/heads/x")[:-10]], then="stall")).status == 408
     assert (service.transactions, service.quarantines()) == (BEGUN, [])
 
@@ -368,7 +368,7 @@ async def test_an_advertisement_comes_in_small_pieces_however_long_its_names_are
     assert max(map(len, pieces)) < 2.1 * advertise.PIECE_BYTES
 
 
-async def test_gathered_requests_of_all_clients_together_are_bounded(service: GitNode, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_buffered_requests_share_one_memory_limit(service: GitNode, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(budget, "SMALL_BYTES", 1000)
     monkeypatch.setattr(budget, "WAIT_S", 0.05)
     monkeypatch.setattr(budget, "BYTES_MAX", 0)
@@ -380,10 +380,10 @@ async def test_gathered_requests_of_all_clients_together_are_bounded(service: Gi
     assert app.budget.held == 0
 
 
-async def test_a_crowd_of_equal_large_fetches_is_served_though_none_of_it_reads(
+async def test_many_equal_large_fetches_are_served_although_no_client_reads(
     service: GitNode, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """[each kept its request in memory until its download ended: of 70 clones with 20,000 tags, three got 503]"""
+    """Equal requests must share memory during their downloads. Otherwise some of 70 clones with 20,000 tags get 503."""
     monkeypatch.setattr(budget, "SMALL_BYTES", 1000)
     monkeypatch.setattr(budget, "BYTES_MAX", 0)
     app = SmartHttp(service, service.config.model_copy(update={"push_commands_bytes_max": 8192}))
@@ -424,7 +424,7 @@ async def test_a_client_that_wants_no_report_gets_none(app: SmartHttp, service: 
     assert (await service.position("alice/project")).version == 3
 
 
-async def test_a_lone_flush_packet_is_a_client_trying_out(app: SmartHttp, service: GitNode) -> None:
+async def test_a_lone_flush_packet_is_answered_as_a_probe(app: SmartHttp, service: GitNode) -> None:
     for target, content_type in ((UPLOAD, UPLOAD_TYPE), (RECEIVE, RECEIVE_TYPE)):
         answer = await ask(app, "POST", target, b"0000", [content_type])
         assert (answer.status, answer.body) == (200, b"")
@@ -447,7 +447,7 @@ async def test_a_lone_flush_packet_is_a_client_trying_out(app: SmartHttp, servic
         (Outcome(OutcomeKind.REJECTED, TxnId("t9"), rejections=((RefName("refs/heads/x"), "fetch first"),)), b"fetch first"),
     ],
 )
-async def test_what_the_quorum_says_is_told_for_the_ref(
+async def test_the_quorums_outcome_is_reported_for_the_ref(
     app: SmartHttp, service: GitNode, outcome: Outcome, reason: bytes
 ) -> None:
     async def decided(*_: object, **__: object) -> Outcome:
@@ -459,7 +459,7 @@ async def test_what_the_quorum_says_is_told_for_the_ref(
     assert b"committed" not in bands(answer)[2]
 
 
-async def test_a_refused_pack_is_told_in_gits_words_for_every_ref(app: SmartHttp, service: GitNode) -> None:
+async def test_a_refused_pack_is_reported_with_gits_message_for_every_ref(app: SmartHttp, service: GitNode) -> None:
     answer = await push(
         app, push_of(service, "refs/heads/x", "refs/heads/y", "refs/replace/z", pack=b"PACKgarbage" + bytes(30))
     )
@@ -470,7 +470,7 @@ async def test_a_refused_pack_is_told_in_gits_words_for_every_ref(app: SmartHttp
 
 
 @pytest.mark.parametrize("error", [DiskRefused("the disk is nearly full"), PackRefused("object is corrupt")])
-async def test_a_refused_pack_is_told_to_the_person(app: SmartHttp, service: GitNode, error: Exception) -> None:
+async def test_the_report_says_why_a_pack_was_refused(app: SmartHttp, service: GitNode, error: Exception) -> None:
     service.fails["push"] = error
     answer = await push(app, push_of(service, "refs/heads/x"))
     assert f"unpack {error}\n".encode() in bands(answer)[1]
@@ -485,7 +485,7 @@ async def test_a_refused_pack_is_told_to_the_person(app: SmartHttp, service: Git
         (StorageError("the journal refuses writes"), b"unpacker error"),
     ],
 )
-async def test_a_node_that_takes_no_push_says_so_by_a_status_and_to_git_by_a_report(
+async def test_an_unavailable_node_answers_git_with_a_report_and_other_clients_with_503(
     app: SmartHttp, service: GitNode, error: Exception, reason: bytes
 ) -> None:
     service.fails["push"] = error
@@ -497,7 +497,7 @@ async def test_a_node_that_takes_no_push_says_so_by_a_status_and_to_git_by_a_rep
     assert b"ng refs/heads/x " + reason + b"\n" in said
 
 
-async def test_missing_objects_take_out_their_ref_only(app: SmartHttp, service: GitNode) -> None:
+async def test_missing_objects_fail_only_their_own_ref(app: SmartHttp, service: GitNode) -> None:
     said = bands(await push(app, push_body([(ZERO_OID, main_of(service), "refs/heads/x"), GONE])))[1]
     assert pkt(b"ok refs/heads/x\n") in said
     assert b"ng refs/heads/gone missing necessary objects\n" in said
@@ -518,7 +518,7 @@ async def test_one_ref_named_twice_is_refused_and_the_others_go_on(app: SmartHtt
     assert pkt(b"ok refs/heads/y\n") in said
 
 
-async def test_a_long_wait_shows_signs_of_life_and_progress(
+async def test_a_long_wait_sends_keepalives_and_progress(
     app: SmartHttp, service: GitNode, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(side_band, "KEEPALIVE_S", 0.02)
@@ -543,8 +543,8 @@ async def test_a_long_wait_shows_signs_of_life_and_progress(
 
 async def test_a_client_that_vanishes_after_submission_does_not_cancel_the_push(app: SmartHttp, service: GitNode) -> None:
     async def lost(event: dict[str, Any]) -> None:
-        if event.get("more_body"):  # the head and a whole answer have nothing before them to wait for
-            await asyncio.Event().wait()  # nobody reads
+        if event.get("more_body"):  # headers and single-piece responses have no earlier write to wait for
+            await asyncio.Event().wait()  # the client never reads
 
     async def talk(progress: Callable[[str], None]) -> None:
         for n in range(5000):
@@ -593,7 +593,7 @@ async def test_a_client_that_hangs_up_ends_its_upload_pack(app: SmartHttp, servi
     assert service.fetches_closed == 1
 
 
-async def test_a_client_that_does_not_read_is_given_up_and_its_upload_pack_ended(app: SmartHttp, service: GitNode) -> None:
+async def test_a_client_that_does_not_read_is_dropped_and_its_upload_pack_ended(app: SmartHttp, service: GitNode) -> None:
     async def never(event: dict[str, Any]) -> None:
         if event["type"] == "http.response.body":
             await asyncio.Event().wait()
@@ -604,7 +604,7 @@ async def test_a_client_that_does_not_read_is_given_up_and_its_upload_pack_ended
     assert service.fetches_closed == 1
 
 
-async def test_an_answer_that_breaks_off_is_not_ended_properly(app: SmartHttp, service: GitNode) -> None:
+async def test_a_failed_response_is_left_incomplete(app: SmartHttp, service: GitNode) -> None:
     async def broken() -> Any:
         yield b"PACK"
         raise StorageError("git upload-pack was killed")

@@ -1,4 +1,4 @@
-"""Every route of ``/api/v3``, for everybody who may come."""
+"""Tests the authorization of every route of ``/api/v3`` for every kind of client."""
 
 import re
 
@@ -39,7 +39,7 @@ TABLE = {
 }
 
 
-async def test_every_route_for_everybody(tmp_path):
+async def test_every_route_admits_exactly_the_authorized_clients(tmp_path):
     assert TABLE.keys() == {(route.method, route.path) for route in ROUTES}
     app = app_of(await three_repositories(), tmp_path)
     for (method, path), row in TABLE.items():

@@ -1,4 +1,4 @@
-"""What ``/api/v3`` shows. tests/cluster/test_github.py covers the usual cases with a real client."""
+"""Tests reads through ``/api/v3``. tests/cluster/test_github.py covers the usual cases with a real client."""
 
 import re
 from base64 import b64decode
@@ -8,7 +8,7 @@ from tests.kit.github import WEB, Api, validate
 from tests.kit.site import site
 
 
-async def test_unusual_content(tmp_path):
+async def test_unusual_files_and_paths_are_served_or_refused_correctly(tmp_path):
     async with site(tmp_path, access="open") as here:
         api = Api(here)
         await here.create(WEB)
@@ -49,7 +49,7 @@ async def test_unusual_content(tmp_path):
         await api("GET", "contents/d/a", status=406, accept="application/vnd.github.html")
 
 
-async def test_paging_etags_and_a_repository_named_like_the_prefix(tmp_path):
+async def test_paging_etags_and_a_repository_named_api_v3_work(tmp_path):
     async with site(tmp_path, access="open") as here:
         api = Api(here)
         await here.create(WEB)

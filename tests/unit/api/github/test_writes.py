@@ -27,7 +27,7 @@ async def version(here):
     return (await here.service.read(NAME, Consistency.LINEARIZABLE)).position.version
 
 
-async def test_bad_input_is_named_and_moves_nothing(tmp_path):
+async def test_bad_input_is_explained_and_changes_nothing(tmp_path):
     async with site(tmp_path, access="open") as here:
         api, first = Api(here), await here.create(WEB, {"d/a": "1"})
         other = await here.commit(WEB, {"d/a": "2"}, branch="topic", onto=first)
@@ -136,7 +136,7 @@ async def test_protection_tokens_quotas_and_pre_receive_apply(tmp_path):
         assert await version(here) == before
 
 
-async def test_a_key_makes_one_commit_on_any_node(tmp_path, monkeypatch):
+async def test_an_idempotency_key_creates_one_commit_across_all_nodes(tmp_path, monkeypatch):
     async with site(tmp_path, (A, B, C), access="open") as here:
         one, two, tip = Api(here), Api(here, B), await here.create(WEB, {"d/e/a": "1"})
         body = files({"d/e/a": None, "d": "now a file"}, expected_head=tip)
@@ -164,7 +164,7 @@ async def test_a_key_makes_one_commit_on_any_node(tmp_path, monkeypatch):
         await one("POST", NATIVE, files({"y": ""}), 503, idempotency_key="perhaps-in-the-skipped-history")
 
 
-async def test_the_key_of_a_repository_token_outlasts_a_rename(tmp_path):
+async def test_an_idempotency_key_used_with_a_repository_token_survives_a_rename(tmp_path):
     async with site(tmp_path, trash_days=7) as here:
         await here.edit({"acme": {"kind": "user"}})
         await here.create(WEB)

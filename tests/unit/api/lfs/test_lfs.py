@@ -1,4 +1,4 @@
-"""Git LFS over HTTP, and forks, with a real node behind: who may do what, and what bad requests hear."""
+"""Tests Git LFS over HTTP, and forks, with a real node: permissions, and the responses to bad requests."""
 
 import json
 from collections.abc import AsyncIterator, Mapping
@@ -26,7 +26,7 @@ OPERATOR = Credential(operator=A)
 
 @dataclass
 class Site:
-    """ada may write to acme/web and acme/other, bob may read acme/web, eve nothing."""
+    """A node on which ada may write to acme/web and acme/other, bob may read acme/web, and eve has no rights."""
 
     app: Any
     service: Any
@@ -83,10 +83,10 @@ REQUESTS = [
     ("POST", "locks/verify", {}, 403, 401),
     ("POST", "locks/1/unlock", {}, 403, 401),
 ]
-"""With what a reader hears, and a stranger if the repository is public."""
+"""Each request ends with the status for a reader, and for an anonymous client if the repository is public."""
 
 
-async def test_every_path_asks_for_its_right(site: Site) -> None:
+async def test_every_route_requires_its_right(site: Site) -> None:
     assert len({request[:2] for request in REQUESTS}) == sum(map(len, ROUTES.values()))
     for method, path, body, reader, _ in REQUESTS:
         assert [(await site.ask(who, method, path, body)).status for who in ("", "eve", "bob")] == [401, 404, reader], path
@@ -98,15 +98,15 @@ async def test_every_path_asks_for_its_right(site: Site) -> None:
         assert ("lfs-authenticate" in answer.headers, "www-authenticate" in answer.headers) == (stranger == 401, False)
 
 
-async def test_the_name_of_a_file_opens_it_in_no_other_repository(site: Site) -> None:
-    """L3."""
+async def test_a_files_hash_gives_no_access_through_another_repository(site: Site) -> None:
+    """A repository serves only the files that were uploaded to it (L3)."""
     assert (await site.batch("ada", "download", "acme/other")).json["objects"][0]["error"]["code"] == 404
     assert (await site.ask("ada", "GET", f"objects/{OID}", on="acme/other")).status == 404
     assert (await site.ask("ada", "PUT", f"objects/{OID}", LOGO[::-1], on="acme/other")).status == 400
     assert "actions" not in (await site.batch("ada", "upload")).json["objects"][0]
 
 
-async def test_a_ticket_opens_one_repository_in_one_direction(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_ticket_is_valid_for_one_repository_and_one_direction(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
     down, up = await site.ticket("ada", "download"), await site.ticket("ada", "upload", "acme/other")
     assert (await site.ask(down, "GET", f"objects/{OID}")).body == LOGO
     assert (await site.ask(down, "PUT", f"objects/{OID}", LOGO)).status == 403
@@ -124,8 +124,8 @@ async def test_a_ticket_opens_one_repository_in_one_direction(site: Site, monkey
     assert (await site.ask(down, "GET", f"objects/{OID}")).status == 401
 
 
-async def test_links_lead_to_where_the_request_came_unless_public_url_is_set(site: Site, tmp_path: Path) -> None:
-    """L7."""
+async def test_links_use_the_requests_host_unless_public_url_is_set(site: Site, tmp_path: Path) -> None:
+    """Links must point to an address that the client can reach (L7)."""
     config = site.app.state.config.model_copy(update={"public_url": "https://localhost/git"})
     behind = Site(create_app(site.service, config, smart_http=SmartHttp(site.service, config)), site.service, site.tokens)
     for each, url in ((site, "http://localhost:7"), (behind, "https://localhost/git")):
@@ -146,7 +146,7 @@ async def test_ranges_are_served(site: Site) -> None:
         assert int(answer.headers["content-length"]) == len(answer.body)
 
 
-async def test_bad_requests_hear_why(site: Site) -> None:
+async def test_bad_requests_get_a_status_and_a_message(site: Site) -> None:
     batch = {"operation": "upload", "objects": [{"oid": OID, "size": 1}]}
     for method, path, body, status in (
         ("POST", "objects/batch", {**batch, "objects": [{"oid": "../../x", "size": 1}]}, 422),
@@ -195,7 +195,7 @@ async def test_locks_come_in_pages_and_only_an_admin_breaks_one(site: Site) -> N
     assert [lock["id"] for lock in (await site.ask("ada", "GET", "locks?path=c")).json["locks"]] == ids[2:]
 
 
-async def test_a_fork_takes_write_on_its_parent_and_is_private(site: Site) -> None:
+async def test_a_fork_needs_write_on_its_parent_and_is_private(site: Site) -> None:
     async def fork(who: str, name: str) -> Answer:
         headers = {"Host": "localhost", "Authorization": f"Bearer {site.tokens[who]}"}
         return await ask(site.app, "POST", "/repos", headers=headers, json_body={"repo_id": name, "from": "acme/web"})

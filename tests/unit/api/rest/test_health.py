@@ -55,7 +55,7 @@ async def test_readiness_follows_the_role(
     assert ("retry-after" in answer.headers) == (write == 503)
 
 
-async def test_livez_asks_nothing(app: Any, service: FakeService) -> None:
+async def test_livez_does_not_depend_on_the_service(app: Any, service: FakeService) -> None:
     service.error = RuntimeError("down")
     assert (await ask(app, "GET", "/livez")).json == {"status": "alive"}
 
@@ -72,7 +72,7 @@ async def test_the_sampler_renews_its_sample_and_ends_its_task(tmp_path: Path) -
     assert all(task.get_name() != "health-sampler" for task in asyncio.all_tasks())
 
 
-async def test_the_sampler_knows_what_judges_pushes_also_after_it_was_replaced(tmp_path: Path) -> None:
+async def test_the_sampler_notices_when_the_pre_receive_program_changes(tmp_path: Path) -> None:
     program = tmp_path / "judge"
     config = make_config(tmp_path, pre_receive=program)
     assert take(config).pre_receive == f"{program}: No such file or directory"

@@ -1,4 +1,4 @@
-"""The OpenAPI document: in step with the code, complete, and its examples true to its schemas."""
+"""The OpenAPI document matches the code and is complete, and its examples are valid against its schemas."""
 
 import json
 from typing import Any
@@ -16,7 +16,7 @@ OPERATIONS = [
 ]
 
 
-def test_the_committed_document_is_what_the_code_says() -> None:
+def test_the_committed_document_matches_the_code() -> None:
     committed = ROOT / "docs" / "openapi.json"
     assert committed.read_text() == openapi.text(bare_app()), "run: python docs/generate_openapi.py"
 
@@ -100,11 +100,11 @@ def test_every_answer_has_a_description_a_request_id_and_a_valid_example(operati
             assert int(status) < 400 or example["status"] == int(status)
 
 
-def test_every_503_says_when_to_come_back() -> None:
+def test_every_503_has_retry_after() -> None:
     for parameter in OPERATIONS:
         operation: Any = parameter.values[0]
         assert "Retry-After" in operation["responses"]["503"]["headers"], operation["operationId"]
 
 
-def test_the_document_is_json_that_any_reader_takes() -> None:
+def test_the_document_is_valid_json_for_openapi_3_1() -> None:
     assert json.loads(openapi.text(bare_app()))["openapi"].startswith("3.1")

@@ -1,4 +1,4 @@
-"""REST over a fake node: statuses, bodies, headers, and what touches nothing."""
+"""Tests REST with a fake node: statuses, bodies, headers, and which requests never reach the node."""
 
 from pathlib import Path
 from typing import Any
@@ -20,7 +20,7 @@ from tests.kit.fake_service import FakeService, make_config
 
 @pytest.fixture(scope="module")
 def shared(tmp_path_factory):
-    """Building the routes takes longer than most of these tests."""
+    """Shares one application between the tests, because building its routes takes longer than most of them."""
     service = FakeService()
     return service, create_app(service, make_config(tmp_path_factory.mktemp("node")))
 
@@ -40,7 +40,7 @@ async def create(app: Any, name: str = "alice/project", **headers: str) -> Any:
     return await ask(app, "POST", "/repos", json_body={"repo_id": name}, headers=headers)
 
 
-async def test_a_created_repository_is_answered_with_201_and_who_holds_it(app: Any) -> None:
+async def test_a_creation_is_answered_with_201_and_the_nodes_that_committed(app: Any) -> None:
     answer = await create(app)
     assert answer.status == 201
     assert answer.json == {
@@ -57,7 +57,7 @@ async def test_a_created_repository_is_answered_with_201_and_who_holds_it(app: A
 
 
 @pytest.mark.parametrize("again", ["alice/project", "Alice/Project"])
-async def test_a_second_creation_is_409_also_with_other_capitals(app: Any, again: str) -> None:
+async def test_a_second_creation_is_409_even_in_a_different_case(app: Any, again: str) -> None:
     await create(app)
     answer = await create(app, again)
     assert answer.status == 409
@@ -138,13 +138,13 @@ async def test_a_bad_name_in_a_path_is_422_and_touches_nothing(app: Any, service
 @pytest.mark.parametrize(
     "head", ["main", "refs/tags/v1", "refs/heads/a..b", "refs/heads/", "refs/replace/x", 7, "refs/heads/\ud800"]
 )
-async def test_a_head_that_is_no_branch_is_422(app: Any, service: FakeService, head: Any) -> None:
+async def test_a_head_that_is_not_a_branch_is_422(app: Any, service: FakeService, head: Any) -> None:
     answer = await ask(app, "POST", "/repos", json_body={"repo_id": "a/b", "head": head})
     assert answer.status in (400, 422)
     assert service.calls == []
 
 
-async def test_the_head_asked_for_is_the_head_made(app: Any) -> None:
+async def test_a_repository_is_created_with_the_requested_head(app: Any) -> None:
     await ask(app, "POST", "/repos", json_body={"repo_id": "a/b", "head": "refs/heads/trunk"})
     assert (await ask(app, "GET", "/repos/a/b")).json["head"] == "refs/heads/trunk"
 
@@ -191,7 +191,7 @@ async def test_without_a_majority_a_linearizable_read_is_503_and_a_local_one_is_
     assert local.headers["x-gitquorum-version"] == "1"
 
 
-async def test_the_configured_consistency_counts_where_none_is_asked_for(service: FakeService, tmp_path: Path) -> None:
+async def test_the_configured_consistency_is_the_default(service: FakeService, tmp_path: Path) -> None:
     app = create_app(service, make_config(tmp_path, consistency="local"))
     await create(app)
     service.reads_fail = True
@@ -213,7 +213,7 @@ async def test_the_configured_consistency_counts_where_none_is_asked_for(service
     ],
     ids=str,
 )
-async def test_a_freshness_that_is_not_understood_is_400_and_reads_nothing(
+async def test_an_invalid_consistency_or_version_header_is_400_and_reads_nothing(
     app: Any, service: FakeService, path: str, given: list[tuple[str, str]], allowed: str
 ) -> None:
     await create(app)
@@ -247,7 +247,7 @@ async def test_every_answer_about_a_repository_carries_the_version_it_was_served
     assert (answer.status, answer.headers["x-gitquorum-version"]) == (503, "2")
 
 
-async def test_a_version_that_is_not_here_is_503_with_what_to_do(app: Any) -> None:
+async def test_a_version_that_the_node_lacks_is_503_with_retry_after(app: Any) -> None:
     await create(app)
     answer = await ask(app, "GET", "/repos/alice/project", headers={"X-Gitquorum-Min-Version": "2"})
     assert (answer.status, answer.json["type"]) == (503, "/problems/version-not-reached")
@@ -350,7 +350,7 @@ async def test_a_query_that_is_not_understood_is_422(app: Any, service: FakeServ
     assert service.calls == []
 
 
-async def test_transactions_unknown_are_404_and_malformed_ids_422(app: Any) -> None:
+async def test_an_unknown_transaction_is_404_and_a_malformed_id_is_422(app: Any) -> None:
     assert (await ask(app, "GET", "/transactions/tx-none")).json["type"] == "/problems/transaction-absent"
     assert (await ask(app, "GET", "/transactions/-x")).status == 422
     assert (await ask(app, "GET", "/transactions/" + "x" * 129)).status == 422
@@ -360,7 +360,7 @@ async def test_transactions_unknown_are_404_and_malformed_ids_422(app: Any) -> N
     ("error", "slug"),
     [(Busy("full"), "busy"), (DiskRefused("ENOSPC"), "storage-failed"), (RuntimeError("secret"), "internal-error")],
 )
-async def test_what_a_node_raises_becomes_a_problem_without_its_text(
+async def test_an_exception_becomes_a_problem_that_does_not_leak_its_text(
     app: Any, service: FakeService, error: Exception, slug: str
 ) -> None:
     service.error = error
@@ -378,7 +378,7 @@ async def test_an_answer_from_history_without_votes_counts_the_certificates(serv
     assert (answer.json["committed_on"], answer.json["peers_confirmed"]) == (["node-1", "node-2"], 1)
 
 
-async def test_the_address_of_an_unknown_outcome_is_answered_from_its_base(app: Any, service: FakeService) -> None:
+async def test_the_url_of_an_unknown_outcome_is_resolved_from_its_base_version(app: Any, service: FakeService) -> None:
     txn, base = TxnId("tx-1"), Base(RepoId("alice/project"), 41)
     address = transaction_path(Outcome(OutcomeKind.UNKNOWN, txn, base=base))
     assert address == "/transactions/tx-1?repo=alice/project&base=41"
@@ -393,6 +393,6 @@ async def test_the_address_of_an_unknown_outcome_is_answered_from_its_base(app: 
 
 
 @pytest.mark.parametrize("query", ["repo=a/b", "base=1", "repo=a/b&base=-1", "repo=../b&base=1", "repo=a/b&base=1&base=2"])
-async def test_half_an_address_or_a_bad_one_is_refused(app: Any, service: FakeService, query: str) -> None:
+async def test_an_incomplete_or_invalid_transaction_url_is_refused(app: Any, service: FakeService, query: str) -> None:
     assert (await ask(app, "GET", f"/transactions/tx-1?{query}")).status == 422
     assert not service.calls
