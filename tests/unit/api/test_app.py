@@ -46,7 +46,7 @@ def app(service: FakeService, tmp_path: Path) -> Any:
         ("GET", "/docs", 404),
     ],
 )
-async def test_what_the_router_refuses_is_a_problem_document(app: Any, method: str, target: str, status: int) -> None:
+async def test_routing_errors_are_problem_documents(app: Any, method: str, target: str, status: int) -> None:
     answer = await ask(app, method, target)
     assert answer.status == answer.json["status"] == status
     assert answer.headers["content-type"] == "application/problem+json"
@@ -62,13 +62,13 @@ async def test_a_405_names_all_methods_of_the_path(app: Any, target: str, allowe
     assert (await ask(app, "PUT", target)).headers["allow"] == allowed
 
 
-async def test_a_sane_request_id_is_kept_and_in_the_body_too(app: Any) -> None:
+async def test_a_valid_request_id_is_echoed_in_the_header_and_the_body(app: Any) -> None:
     answer = await ask(app, "GET", "/nothing", headers={"X-Request-Id": "Job_7.a-b"})
     assert answer.headers["x-request-id"] == answer.json["request_id"] == "Job_7.a-b"
 
 
 @pytest.mark.parametrize("given", ["", "a b", "x" * 65, "a\tb", "é", 'a"b'])
-async def test_an_insane_request_id_is_replaced(app: Any, given: str) -> None:
+async def test_an_invalid_request_id_is_replaced(app: Any, given: str) -> None:
     answer = await ask(app, "GET", "/livez", headers={"X-Request-Id": given})
     assert answer.status == 200
     assert len(answer.headers["x-request-id"]) == 16
@@ -80,12 +80,12 @@ async def test_two_request_ids_are_replaced_by_one(app: Any) -> None:
 
 
 @pytest.mark.parametrize("accept", ["text/html", "application/json;q=0", "image/*, text/*;q=0.1"])
-async def test_a_client_that_takes_no_json_is_406(app: Any, accept: str) -> None:
+async def test_a_client_that_does_not_accept_json_gets_406(app: Any, accept: str) -> None:
     assert (await ask(app, "GET", "/livez", headers={"Accept": accept})).status == 406
 
 
 @pytest.mark.parametrize("accept", ["*/*", "application/json", "text/html, application/*;q=0.2", ""])
-async def test_a_client_that_takes_json_is_served(app: Any, accept: str) -> None:
+async def test_a_client_that_accepts_json_is_served(app: Any, accept: str) -> None:
     assert (await ask(app, "GET", "/livez", headers={"Accept": accept})).status == 200
 
 
@@ -101,7 +101,7 @@ def test_every_problem_type_is_explained_in_the_docs(slug: str) -> None:
     assert f"`{ALL_KINDS[slug].type}`" in (ROOT / "docs" / "api.md").read_text()
 
 
-def test_a_problem_never_repeats_input_at_length() -> None:
+def test_a_problem_document_truncates_long_input() -> None:
     body = problem("bad-name", "x" * 100_000).body(path="/" + "y" * 100_000, request_id="r")
     assert len(body) < 1500
 
@@ -162,7 +162,7 @@ async def test_another_media_type_is_415(app: Any, service: FakeService, headers
     assert (answer.status, service.calls) == (415, [])
 
 
-async def test_json_with_a_charset_is_taken(app: Any) -> None:
+async def test_json_with_a_charset_is_accepted(app: Any) -> None:
     headers = {"Content-Type": 'Application/JSON; charset="UTF-8"'}
     assert (await ask(app, "POST", "/repos", body=b'{"repo_id": "a/b"}', headers=headers)).status == 201
 
@@ -177,7 +177,7 @@ async def test_a_body_that_grows_too_large_is_413(app: Any) -> None:
     assert answer.status == 413
 
 
-async def test_a_body_that_does_not_come_is_408(service: FakeService, tmp_path: Path) -> None:
+async def test_a_stalled_body_gets_408(service: FakeService, tmp_path: Path) -> None:
     app = create_app(service, make_config(tmp_path, body_timeout_s=0.05))
     assert (await ask(app, "POST", "/repos", [], {"Content-Type": "application/json"}, then="stall")).status == 408
 
@@ -187,14 +187,14 @@ async def test_a_client_that_leaves_is_not_answered_and_nothing_is_created(app: 
     assert (answer.events, service.calls) == ([], [])
 
 
-def test_the_memory_of_keys_is_bounded() -> None:
+def test_the_number_of_remembered_keys_is_bounded() -> None:
     memory = KeyMemory(keys_max=3)
     for n in range(10):
         memory.check(f"k{n}", Content(ChangeKind.CREATE, RepoId(f"a/{n}")))
-    memory.check("k0", Content(ChangeKind.CREATE, RepoId("a/other")))  # forgotten, so nothing is wrong with it
+    memory.check("k0", Content(ChangeKind.CREATE, RepoId("a/other")))  # k0 was evicted, so it can be reused
 
 
-# ---------------------------------------------------------------- the other doors
+# ---------------------------------------------------------------- smart HTTP and the direct endpoint
 
 
 @pytest.mark.parametrize(
@@ -235,7 +235,7 @@ async def test_a_failure_in_smart_http_is_a_500_without_a_traceback() -> None:
     assert b"secret" not in answer.body
 
 
-async def test_a_failure_after_the_answer_began_is_left_to_the_server_to_cut() -> None:
+async def test_a_failure_after_the_response_began_is_raised_to_the_server() -> None:
     async def smart_http(scope: Any, receive: Any, send: Any) -> None:
         await send({"type": "http.response.start", "status": 200, "headers": []})
         raise ValueError("half way")
@@ -245,7 +245,7 @@ async def test_a_failure_after_the_answer_began_is_left_to_the_server_to_cut() -
 
 
 class FakeDirect:
-    """Echoes, or streams."""
+    """A direct endpoint that echoes the request or streams a fixed body."""
 
     def __init__(self) -> None:
         self.closed = False
@@ -285,14 +285,14 @@ async def test_an_envelope_too_large_is_413(service: FakeService, tmp_path: Path
     assert answer.status == 413
 
 
-async def test_many_envelopes_at_once_are_refused_before_memory_is(
+async def test_concurrent_envelopes_are_refused_before_memory_runs_out(
     service: FakeService, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("api.replicate.READING_BYTES_MAX", 4)
     monkeypatch.setattr("api.replicate.SMALL_BYTES", 4)
     app = create_app(service, make_config(tmp_path), direct=FakeDirect())
     assert (await ask(app, "POST", "/replicate/mail", body=b"12345")).status == 503
-    for _ in range(2):  # the room is given back
+    for _ in range(2):  # the memory budget is released after each request
         assert (await ask(app, "POST", "/replicate/mail", body=b"1234")).status == 403
 
 

@@ -1,4 +1,4 @@
-"""By which names a node may be called, for REST and for git alike."""
+"""Which host names a node accepts, for both REST and Git."""
 
 from pathlib import Path
 
@@ -21,7 +21,7 @@ PATHS = ("/livez", "/alice/project.git/info/refs?service=git-upload-pack", "/now
         *((host, False) for host in ("example.org", "git.example.org.evil.com", "127.0.0.1.evil.com", "[::1", "", ":3001")),
     ],
 )
-async def test_a_page_of_another_site_reads_nothing(tmp_path: Path, path: str, host: str, known: bool) -> None:
+async def test_a_request_for_an_unknown_host_is_refused(tmp_path: Path, path: str, host: str, known: bool) -> None:
     service = FakeService()
     members = make_config(tmp_path).members
     members = (members[0], members[1], members[2].model_copy(update={"url": "https://bücher.example"}))

@@ -1,4 +1,4 @@
-"""Former names and the trash through every way in: REST, git, LFS, SSH, the page and the command."""
+"""Former names and the trash in every interface: REST, Git, LFS, SSH, the web UI and the CLI."""
 
 import asyncio
 import json
@@ -39,7 +39,7 @@ EXPECTED = {route: TABLE[route] for route, needs in ROUTES.items() if needs.on i
 
 @pytest.mark.slow
 async def test_the_table_of_routes_and_roles_holds_for_a_former_name_and_in_the_trash(tmp_path, monkeypatch):
-    """N4. The first name is the rival's, who must keep no right by it."""
+    """The rival owned the original name, and must keep no access through it (N4)."""
     monkeypatch.setattr("node.service.access.PAUSE_S", 0)
     async with site(tmp_path, trash_days=7) as here:
 
@@ -127,7 +127,7 @@ async def test_the_page_renames_deletes_and_undeletes_after_asking_for_the_token
         assert "/ada/site.git" in await ada.reads("/ada/site")
 
 
-async def test_the_github_api_shows_present_names(tmp_path):
+async def test_the_github_api_shows_current_names(tmp_path):
     async with site(tmp_path, access="open", trash_days=7) as here:
 
         async def call(method, path, body=None):
@@ -142,7 +142,7 @@ async def test_the_github_api_shows_present_names(tmp_path):
 
 
 @pytest.mark.slow
-async def test_ssh_follows_names(tmp_path):
+async def test_ssh_follows_renames(tmp_path):
     need("ssh")
     async with ssh_site(tmp_path, trash_days=7) as here:
         client, renamed = Client(here.site.cluster), here.url.replace("/web", "/site")

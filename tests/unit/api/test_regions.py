@@ -36,7 +36,7 @@ async def two_regions(folder, **settings):
 
 
 async def copied(site, name):
-    """The nodes with and without a read replica, once it is current."""
+    """Waits until the read replica is current. Returns its node and a node of the same region that has no replica."""
     (replica,) = context(site.cluster[A].runtime).catalog.read_replicas(name)
     async with asyncio.timeout(30):
         while not await site.cluster[replica].service.routing.pin(name, read=True):  # noqa: ASYNC110
@@ -102,7 +102,7 @@ async def test_reads_stay_in_the_region_and_writes_go_home(tmp_path):
 
 
 @pytest.mark.slow
-async def test_after_the_loss_of_the_home_region_a_new_cluster_continues_from_the_read_replicas(tmp_path, capsys):
+async def test_a_new_cluster_is_restored_from_read_replicas_after_losing_the_home_region(tmp_path, capsys):
     async with two_regions(tmp_path, access_max_age_s=86_400) as site:
         shell = Terminal(site.url(FAR[0]), (await site.account("ada", admin=True)).token, tmp_path, capsys)
         site.auth, folder = {"Authorization": f"Bearer {shell.token}"}, tmp_path / "rescued"

@@ -1,4 +1,4 @@
-"""W1: an answer counts as what its client was told, whatever its status."""
+"""A request is counted by the outcome that its client received, whatever the HTTP status (W1)."""
 
 import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator
@@ -114,14 +114,14 @@ async def test_a_write_counts_as_its_outcome_and_is_logged_with_its_id(front: Fr
 @pytest.mark.parametrize(
     ("error", "told"), [(Busy("full"), "failed"), (DiskRefused("disk full"), "failed"), (PackRefused("bad"), "refused")]
 )
-async def test_a_push_that_was_never_submitted_counts_by_whose_fault_that_is(front: Front, error: Exception, told: str) -> None:
+async def test_a_push_that_was_never_submitted_counts_according_to_its_cause(front: Front, error: Exception, told: str) -> None:
     front.node.fails["push"] = error
     assert (await front.push()).status == 200
     assert front.told == [("push", told)]
 
 
-async def test_a_push_that_the_operators_program_cannot_judge_has_failed(tmp_path: Path) -> None:
-    """Else nobody can push, and no alert says so."""
+async def test_a_push_counts_as_failed_if_the_pre_receive_hook_cannot_run(tmp_path: Path) -> None:
+    """Otherwise every push would be refused without raising an alert."""
     async with git_node(tmp_path, pre_receive=tmp_path / "removed") as node:
         await node.make("alice/project")
         front, things = in_front_of(node), history(1)
@@ -130,7 +130,7 @@ async def test_a_push_that_the_operators_program_cannot_judge_has_failed(tmp_pat
         assert front.told == [("push", "failed")]
 
 
-async def test_a_client_that_hangs_up_in_its_push_has_left(front: Front) -> None:
+async def test_a_disconnect_during_a_push_counts_as_left(front: Front) -> None:
     await front.push(PUSH[:-5], then="hang up")
     assert front.told == [("push", "left")]
 
@@ -138,7 +138,7 @@ async def test_a_client_that_hangs_up_in_its_push_has_left(front: Front) -> None
 @pytest.mark.parametrize(
     ("error", "told"), [(ReadUnavailable("no majority"), "failed"), (VersionNotReached("no such"), "refused")]
 )
-async def test_an_error_packet_in_a_200_is_no_success(front: Front, error: Exception, told: str) -> None:
+async def test_an_error_packet_in_a_200_does_not_count_as_success(front: Front, error: Exception, told: str) -> None:
     front.node.fails["read"] = error
     answer = await front.fetch()
     assert (answer.status, answer.body[4:8], front.told) == (200, b"ERR ", [("clone", told)])
@@ -150,7 +150,7 @@ async def test_a_fetch_of_an_object_that_is_not_there_is_refused(front: Front) -
 
 
 async def wish(front: Front, folder: Path, line: bytes) -> bytes:
-    """A fetch of a commit that is there, with one more line."""
+    """Returns a fetch request for an existing commit, with ``line`` added."""
     git("init", "--quiet", str(folder))
     git("-c", "user.name=a", "-c", "user.email=a@b", "commit", "--quiet", "--allow-empty", "-m", "one", cwd=folder)
     await front.node.mirror(folder, "alice/project")
@@ -159,24 +159,24 @@ async def wish(front: Front, folder: Path, line: bytes) -> bytes:
 
 
 @pytest.mark.parametrize("line", [b"deepen-since 4000000000", b"deepen-not nope", b"filter nope", b"filter sparse:oid=@{u}"])
-async def test_a_fetch_that_git_finds_wrong_is_refused(front: Front, tmp_path: Path, line: bytes) -> None:
-    """Stock git sends these, as ``clone --shallow-since`` of a quiet repository does."""
+async def test_a_fetch_that_git_rejects_counts_as_refused(front: Front, tmp_path: Path, line: bytes) -> None:
+    """Stock git sends such requests, for example for ``clone --shallow-since`` of an inactive repository."""
     await front.fetch(await wish(front, tmp_path / "work", line))
     assert front.told == [("clone", "refused")]
 
 
 @pytest.mark.parametrize("end", ["exit 1", "kill -9 $PPID"])
-async def test_a_fetch_whose_git_dies_has_failed(
+async def test_a_fetch_counts_as_failed_if_git_dies(
     front: Front, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, end: str
 ) -> None:
-    """Also if git itself tells the client, in an answer that ends properly."""
+    """This holds even if git reports the error to the client in a well-formed response."""
     body = await wish(front, tmp_path / "work", b"filter blob:none")
     monkeypatch.setitem(SETTINGS, "uploadpack.packObjectsHook", f"cat >/dev/null; {end};")
     await front.fetch(body)
     assert front.told == [("clone", "failed")]
 
 
-async def test_a_fetch_that_waited_in_vain_has_failed(front: Front) -> None:
+async def test_a_fetch_that_times_out_in_the_queue_counts_as_failed(front: Front) -> None:
     front.node.queue, front.node.fails["upload_pack"] = (3,), Busy("no turn")
     assert ((await front.fetch()).status, front.told) == (200, [("clone", "failed")])
 
@@ -184,7 +184,7 @@ async def test_a_fetch_that_waited_in_vain_has_failed(front: Front) -> None:
 @pytest.mark.parametrize(
     ("error", "told"), [(FetchBroke("git died"), "failed"), (FetchRefused("not our ref"), "refused"), (TooSlow("slow"), "left")]
 )
-async def test_a_clone_that_breaks_off_is_no_success(front: Front, error: Exception, told: str) -> None:
+async def test_an_interrupted_clone_does_not_count_as_success(front: Front, error: Exception, told: str) -> None:
     async def upload_pack(*given: Any, **named: Any) -> AsyncGenerator[bytes, None]:
         yield b"0008NAK\n"
         raise error
@@ -199,7 +199,7 @@ async def test_a_bug_is_a_failure(front: Front) -> None:
     assert ((await front.fetch()).status, front.told) == (500, [("clone", "failed")])
 
 
-async def test_the_401_with_which_git_begins_is_not_counted(tmp_path: Path) -> None:
+async def test_the_initial_401_of_git_is_not_counted(tmp_path: Path) -> None:
     async with git_node(tmp_path, access="tokens") as node:
         front, path = in_front_of(node), "/alice/project.git/info/refs?service=git-receive-pack"
         assert ((await ask(front.app, "GET", path)).status, front.told) == (401, [])
@@ -209,14 +209,14 @@ async def test_the_401_with_which_git_begins_is_not_counted(tmp_path: Path) -> N
         assert "gqt_wrong" not in str(lines)
 
 
-async def test_the_time_of_a_push_begins_at_the_end_of_its_pack(front: Front, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_push_latency_is_measured_from_the_end_of_the_pack(front: Front, monkeypatch: pytest.MonkeyPatch) -> None:
     now = [100.0]
     for module in ("api.server.middleware", "api.git.receive_pack"):
         monkeypatch.setattr(f"{module}.monotonic", lambda: now[0])
 
     async def push(name: Any, commands: Any, pack: Any, *, say: Any, **named: Any) -> Outcome:
         async for _ in pack:
-            now[0] += 60  # the client's line
+            now[0] += 60  # time spent on the client's network
         say("the answer begins")
         await asyncio.sleep(0.01)
         now[0] += 0.25
@@ -227,7 +227,7 @@ async def test_the_time_of_a_push_begins_at_the_end_of_its_pack(front: Front, mo
     assert front.request_log.seconds["push"].sum_s == 0.25
 
 
-async def test_a_slow_answer_is_a_warning(front: Front, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_slow_response_is_logged_as_a_warning(front: Front, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(request_log, "SLOW_S", 0.01)
     front.ends("push", outcome(OutcomeKind.COMMITTED), after_s=0.02)
     with capture_logs() as lines:
@@ -235,8 +235,8 @@ async def test_a_slow_answer_is_a_warning(front: Front, monkeypatch: pytest.Monk
     assert [(line["log_level"], line["told"]) for line in lines] == [("warning", "ok")]
 
 
-async def test_a_client_in_a_loop_fills_no_disk_and_hides_no_failure(front: Front) -> None:
-    """W4."""
+async def test_a_flood_of_refusals_is_rate_limited_in_the_log_and_hides_no_failure(front: Front) -> None:
+    """A client that retries in a loop must not fill the disk (W4)."""
     front.ends("push", outcome(OutcomeKind.ABORTED))
     with capture_logs() as lines:
         began_at = asyncio.get_running_loop().time()
@@ -251,7 +251,7 @@ async def test_a_client_in_a_loop_fills_no_disk_and_hides_no_failure(front: Fron
     assert sum(line.get("told") == "failed" for line in lines) == 1
 
 
-async def test_a_connection_too_many_is_a_failure_and_garbage_a_refusal(front: Front) -> None:
+async def test_an_excess_connection_counts_as_failed_and_garbage_as_refused(front: Front) -> None:
     listener, stop, started = listen("127.0.0.1", 0), asyncio.Event(), asyncio.Event()
     connections = Connections(Limits(connections_max=1, crowded_patience_s=30), front.request_log)
     serving = asyncio.create_task(

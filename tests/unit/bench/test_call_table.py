@@ -1,4 +1,4 @@
-"""Calls are counted exactly, and every file of ours has its row in the table."""
+"""Calls are counted exactly, and every module of the project maps to a row of the table."""
 
 import json
 import os
@@ -48,9 +48,9 @@ def test_every_call_of_every_thread_is_counted_once(tmp_path: Path) -> None:
     told = json.loads((tmp_path / "calls.json").read_text())
     ours = {function: times for function, times in told.items() if function.startswith("__main__:") and "<" not in function}
     assert ours == {
-        "__main__:branch": 4 + 1,  # the second file tells of what was called since the start, too
+        "__main__:branch": 4 + 1,  # the second dump also counts every call since the start
         "__main__:leaf": 4 * 5_000 + 1,
-        "__main__:goes_on": 1 + 3,  # once more each time it goes on
+        "__main__:goes_on": 1 + 3,  # each resumption counts as a call
     }
     assert (tmp_path / "hidden").exists(), "a process has one sitecustomize; ours runs the one that it hides"
 

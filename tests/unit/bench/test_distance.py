@@ -1,4 +1,4 @@
-"""The proxy behind the curve of distance."""
+"""The proxy that adds latency for the distance benchmark."""
 
 import socket
 import time

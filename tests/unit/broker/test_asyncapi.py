@@ -1,4 +1,4 @@
-"""The AsyncAPI document: valid by AsyncAPI's own JSON Schema, whole, and strict enough to refuse what is no message."""
+"""The AsyncAPI document is valid by AsyncAPI's JSON Schema, complete, and strict enough to reject invalid messages."""
 
 import json
 from collections.abc import Iterator
@@ -40,7 +40,7 @@ def references(node: object) -> Iterator[str]:
             yield from references(value)
 
 
-def test_every_reference_leads_somewhere_and_every_reply_is_on_its_channel() -> None:
+def test_every_reference_resolves_and_every_reply_is_on_its_channel() -> None:
     page = document()
     for reference in references(page):
         found: Any = page
@@ -60,7 +60,7 @@ def test_its_queues_are_those_of_the_definitions() -> None:
     assert told == made
 
 
-def test_headers_are_ours_and_what_rabbitmq_adds() -> None:
+def test_only_our_headers_and_those_that_rabbitmq_adds_are_allowed() -> None:
     one = {"sender": "node-1", "receiver": "node-2", "repository": "a/b", "ballot": "3.node-1.1"}
     many = {"sender": "node-1", "receiver": "node-2", "repositories": ["a/b"], "answers": ["1", "2"], "vote": 2}
     for headers, known, needed in (
@@ -94,7 +94,7 @@ def envelope(*messages: Message) -> dict[str, Any]:
 
 
 @pytest.mark.parametrize("word", [kind.word for kind in KINDS])
-def test_a_sealed_message_is_what_the_document_says_and_a_spoilt_one_is_not(word: str) -> None:
+def test_a_sealed_message_matches_the_document_and_a_corrupted_one_does_not(word: str) -> None:
     payload = validator(word, "payload")
     good = envelope(SAMPLES[word])
     payload.validate(good)
@@ -122,7 +122,7 @@ def test_a_sealed_message_is_what_the_document_says_and_a_spoilt_one_is_not(word
 
 
 @pytest.mark.parametrize("word", [REQUESTS, REPLIES])
-def test_several_letters_are_what_the_document_says_and_never_of_both_sorts(word: str) -> None:
+def test_a_batch_matches_the_document_and_never_mixes_requests_with_replies(word: str) -> None:
     payload = validator(word, "payload")
     requests = envelope(*(SAMPLES[kind.word] for kind in TRANSPORT_REQUESTS))
     replies = envelope(*(SAMPLES[kind.word] for kind in KINDS if kind not in TRANSPORT_REQUESTS))

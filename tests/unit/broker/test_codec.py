@@ -1,4 +1,4 @@
-"""The envelope: whole round trips, and only the sender's own bytes are accepted (docs/rules.md, "Signatures")."""
+"""Envelopes round-trip intact, and only the exact bytes that the sender signed are accepted (docs/rules.md, "Signatures")."""
 
 import json
 from base64 import b64encode
@@ -30,7 +30,7 @@ def codec(node: NodeId, cluster: str = "test", epoch: JournalEpoch | None = None
 
 
 def sealed(*messages: Message, by: Codec | None = None) -> bytes:
-    """One envelope of node-1 to node-2."""
+    """Returns one envelope from node-1 to node-2."""
     (envelope,) = (by or codec(ONE)).seal_all(TWO, tag_all(*messages))
     return envelope.data
 
@@ -47,7 +47,7 @@ def changed(data: bytes, **fields: object) -> bytes:
 
 
 @pytest.mark.parametrize("message", EVERY_KIND, ids=lambda message: type(message).__name__)
-def test_every_kind_comes_back_equal(message: Message) -> None:
+def test_every_message_kind_round_trips(message: Message) -> None:
     tagged = TaggedMessage("an-id", message)
     opened = codec(TWO).open(codec(ONE).seal(TWO, tagged).data)
     assert (opened.sender, opened.messages) == (ONE, (tagged,))
@@ -85,16 +85,16 @@ def envelopes(*messages: Message) -> list[Sealed]:
     return found
 
 
-def test_letters_of_one_moment_are_one_envelope_with_one_signature() -> None:
+def test_messages_sent_together_share_one_envelope_and_signature() -> None:
     assert len(envelopes(*(claim(round_=number) for number in range(MESSAGES_MAX)))) == 1
 
 
-def test_an_envelope_has_64_letters_at_most() -> None:
+def test_an_envelope_holds_at_most_64_messages() -> None:
     found = envelopes(*(claim(round_=number) for number in range(2 * MESSAGES_MAX + 1)))
     assert [len(each.messages) for each in found] == [64, 64, 1]
 
 
-def test_an_envelope_has_a_mebibyte_at_most_and_a_larger_letter_travels_alone() -> None:
+def test_an_envelope_holds_at_most_a_mebibyte_and_a_larger_message_is_sent_alone() -> None:
     third, larger = prepare(pack_bytes=MESSAGES_BYTES_MAX // 4), prepare(pack_bytes=MESSAGES_BYTES_MAX)
     found = envelopes(third, claim(), third, third, larger, claim(), claim())
     assert [len(each.messages) for each in found] == [3, 1, 1, 2]
@@ -102,7 +102,7 @@ def test_an_envelope_has_a_mebibyte_at_most_and_a_larger_letter_travels_alone() 
     assert [size < MESSAGES_BYTES_MAX + 1000 for size in sizes] == [True, True, False, True]
 
 
-def test_a_letter_that_cannot_be_sealed_is_left_out_and_the_others_are_sent(caplog: pytest.LogCaptureFixture) -> None:
+def test_a_message_that_cannot_be_sealed_is_skipped_and_the_others_are_sent(caplog: pytest.LogCaptureFixture) -> None:
     too_large = prepare(pack_bytes=12 * 1024 * 1024)
     (envelope,) = codec(ONE).seal_all(TWO, tag_all(claim(), too_large, not_unicode(), refused()))
     assert [tagged.id for tagged in codec(TWO).open(envelope.data).messages] == ["1", "4"]
@@ -119,8 +119,8 @@ SPOILERS: dict[str, Callable[[dict[str, Any]], dict[str, Any]]] = {
 
 
 @pytest.mark.parametrize("reason", SPOILERS)
-def test_one_bad_letter_spoils_no_other(reason: str, caplog: pytest.LogCaptureFixture) -> None:
-    """M3: a member signed it, with a bug in one replica, or with a kind that is not known yet."""
+def test_one_bad_message_does_not_affect_the_others(reason: str, caplog: pytest.LogCaptureFixture) -> None:
+    """A member may sign a bad message because of a bug in one replica, or send a kind that is not known yet (M3)."""
     envelope = json.loads(sealed(claim(round_=1), claim(round_=2), claim(round_=3)))
     envelope["letters"][1] = SPOILERS[reason](envelope["letters"][1])
     receiver = codec(TWO)
@@ -129,7 +129,7 @@ def test_one_bad_letter_spoils_no_other(reason: str, caplog: pytest.LogCaptureFi
     assert f"1 of 3 letters of node-1 refused: {reason}" in caplog.text
 
 
-def test_an_envelope_without_one_good_letter_is_refused() -> None:
+def test_an_envelope_without_a_valid_message_is_refused() -> None:
     envelope = json.loads(sealed(claim(round_=1), claim(round_=2)))
     spoilt = [SPOILERS["bad body"](tagged) for tagged in envelope["letters"]]
     receiver = codec(TWO)
@@ -139,8 +139,8 @@ def test_an_envelope_without_one_good_letter_is_refused() -> None:
         assert reason_of(receiver, signed({**envelope, "letters": none})) == "malformed"
 
 
-def test_letters_from_an_older_life_of_their_sender_do_not_count_but_its_heartbeats_do() -> None:
-    """R4."""
+def test_only_heartbeats_are_accepted_from_an_older_journal_epoch() -> None:
+    """Messages from before the sender's latest start are outdated (R4)."""
     epoch = JournalEpoch(1, "journal", 5, "fifth-start", 30, 30)
     before, now = codec(ONE, epoch=replace(epoch, boot=4, boot_id="fourth-start", writes_at_boot=20)), codec(ONE, epoch=epoch)
     receiver = codec(TWO)
@@ -151,8 +151,8 @@ def test_letters_from_an_older_life_of_their_sender_do_not_count_but_its_heartbe
     assert receiver.open(sealed(claim(), by=now))
 
 
-def test_an_envelope_says_where_its_sender_stands_at_the_moment_of_sealing() -> None:
-    """M5: what a message promises is written by then, and so is in the count."""
+def test_an_envelope_carries_the_journal_epoch_at_the_time_of_sealing() -> None:
+    """Whatever a message promises has been written by then, so the write count includes it (M5)."""
     sender = codec(ONE)
     for writes in (2, 3):
         sender.origins._epochs.epoch = JournalEpoch(1, "journal", 1, "start", writes)  # type: ignore[attr-defined]
@@ -193,19 +193,19 @@ def test_a_replay_under_another_receiver_is_refused_even_when_the_field_is_rewri
     assert reason_of(codec(THREE), changed(sealed(Ping()), receiver="node-3")) == "bad signature"
 
 
-def test_a_stranger_is_refused() -> None:
+def test_an_unknown_sender_is_refused() -> None:
     stranger = broker_samples.codec(NodeId("node-9"), keyrings("node-9"))
     data = sealed(Ping(), by=stranger)
     assert reason_of(codec(TWO), data) == "bad signature"
     assert reason_of(codec(TWO, members=[ONE, TWO]), data) == "unknown sender"
 
 
-def test_another_members_key_does_not_speak_for_a_node() -> None:
+def test_a_member_cannot_sign_for_another_node() -> None:
     forger = broker_samples.codec(ONE, {ONE: RINGS[THREE]})
     assert reason_of(codec(TWO), sealed(Ping(), by=forger)) == "bad signature"
 
 
-def test_a_signature_has_one_spelling_and_one_place() -> None:
+def test_a_signature_has_only_one_valid_encoding_and_position() -> None:
     data = sealed(Ping())
     signature = json.loads(data)["signature"]
     assert signature.endswith("==")
@@ -219,8 +219,8 @@ def test_a_signature_has_one_spelling_and_one_place() -> None:
         assert reason_of(codec(TWO), place) == "bad signature", place
 
 
-def test_a_field_that_is_there_twice_helps_nobody() -> None:
-    """Some parsers read the first one, some the last; all of them are signed."""
+def test_an_injected_duplicate_field_breaks_the_signature() -> None:
+    """Some parsers read the first occurrence and some the last, so the signature covers all of them."""
     data = sealed(QUERY)
     messages = data[data.index(b'"letters":') : data.index(b',"signature"')]
     for again in (b'"sender":"node-3"', messages, b'"signature":"x"', b'"signature":"' + b"A" * 86 + b'=="'):
@@ -229,7 +229,7 @@ def test_a_field_that_is_there_twice_helps_nobody() -> None:
 
 
 def signed(envelope: dict[str, Any], by: NodeId = ONE) -> bytes:
-    """What a member with a bug, or an evil one, could sign."""
+    """Signs an arbitrary envelope, as a buggy or malicious member could."""
     fields = {name: value for name, value in envelope.items() if name != "signature"}
     return signed_bytes(json.dumps(fields, separators=(",", ":"), ensure_ascii=False).encode()[:-1], by)
 
@@ -239,7 +239,7 @@ def signed_bytes(before: bytes, by: NodeId = ONE) -> bytes:
     return before + b',"signature":"' + b64encode(signature) + b'"}'
 
 
-# ---------------------------------------------------------------- what is no envelope
+# ---------------------------------------------------------------- malformed envelopes
 
 
 def test_versions_and_kinds_that_are_not_known_are_refused_by_name() -> None:
@@ -265,7 +265,7 @@ def test_versions_and_kinds_that_are_not_known_are_refused_by_name() -> None:
     ],
     ids=["empty", "null", "array", "deep", "deep letters", "deep object", "no utf-8", "no utf-8 within", "huge", "long number"],
 )
-def test_what_is_no_envelope_is_refused(data: bytes) -> None:
+def test_malformed_data_is_refused(data: bytes) -> None:
     assert reason_of(codec(TWO), data) == "malformed"
 
 
@@ -311,7 +311,7 @@ def not_unicode() -> Prepare:
     return Prepare(RepoId("a/b"), VOTERS.digest, Ballot(1, ONE, 1), change, 2, 1.0)
 
 
-def test_text_that_is_no_unicode_cannot_be_sealed() -> None:
+def test_invalid_unicode_cannot_be_sealed() -> None:
     with pytest.raises(EnvelopeRefused, match="not UTF-8"):
         codec(ONE).seal(TWO, TaggedMessage("1", not_unicode()))
 
@@ -373,7 +373,7 @@ prepares = st.builds(
 @pytest.mark.slow
 @given(st.lists(prepares, min_size=1, max_size=3))
 @settings(max_examples=150, deadline=None)
-def test_any_prepares_come_back_equal_and_keep_their_positions(messages: list[Prepare]) -> None:
+def test_arbitrary_prepares_round_trip_and_keep_their_positions(messages: list[Prepare]) -> None:
     opened = [tagged.message for tagged in codec(TWO).open(sealed(*messages)).messages]
     assert opened == messages
     assert [each.change.position for each in opened if isinstance(each, Prepare)] == [each.change.position for each in messages]
@@ -381,6 +381,6 @@ def test_any_prepares_come_back_equal_and_keep_their_positions(messages: list[Pr
 
 @given(st.binary(max_size=400))
 @settings(max_examples=200, deadline=None)
-def test_noise_is_refused_and_never_anything_else(noise: bytes) -> None:
+def test_random_bytes_are_always_refused(noise: bytes) -> None:
     with pytest.raises(EnvelopeRefused):
         codec(TWO).open(noise)

@@ -1,4 +1,4 @@
-"""Several brokers in one URL: tried in turn, quickly within a round, slower after a round in which none was there."""
+"""Brokers in one URL are tried in turn: quickly within a round, and with a growing delay after each failed round."""
 
 import asyncio
 import errno
@@ -57,15 +57,14 @@ class Opened:
         self.lost: asyncio.Future[str] = asyncio.get_running_loop().create_future()
 
     async def opened(self) -> None:
-        """It is."""
+        """Returns immediately."""
 
     async def close(self) -> None:
-        """Nothing to do."""
+        """Does nothing."""
 
 
-async def test_a_connection_that_breaks_under_a_call_is_made_again(monkeypatch: pytest.MonkeyPatch) -> None:
-    """pika says so by an error of its own kind. It ended the link's task: the node never connected again, and its end was an
-    exit code 1 (found by the nemesis, seed 33: a broker cut off while queues were declared)."""
+async def test_a_connection_that_breaks_during_a_call_is_reopened(monkeypatch: pytest.MonkeyPatch) -> None:
+    """pika raises its own error type if the broker is lost while queues are declared. That must not end the link's task."""
     tries = 0
 
     async def breaks_once(session: Session) -> None:
@@ -86,7 +85,7 @@ async def test_a_connection_that_breaks_under_a_call_is_made_again(monkeypatch: 
     assert (tries, link.reconnects) == (2, 1)
 
 
-async def test_what_is_wrong_is_told_with_the_broker_that_it_was_told_by() -> None:
+async def test_a_problem_is_reported_with_the_broker_that_caused_it() -> None:
     async def hang_up(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         writer.close()
         await writer.wait_closed()
@@ -113,8 +112,7 @@ async def test_what_is_wrong_is_told_with_the_broker_that_it_was_told_by() -> No
 async def test_a_broker_that_never_answers_the_handshake_is_given_up_every_time(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """A paused one: TCP is taken, and nothing comes. Given up by us at the same moment, pika's own assertion failed, and the
-    log had a traceback for it (once seen in a nemesis run)."""
+    """A paused broker accepts TCP and sends nothing. Our timeout must not race with pika's and trip its assertion."""
     monkeypatch.setattr(connection, "CONNECT_TIMEOUT_S", 1.0)
     monkeypatch.setattr(connection, "HANDSHAKE_TIMEOUT_S", 0.3)
     problems: list[object] = []
@@ -147,8 +145,8 @@ async def test_a_link_stopped_during_a_handshake_ends_and_closes_its_socket() ->
     assert not problems
 
 
-async def test_a_broker_that_resets_at_once_is_one_that_refuses(monkeypatch: pytest.MonkeyPatch) -> None:
-    """The reset comes between ``connect`` and pika's first look at the socket. The nemesis met that."""
+async def test_an_immediate_reset_is_treated_as_a_refusal(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The reset arrives between ``connect`` and pika's first use of the socket."""
 
     def reset(_: socket.socket) -> None:
         raise OSError(errno.ENOTCONN, "Transport endpoint is not connected")
@@ -191,13 +189,13 @@ async def test_a_close_around_the_end_of_the_name_lookup_starts_no_connection(tu
 
 @asynccontextmanager
 async def silent() -> AsyncIterator[tuple[str, asyncio.Semaphore]]:
-    """A port that takes connections and says nothing; the semaphore counts those that were closed from the other end."""
+    """Listens on a port but never replies. The semaphore counts the connections that the client closed."""
     ignore_stalls()
     ended = asyncio.Semaphore(0)
 
     async def listen(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         with suppress(OSError):
-            await reader.read()  # the protocol header, and then to its end
+            await reader.read()  # the protocol header, then until EOF
         ended.release()
         writer.close()
 

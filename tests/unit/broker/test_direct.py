@@ -1,4 +1,4 @@
-"""The client half of direct HTTP: against a server that a test holds in its hands, and against time."""
+"""The client side of direct HTTP, tested against a scripted server and in simulated time."""
 
 import asyncio
 from collections.abc import Sequence
@@ -22,7 +22,7 @@ RINGS = keyrings(ONE, TWO)
 
 
 async def test_a_fetch_does_not_wait_for_ever_for_a_connection(monkeypatch: pytest.MonkeyPatch) -> None:
-    """[all connections to the peer carry packs that move, slowly]"""
+    """Every connection to the peer is busy with a slow pack download."""
     monkeypatch.setattr(direct, "BULK_CONNECTIONS_PER_PEER", 1)
     monkeypatch.setattr(direct, "TURN_S", 0.2)
     ref, inline = pack(1)
@@ -62,7 +62,7 @@ async def test_a_fetch_does_not_wait_for_ever_for_a_connection(monkeypatch: pyte
 
 
 class Line:
-    """``HttpPeers`` with one peer, whose responses take ``takes_s`` and are empty."""
+    """A fake ``HttpPeers`` with one peer, whose responses take ``takes_s`` and are empty."""
 
     peers = (TWO,)
 
@@ -79,13 +79,13 @@ class Line:
 
 
 class Box:
-    """``ports.Mailbox``."""
+    """Implements ``ports.Mailbox`` and ignores every call."""
 
     def deliver(self, sender: NodeId, messages: Sequence[TaggedMessage]) -> None:
-        """Nobody reads it."""
+        """Discards the messages."""
 
     def undeliverable(self, to: NodeId, reason: str, after_s: float = 0.0) -> None:
-        """Nobody is told."""
+        """Ignores the failure."""
 
 
 async def transport_over(line: Line) -> DirectTransport:
@@ -98,7 +98,7 @@ REQUEST = Opened(TWO, tuple(tag_all(claim("node-2"))))
 
 
 @simulated
-async def test_a_response_waits_for_mail_up_to_a_second() -> None:
+async def test_a_response_waits_up_to_a_second_for_outgoing_messages() -> None:
     line = Line()
     transport, loop = await transport_over(line), asyncio.get_running_loop()
     began = loop.time()
@@ -109,8 +109,8 @@ async def test_a_response_waits_for_mail_up_to_a_second() -> None:
 
 
 @simulated
-async def test_mail_of_the_moment_in_which_a_response_gives_up_is_not_lost() -> None:
-    """Whoever of the two comes first."""
+async def test_a_message_posted_just_as_a_response_times_out_is_not_lost() -> None:
+    """Both orders of the two events are tested."""
     line = Line()
     transport, loop = await transport_over(line), asyncio.get_running_loop()
     for earlier in (True, False):
@@ -127,7 +127,7 @@ async def test_mail_of_the_moment_in_which_a_response_gives_up_is_not_lost() -> 
 
 
 @simulated
-async def test_a_response_that_was_cut_off_takes_no_mail() -> None:
+async def test_a_cancelled_response_carries_no_messages() -> None:
     line = Line()
     transport = await transport_over(line)
     waiting = asyncio.create_task(transport.take(REQUEST))
@@ -152,7 +152,7 @@ async def test_the_oldest_response_ends_when_too_many_wait() -> None:
 
 @simulated
 @pytest.mark.parametrize(("takes_s", "answered"), [(STOP_S / 2, 1), (60.0, 0)])
-async def test_a_stopping_transport_sends_what_it_has_but_waits_for_nobody_long(takes_s: float, answered: int) -> None:
+async def test_a_stopping_transport_flushes_its_messages_with_a_bounded_wait(takes_s: float, answered: int) -> None:
     line = Line(takes_s)
     transport, loop = await transport_over(line), asyncio.get_running_loop()
     waiting = asyncio.create_task(transport.take(REQUEST))

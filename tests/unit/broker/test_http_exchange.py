@@ -1,4 +1,4 @@
-"""One exchange over a kept connection, against a server whose every byte a test decides."""
+"""HTTP exchanges over persistent connections, against a server that sends scripted bytes."""
 
 import asyncio
 import gc
@@ -83,11 +83,11 @@ async def test_a_connection_is_kept_and_used_again() -> None:
         ("http://[::1]:3001", "[::1]:3001"),
     ],
 )
-async def test_the_host_that_is_named_is_the_host_and_the_port(url: str, authority: str) -> None:
+async def test_the_authority_has_the_encoded_host_and_the_port(url: str, authority: str) -> None:
     assert HttpPeer(url, 1)._authority == authority
 
 
-async def test_exchanges_at_the_same_time_have_connections_of_their_own_up_to_the_bound() -> None:
+async def test_concurrent_exchanges_use_separate_connections_up_to_the_limit() -> None:
     server = Server(OK, wait_s=0.05)
     async with peer_of(server, connections_max=3) as peer:
         await asyncio.gather(*(post(peer) for _ in range(9)))
@@ -112,7 +112,7 @@ async def test_an_idle_connection_is_not_used_when_it_is_old(monkeypatch: pytest
         b"HTTP/1.1 103 Early Hints\r\nLink: </x>\r\n\r\n" + OK,
     ],
 )
-async def test_what_http_allows_is_understood_and_the_connection_kept(answer: bytes) -> None:
+async def test_chunked_and_interim_responses_are_parsed_and_the_connection_is_kept(answer: bytes) -> None:
     server = Server(answer)
     async with peer_of(server) as peer:
         assert await post(peer) == (200, b"yes")
@@ -137,7 +137,7 @@ async def test_a_connection_with_surplus_bytes_or_a_close_header_is_not_used_aga
     assert server.connections == 2
 
 
-async def test_what_comes_unasked_on_an_idle_connection_is_nobodys_answer() -> None:
+async def test_unsolicited_data_on_an_idle_connection_is_not_used_as_a_response() -> None:
     writers: list[asyncio.StreamWriter] = []
 
     async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -164,7 +164,7 @@ async def test_what_comes_unasked_on_an_idle_connection_is_nobodys_answer() -> N
         (b"HTTP/1.1 200 OK\r\nContent-Length: 3\r\nContent-Length: 4\r\n\r\nyes", "no HTTP/1.1 answer"),
     ],
 )
-async def test_what_is_no_answer_or_too_long_is_malformed_and_the_connection_cut(answer: bytes, said: str) -> None:
+async def test_an_invalid_or_oversized_response_is_malformed_and_closes_the_connection(answer: bytes, said: str) -> None:
     server = Server(answer, OK)
     async with peer_of(server) as peer:
         with pytest.raises(MalformedAnswer, match=said):
@@ -173,7 +173,7 @@ async def test_what_is_no_answer_or_too_long_is_malformed_and_the_connection_cut
     assert server.connections == 2
 
 
-async def test_of_a_refusal_the_beginning_is_enough() -> None:
+async def test_only_the_beginning_of_an_error_response_is_read() -> None:
     server = Server(b"HTTP/1.1 502 Bad Gateway\r\nContent-Length: 9999999\r\n\r\n" + b"x" * (REFUSAL_BYTES_MAX + 1))
     async with peer_of(server) as peer:
         status, body = await post(peer)
@@ -181,7 +181,7 @@ async def test_of_a_refusal_the_beginning_is_enough() -> None:
 
 
 @pytest.mark.parametrize(("sent", "silent"), [(b"", True), (b"HTTP/1.1 200 OK\r\nContent-Length: 3\r\n\r\nye", False)])
-async def test_a_connection_that_ends_before_its_answer_does_says_whether_anything_came(sent: bytes, silent: bool) -> None:
+async def test_a_dropped_connection_reports_whether_any_bytes_arrived(sent: bytes, silent: bool) -> None:
     async with peer_of(Server(sent, then_close=True)) as peer:
         with pytest.raises(Dropped) as dropped:
             await post(peer)
@@ -189,7 +189,7 @@ async def test_a_connection_that_ends_before_its_answer_does_says_whether_anythi
 
 
 async def test_when_one_connection_was_dead_the_others_are_not_tried() -> None:
-    """[a peer that lost its power: an exchange sent again met the next dead connection]"""
+    """After a peer loses power, a retry would otherwise pick the next dead connection."""
     server = Server(OK, OK, OK, b"", OK, wait_s=0.02)
     async with peer_of(server) as peer:
         await asyncio.gather(post(peer), post(peer), post(peer))
@@ -202,7 +202,7 @@ async def test_when_one_connection_was_dead_the_others_are_not_tried() -> None:
     assert server.connections == 4
 
 
-async def test_nobody_there_is_told_from_nobody_answering() -> None:
+async def test_a_refused_connection_is_reported_as_unreachable() -> None:
     server = await asyncio.start_server(Server(OK), "127.0.0.1", 0)
     url = f"http://127.0.0.1:{server.sockets[0].getsockname()[1]}"
     server.close()
@@ -211,8 +211,8 @@ async def test_nobody_there_is_told_from_nobody_answering() -> None:
         await post(HttpPeer(url, 1))
 
 
-async def test_a_cancelled_exchange_takes_its_connection_with_it() -> None:
-    """Its answer would be taken for the next one's."""
+async def test_cancelling_an_exchange_closes_its_connection() -> None:
+    """Otherwise its response would be mistaken for the next one."""
     server = Server(OK.replace(b"yes", b"old"), OK, wait_s=0.1)
     async with peer_of(server, connections_max=1) as peer:
         posting = asyncio.create_task(post(peer))
@@ -224,7 +224,7 @@ async def test_a_cancelled_exchange_takes_its_connection_with_it() -> None:
     assert server.connections == 2
 
 
-async def test_a_large_request_that_is_cancelled_leaves_no_unheard_failure() -> None:
+async def test_cancelling_a_large_request_leaves_no_unhandled_exception() -> None:
     connected, over, said = asyncio.Event(), asyncio.Event(), []
     asyncio.get_running_loop().set_exception_handler(lambda _, context: said.append(context["message"]))
 
@@ -256,8 +256,8 @@ async def test_a_large_request_is_written_as_fast_as_it_is_read() -> None:
     assert [request.partition(b"\r\n\r\n")[2] for request in server.requests] == [body, body[:5]]
 
 
-async def test_a_large_request_that_is_refused_at_once_is_not_sent_to_its_end() -> None:
-    """[a server that reads no more, and does not hang up either]"""
+async def test_sending_a_large_request_stops_when_it_is_refused_early() -> None:
+    """The server stops reading but does not close the connection."""
     read, over = 0, asyncio.Event()
 
     async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -276,7 +276,7 @@ async def test_a_large_request_that_is_refused_at_once_is_not_sent_to_its_end() 
 
 
 @pytest.mark.parametrize("days", [1, -1])
-async def test_a_peer_behind_tls_is_asked_if_its_certificate_is_good_or_only_too_old(
+async def test_a_tls_peer_is_accepted_if_its_certificate_is_valid_or_merely_expired(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture, days: int
 ) -> None:
     certificate, key = certify(tmp_path, timedelta(days=days))
@@ -302,7 +302,7 @@ async def test_a_peer_behind_tls_is_asked_if_its_certificate_is_good_or_only_too
         await server.wait_closed()
 
 
-async def test_stopping_ends_what_is_under_way_and_lets_nothing_begin() -> None:
+async def test_stopping_aborts_running_exchanges_and_refuses_new_ones() -> None:
     server = Server(OK, wait_s=5)
     async with peer_of(server) as peer:
         under_way = asyncio.create_task(post(peer))

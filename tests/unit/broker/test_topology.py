@@ -65,7 +65,7 @@ def test_every_queue_is_of_the_kind_asked_for_and_bounded_in_length_bytes_and_ag
         assert arguments["x-overflow"] == "drop-head"
 
 
-def test_quorum_queues_rely_on_no_defaults_and_looking_uses_no_message_up() -> None:
+def test_quorum_queues_rely_on_no_defaults_and_inspection_consumes_no_message() -> None:
     for queue in definitions(MEMBERS, PASSWORDS, 1000, queue_type="quorum")["queues"]:
         arguments, shelf = queue["arguments"], queue["name"] in (INSPECT_QUEUE, DEAD_QUEUE)
         assert arguments["x-delivery-limit"] == (LOOKS_MAX if shelf else DELIVERIES_MAX)
@@ -82,7 +82,7 @@ def test_users_and_vhost_have_limits_that_the_traffic_fits_in() -> None:
     assert limits[OPERATOR] == {"max-connections": OPERATOR_CONNECTIONS_MAX, "max-channels": OPERATOR_CHANNELS_MAX}
     (parameter,) = data["parameters"]
     assert (parameter["vhost"], parameter["component"], parameter["name"]) == (VHOST, "vhost-limits", "limits")
-    # No user can be kept out by the others: together they may have what each of them may have.
+    # The vhost's limit is the sum of the users' limits, so no user can be locked out by the others.
     assert parameter["value"]["max-connections"] == sum(each["max-connections"] for each in limits.values())
     assert parameter["value"]["max-queues"] == len(data["queues"]) + SPARE_QUEUES_MAX
 
@@ -103,7 +103,7 @@ def test_the_length_of_the_inspect_queue_is_a_setting_and_zero_leaves_it_out() -
 
 
 def matches(binding: str, key: str) -> bool:
-    """AMQP's topic rule, without ``#``."""
+    """Implements AMQP topic matching, without ``#``."""
     pattern, words = binding.split("."), key.split(".")
     return len(pattern) == len(words) and all(p in ("*", w) for p, w in zip(pattern, words, strict=True))
 
@@ -120,7 +120,7 @@ def test_every_message_goes_to_its_receivers_queue_and_to_inspect_and_nowhere_el
                     assert reached == sorted([queue(receiver), INSPECT_QUEUE])
 
 
-def test_every_dead_letter_goes_to_the_dead_letters() -> None:
+def test_every_dead_letter_is_routed_to_the_dead_letter_queue() -> None:
     topology = whole(MEMBERS, 1000)
     dead = [b for b in topology.bindings if b.source == DEAD_EXCHANGE]
     for sender in MEMBERS:
@@ -129,7 +129,7 @@ def test_every_dead_letter_goes_to_the_dead_letters() -> None:
                 assert [b.queue for b in dead if matches(b.key, routing_key(sender, receiver, word))] == [DEAD_QUEUE]
 
 
-def test_a_receiver_without_queues_has_no_inspect_binding_so_mandatory_can_tell() -> None:
+def test_a_receiver_without_queues_has_no_inspect_binding_so_mandatory_publishing_fails() -> None:
     topology = whole(MEMBERS[:2], 1000)
     key = routing_key(MEMBERS[0], MEMBERS[2], REQUESTS)
     every = (*topology.bindings, *topology.inspect_bindings)

@@ -1,4 +1,4 @@
-"""The command's secrets: which one goes where, and what git is told."""
+"""Which secret the CLI sends to which address, and how git is configured to find it."""
 
 import json
 import os
@@ -33,7 +33,7 @@ ELSEWHERE = "http://git.example.org"
 
 @pytest.fixture(autouse=True)
 def nobody(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
-    """A user without any git configuration or token."""
+    """Simulates a user without any git configuration or token."""
     for name in [name for name in os.environ if name.startswith("GIT")]:
         monkeypatch.delenv(name)
     monkeypatch.setenv("HOME", str(tmp_path))
@@ -49,7 +49,7 @@ def home(tmp_path: Path) -> Home:
 
 
 def is_operator(home: Home, secret: str, on: str = "node-1") -> bool:
-    """On that node, by the keys that another one has."""
+    """Returns whether the secret is an operator's on node ``on``, checked with the public keys that node-3 has."""
     config = Config.from_file(home.load().nodes[2].config)
     keys = Keyring(config.me, read_private(config.private_key), {NodeId(m.id): m.public_keys for m in config.members})
     return credential(secret, "berlin", NodeId(on), int(time.time()), keys.verify).operator == "node-1"
@@ -69,8 +69,8 @@ def test_an_operators_secret_goes_to_the_clusters_own_addresses_only(home: Home)
         assert wallet.secret(url) == ""
 
 
-def test_what_one_node_is_shown_works_on_no_other(home: Home) -> None:
-    """With the folder of one node nobody can see who listens on another one's port."""
+def test_a_secret_sent_to_one_node_works_on_no_other(home: Home) -> None:
+    """With only one node's folder, the CLI cannot check which process listens on another node's port."""
     one = CredentialStore(home)
     secret = one.secret("http://127.0.0.1:4001")
     assert [is_operator(home, secret, node) for node in ("node-1", "node-2", "node-3")] == [True, False, False]
@@ -81,7 +81,7 @@ def test_what_one_node_is_shown_works_on_no_other(home: Home) -> None:
 def test_a_folder_that_came_with_a_clone_gets_no_token(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str], brought: str
 ) -> None:
-    """[a command that ran in a hostile clone sent GITQUORUM_TOKEN to the address in its .gitquorum/node.toml]"""
+    """A command run in a hostile clone must not send GITQUORUM_TOKEN to the address in its .gitquorum/node.toml."""
     monkeypatch.setenv("GITQUORUM_TOKEN", "gqt_mine")
     monkeypatch.delenv("GITQUORUM_HOME", raising=False)
     monkeypatch.chdir(tmp_path)
@@ -93,14 +93,14 @@ def test_a_folder_that_came_with_a_clone_gets_no_token(
         assert main(["repo", "list"]) != Exit.OK
         assert "chmod 700" in capsys.readouterr().err
         if brought == "node.toml":
-            folder.chmod(0o700)  # with a umask of 077 git makes it so
+            folder.chmod(0o700)  # git creates it with this mode under umask 077
             assert main(["repo", "list"]) == Exit.USAGE
             assert f"-C {folder}" in capsys.readouterr().err
         assert not hostile.asked
 
 
 def test_a_folder_from_elsewhere_gets_no_secret_of_another_cluster(home: Home, tmp_path: Path) -> None:
-    """A repository can hold a folder with a link to a key whose path somebody has guessed."""
+    """A repository can contain a folder with a symbolic link to a key whose path was guessed."""
     bait = Home(tmp_path / "bait")
     bait.make()
     (bait.folder / "key.pem").symlink_to(home.load().nodes[0].key)
@@ -109,7 +109,7 @@ def test_a_folder_from_elsewhere_gets_no_secret_of_another_cluster(home: Home, t
     assert CredentialStore(bait).secret(ELSEWHERE) == ""
 
 
-def test_where_no_key_can_be_read_it_is_the_users_own_token(home: Home, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_token_of_the_user_is_used_when_no_node_key_is_readable(home: Home, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("GITQUORUM_TOKEN", "gqt_mine\n")
     assert CredentialStore(home).secret(ELSEWHERE) == "gqt_mine"
     assert is_operator(home, CredentialStore(home).secret("http://127.0.0.1:4001"))
@@ -120,7 +120,7 @@ def test_where_no_key_can_be_read_it_is_the_users_own_token(home: Home, monkeypa
     assert CredentialStore(Home(home.folder / "nowhere")).secret("http://127.0.0.1:4001") == "gqt_mine"
 
 
-def test_a_token_that_no_header_can_hold_is_named(home: Home, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_token_that_is_invalid_in_a_header_is_reported(home: Home, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("GITQUORUM_TOKEN", "one\ntwo")
     with pytest.raises(CommandError, match="GITQUORUM_TOKEN is not a token") as refused:
         CredentialStore(home).secret(ELSEWHERE)
@@ -141,7 +141,7 @@ def test_an_open_cluster_is_sent_nothing(tmp_path: Path) -> None:
 
 
 def test_the_folder_of_one_node_is_enough(tmp_path: Path) -> None:
-    """As in a container: ``/etc/gitquorum``."""
+    """A container has only this folder, at ``/etc/gitquorum``."""
     home = Home(tmp_path / "state")
     place = init(home, name="berlin").nodes[0]
     config = place.config.read_text().replace("http://127.0.0.1:3002", "http://node-2:3001")
@@ -153,7 +153,7 @@ def test_the_folder_of_one_node_is_enough(tmp_path: Path) -> None:
         pass
 
 
-def test_every_request_says_who_asks(home: Home) -> None:
+def test_a_request_carries_the_secret_of_the_active_credential_store(home: Home) -> None:
     class Own:
         def secret(self, url: str) -> str:
             return f"to {url}"
@@ -190,7 +190,7 @@ def test_git_gets_the_secret_where_ps_does_not_show_it(tmp_path: Path) -> None:
 
 @pytest.fixture
 def running(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Home]:
-    """A closed cluster of fake nodes, and its first account."""
+    """Starts fake nodes that require tokens, and creates the first account."""
     from node.command.local.up import UpOptions, up
 
     monkeypatch.setenv("LOGNAME", "Ada")
@@ -201,7 +201,7 @@ def running(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Home]:
 
 
 def shell(home: Home, *commands: str) -> str:
-    """What bash prints after it has evaluated ``gitquorum env``."""
+    """Runs the commands in bash with the environment of ``gitquorum env``, and returns their output."""
     from node.command.local.shell import env
 
     recorder = Recorder()
@@ -244,7 +244,7 @@ def test_the_first_account_is_made_once_and_by_an_operator(running: Home) -> Non
 
 
 @pytest.mark.parametrize("name", ["gitquorum", "ada lovelace", "x.git"])
-def test_whoever_has_an_impossible_name_is_first(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, name: str) -> None:
+def test_an_invalid_login_name_falls_back_to_a_default(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, name: str) -> None:
     from node.command.local.up import UpOptions, up
 
     monkeypatch.setenv("LOGNAME", name)
@@ -269,8 +269,8 @@ def test_a_revoked_token_is_made_again(running: Home, monkeypatch: pytest.Monkey
     assert running.credentials.read_text() != before
 
 
-def test_what_somebody_else_typed_is_not_kept_for_this_user(running: Home) -> None:
-    """Git stores it, and would take it for everything from then on."""
+def test_a_foreign_credential_stored_by_git_is_discarded(running: Home) -> None:
+    """Git stores whatever was typed, and would use it for every later request."""
     node = running.load().nodes[1]
     before = running.credentials.read_text()
     running.credentials.write_text(node.url.replace("://", "://x:gqo_old@").replace(":2", "%3a2") + f"\n{before}")
@@ -278,7 +278,7 @@ def test_what_somebody_else_typed_is_not_kept_for_this_user(running: Home) -> No
     assert "gqo_old" not in running.credentials.read_text()
 
 
-def test_to_evaluate_it_twice_changes_nothing_more(running: Home) -> None:
+def test_evaluating_the_environment_twice_changes_nothing(running: Home) -> None:
     environ = {"GIT_CONFIG_COUNT": "1", "GIT_CONFIG_KEY_0": "user.name", "GIT_CONFIG_VALUE_0": "Ada"}
     once = git_credentials.environment(git_credentials.settings(running), environ)
     assert once["GIT_CONFIG_COUNT"] == "7"

@@ -1,4 +1,4 @@
-"""``gitquorum dataloss``: which refs only a silent node's disk has, and whether there may be losses that nobody can name."""
+"""``gitquorum dataloss``: which refs exist only on an unreachable node's disk, and whether unknown losses are possible."""
 
 import shutil
 from dataclasses import replace
@@ -33,7 +33,7 @@ def source(node: str, how: str, holding: Holding | None) -> Source:
     return Source(node, how, holds={"alice/one": holding} if holding else {})
 
 
-def test_what_a_silent_disk_has_beyond_those_that_answer_is_named_ref_by_ref() -> None:
+def test_refs_that_only_the_disk_of_a_silent_node_has_are_listed() -> None:
     assert lost(source("node-1", "answers", OLD), source("node-2", "disk", NEW)) == [
         ("node-2", "refs/heads/main", "3", "1"),
         ("node-2", "refs/heads/new", "4", None),
@@ -45,13 +45,13 @@ def test_a_disk_that_is_behind_has_nothing_to_lose() -> None:
     assert lost(source("node-1", "answers", NEW), source("node-2", "disk", OLD), source("node-3", "disk", None)) == []
 
 
-def test_another_digest_at_the_same_version_is_no_equal() -> None:
+def test_a_different_digest_at_the_same_version_counts_as_a_loss() -> None:
     assert lost(source("node-1", "answers", OLD), source("node-2", "answers", OTHER)) == [
         ("node-2", "refs/heads/main", "9", "1")
     ]
 
 
-def test_a_repository_that_nobody_who_answers_holds_is_lost_whole() -> None:
+def test_a_repository_on_no_reachable_node_is_lost_entirely() -> None:
     assert len(lost(source("node-1", "answers", None), source("node-2", "disk", NEW))) == 2
 
 
@@ -77,7 +77,7 @@ async def test_a_dead_nodes_journal_is_read_from_a_copy_and_left_as_it_is(tmp_pa
 
 
 def run(monkeypatch: pytest.MonkeyPatch, *sources: Source) -> tuple[dict[str, Any], str]:
-    """(the result, what the command ends with)."""
+    """Runs the command and returns its result and its error message, if any."""
     by_id = {source.id: source for source in sources}
     places = [NodePlace(source.id, 3000, Path("/nowhere")) for source in sources]
     monkeypatch.setattr(command, "_source", lambda node: by_id[node.id])
@@ -92,7 +92,7 @@ def run(monkeypatch: pytest.MonkeyPatch, *sources: Source) -> tuple[dict[str, An
 
 
 def test_a_change_that_a_silent_disk_has_accepted_may_have_been_acknowledged(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Its coordinator, which is gone, may have counted this vote and told the client."""
+    """The lost coordinator may have counted this vote and acknowledged the push."""
     silent = Holding(3, "a" * 64, OLD.refs, in_doubt=True, accepted=(("refs/heads/main", "7"),))
     sources = source("node-1", "answers", OLD), source("node-2", "disk", silent), source("node-3", "nothing", None)
     result, said = run(monkeypatch, *sources)
@@ -107,7 +107,7 @@ def test_a_change_that_a_silent_disk_has_accepted_may_have_been_acknowledged(mon
 async def test_all_pages_are_read_and_refs_only_where_something_would_be_lost(
     monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
-    """[repositories after the first 100,000 were left out, and the command said that nothing would be lost]"""
+    """Stopping after one page would wrongly report that nothing would be lost."""
     monkeypatch.setattr(command, "PAGE", 2)
     place = NodePlace("node-1", 3001, tmp_path)
     place.data.mkdir()
@@ -126,14 +126,14 @@ async def test_all_pages_are_read_and_refs_only_where_something_would_be_lost(
     assert _repository("o/r4", sources)["lost"] == [{"node_id": "node-1", "ref": MAIN, "oid": oid(5), "kept": None}]
 
 
-def test_a_journal_that_was_lost_and_begun_anew_knows_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_recreated_journal_makes_the_result_uncertain(monkeypatch: pytest.MonkeyPatch) -> None:
     wiped = Source("node-2", "disk", "503", forgot="it has forgotten what it held: its journal is empty")
     result, said = run(monkeypatch, source("node-1", "answers", OLD), wiped, source("node-3", "nothing", None))
     assert not result["certain"]
     assert "only node-2, node-3 held cannot be named" in said
 
 
-async def test_whether_a_silent_nodes_journal_is_all_that_it_wrote_is_read_from_it(tmp_path: Path) -> None:
+async def test_the_journal_of_a_silent_node_shows_whether_it_has_lost_data(tmp_path: Path) -> None:
     place = NodePlace("node-1", 3001, tmp_path)
     place.data.mkdir()
     journal = SqliteJournal.open(place.data, node=ME, cluster="test")
@@ -149,7 +149,7 @@ async def test_whether_a_silent_nodes_journal_is_all_that_it_wrote_is_read_from_
     await journal.close()
 
 
-def test_a_log_that_is_begun_anew_while_it_is_copied_is_copied_again(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+def test_a_log_that_is_reset_during_the_copy_is_copied_again(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     database, log, folder = tmp_path / "journal.sqlite", tmp_path / "journal.sqlite-wal", tmp_path / "copy"
     folder.mkdir()
     database.write_bytes(b"old")

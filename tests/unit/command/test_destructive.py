@@ -34,7 +34,7 @@ def type_on_terminal(monkeypatch, answer):
 @pytest.mark.parametrize(
     ("answer", "flag", "deleted"), [("\n", "", False), ("y\n", "", True), ("", "-y", True), (None, "", True)]
 )
-def test_deleting_a_cluster_names_what_goes(home, monkeypatch, capsys, command, answer, flag, deleted):
+def test_deleting_a_cluster_lists_what_will_be_lost(home, monkeypatch, capsys, command, answer, flag, deleted):
     (home.folder / "node-fetch").mkdir()
     if answer is not None:
         type_on_terminal(monkeypatch, answer)

@@ -1,4 +1,4 @@
-"""``gitquorum repo fork`` hears 404 for a hidden parent and for a name of somebody else. It says which it was."""
+"""``gitquorum repo fork`` gets 404 for both a hidden parent and another owner's namespace, and reports which it was."""
 
 import pytest
 

@@ -18,7 +18,7 @@ ADA = {"access": "tokens", "name": "ada/laptop", "account": "ada", "may": "write
 
 @pytest.fixture
 def node(tmp_path, monkeypatch):
-    """A node below the path /git, seen from an empty home folder."""
+    """Serves a fake node under the path /git, and gives the user an empty home folder."""
 
     def answer(asked):
         if asked.path != "/git/whoami":
@@ -107,7 +107,7 @@ def test_commands_for_the_whole_cluster_use_the_node_in_the_environment(node, mo
     assert "gitquorum up" not in "".join(capsys.readouterr())
 
 
-def test_lists_turn_pages_below_a_path(node, capsys):
+def test_lists_are_paginated_under_a_path_prefix(node, capsys):
     node.answer("GET /git/repos?limit=100", 200, {"repositories": []}, Link='</git/repos?cursor=a>; rel="next"')
     node.answer("GET /git/repos?cursor=a", 200, {"repositories": [{"repo_id": "ada/web"}]})
     assert main(["repo", "list", "--node", node.url]) == Exit.OK

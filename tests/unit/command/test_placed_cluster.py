@@ -21,7 +21,7 @@ pytestmark = pytest.mark.slow
 
 @pytest.fixture
 async def placed(tmp_path, capsys):
-    """(the site, a terminal at a node without acme/site, the tips by name). The name acme/web has passed to another id."""
+    """Yields the site, a terminal on a node without acme/site, and the tips by name. The name acme/web now has another ID."""
     with capture_logs():
         async with forwarding_site(tmp_path) as here:
             token = (await here.account("ada", admin=True)).token
@@ -71,7 +71,7 @@ async def test_a_backup_is_complete_and_restores_by_name(placed, tmp_path, capsy
             await check(rescue, name)
 
 
-async def test_verify_repair_and_dataloss_go_by_the_voters_of_a_name(placed):
+async def test_verify_repair_and_dataloss_use_the_voters_of_the_repository(placed):
     here, shell, tips = placed
     outsider, voters = await here.places("acme/site")
     assert json.loads((await shell.run("verify --json")).out)["clean"]

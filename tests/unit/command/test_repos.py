@@ -1,4 +1,4 @@
-"""``gitquorum repo`` and ``tx``: each outcome of a write has its exit code; against a server that answers what it is told."""
+"""``gitquorum repo`` and ``tx`` against a scripted server. Each outcome of a write has its own exit code."""
 
 import json
 import socket
@@ -71,7 +71,7 @@ def test_a_write_that_reaches_nobody_is_unavailable() -> None:
 
 
 @pytest.mark.parametrize("name", ["project", "a/b/c", "alice/../etc", "alice/x.git", "-a/b"])
-def test_a_bad_name_is_refused_before_anything_is_asked(server: Server, name: str) -> None:
+def test_a_bad_name_is_refused_before_any_request(server: Server, name: str) -> None:
     for call in (repos.create, repos.show):
         with refused(Exit.USAGE, "must|exactly one slash"):
             call(server.url, name, Recorder())
@@ -156,7 +156,7 @@ def test_tx_show_takes_the_address_of_an_unknown_outcome_and_asks_its_own_node(s
         transactions.show(server.url, "tx-1.2", Recorder(), "a/b")
 
 
-def test_tx_show_of_a_bad_or_unknown_id(server: Server) -> None:
+def test_tx_show_reports_a_bad_or_unknown_id(server: Server) -> None:
     with refused(Exit.USAGE, "a/b"):
         transactions.show(server.url, "a/b", Recorder())
     server.answer("GET /transactions/tx-9", 404, {"detail": "no node knows it"})
@@ -172,7 +172,7 @@ def test_the_first_node_that_answers_is_asked(server: Server) -> None:
         client.first_alive([dead])
 
 
-def test_the_environments_proxy_is_not_asked(server: Server, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_proxy_in_the_environment_is_ignored(server: Server, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("http_proxy", "http://127.0.0.1:9")
     server.answer("GET /livez", 200, {})
     assert client.get(server.url, "/livez").ok

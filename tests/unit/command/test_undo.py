@@ -28,7 +28,7 @@ def node(tmp_path_factory):
 
 
 class Repository:
-    """``main`` and ``topic`` are created in version 2."""
+    """A new repository in which version 2 creates ``main`` and ``topic``."""
 
     def __init__(self, node):
         self.node, self.name = node, f"acme/r{next(NUMBERS)}"

@@ -1,4 +1,4 @@
-"""``verify`` tells replicas that are following pushes from replicas that are stuck or have diverged."""
+"""``verify`` distinguishes replicas that are keeping up with pushes from those that are stuck or have diverged."""
 
 import pytest
 

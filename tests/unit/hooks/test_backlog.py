@@ -1,4 +1,4 @@
-"""The pauses of a hook over a long time, and a long backlog."""
+"""A hook's retry delays during a long outage, and the handling of a large backlog."""
 
 from itertools import pairwise
 
@@ -21,7 +21,7 @@ def test_a_receiver_that_is_away_for_a_day_is_tried_every_ten_minutes() -> None:
     assert (tries[-1] - tries[-2], len(tries) < 350) == (600, True)
 
 
-def test_a_long_backlog_is_looked_at_in_parts_and_none_is_left_out() -> None:
+def test_a_long_backlog_is_scanned_in_parts_without_omissions() -> None:
     backlog = Backlog("hook:ci", Hook("https://ci.example.org", ("*",), "ada", 0))
     for number in range(250):
         backlog.moved(RepoId(f"acme/r{number}"), 2, 0)

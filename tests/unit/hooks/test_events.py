@@ -1,4 +1,4 @@
-"""What events say, and which changes are events."""
+"""What events contain, and which changes produce them."""
 
 from datetime import UTC, datetime
 from itertools import pairwise
@@ -14,7 +14,7 @@ from tests.unit.hooks.world import ADA, BOB, URL, World
 
 
 @simulated
-async def test_one_push_is_one_signed_event_and_earlier_ones_are_none() -> None:
+async def test_a_push_produces_one_signed_event_and_pushes_before_the_hook_produce_none() -> None:
     async with World() as world:
         await world.make("bob/Web", "bob/idle", "eve/other")
         for name in ("bob/Web", "bob/Web", "bob/idle"):
@@ -58,7 +58,7 @@ async def test_a_hook_that_is_added_on_a_node_whose_clock_is_ahead_misses_nothin
 
 @simulated
 async def test_a_first_push_is_not_hidden_by_a_later_change_with_an_earlier_time(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Such a time has a large push that was judged before the hook was made, or one on a node whose clock is behind."""
+    """A large push checked before the hook was added has such a time, as does a push on a node with a slow clock."""
     async with World() as world:
         await world.make("bob/web")
         before_ms = world[A].clock.wall_ms()
@@ -90,7 +90,7 @@ async def test_pushes_are_merged_while_the_receiver_is_away() -> None:
 
 
 @simulated
-async def test_a_change_that_moves_no_ref_is_no_event_and_leaves_no_gap() -> None:
+async def test_a_change_that_moves_no_ref_produces_no_event_and_leaves_no_gap() -> None:
     async with World() as world:
         await world.hook("bob/*")
         await world.make("bob/web")
@@ -107,7 +107,7 @@ async def test_a_change_that_moves_no_ref_is_no_event_and_leaves_no_gap() -> Non
 
 
 @simulated
-async def test_many_pushes_are_one_event_a_second() -> None:
+async def test_frequent_pushes_produce_at_most_one_event_a_second() -> None:
     async with World() as world:
         await world.make("bob/web")
         await world.hook("bob/*")
@@ -141,7 +141,7 @@ async def test_too_many_refs_and_changes_are_left_out_and_counted(monkeypatch: p
 
 
 @simulated
-async def test_a_deletion_is_an_event_and_nothing_from_before_it_is_told() -> None:
+async def test_a_deletion_is_an_event_and_earlier_pushes_are_not_reported() -> None:
     async with World() as world:
         await world.make("bob/web", "bob/gone")
         await world.hook("bob/*")

@@ -20,7 +20,7 @@ async def receivers() -> AsyncIterator[HttpReceivers]:
 
 
 @pytest.mark.parametrize("status", [301, 302, 303, 307, 308])
-async def test_no_redirect_no_proxy_and_no_cookie(
+async def test_requests_use_no_redirect_proxy_or_cookie(
     status: int, receivers: HttpReceivers, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     with HttpReceiver() as trap, HttpReceiver(lambda posted: (status, {"Location": trap.url, "Set-Cookie": "a=b"})) as real:
@@ -43,7 +43,7 @@ async def test_no_redirect_no_proxy_and_no_cookie(
     ],
     ids=["endless body", "no HTTP", "endless header", "hangs"],
 )
-async def test_of_an_answer_only_the_status_is_read_and_told(answer: bytes, said: str) -> None:
+async def test_only_the_status_of_a_response_is_read_and_reported(answer: bytes, said: str) -> None:
     writers = []
 
     def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -59,7 +59,7 @@ async def test_of_an_answer_only_the_status_is_read_and_told(answer: bytes, said
     assert reception.said == said
 
 
-async def test_a_failed_connection_is_told_without_the_url(receivers: HttpReceivers) -> None:
+async def test_a_failed_connection_is_reported_without_the_url(receivers: HttpReceivers) -> None:
     with HttpReceiver() as receiver:
         assert (await receivers.post(f"https://127.0.0.1:{receiver.port}/s3cr3t", {}, b"")).status == 0
         receiver.leave()

@@ -1,4 +1,4 @@
-"""Who may add, see and remove a hook, and what a hook may hear."""
+"""Who may add, see and remove a hook, and which events a hook may receive."""
 
 import asyncio
 from typing import Any
@@ -17,7 +17,7 @@ from tests.unit.hooks.world import ADA, BOB, EVE, OPERATOR, TARGET, URL, World
 
 
 @simulated
-async def test_a_hook_takes_admin_on_all_that_it_names() -> None:
+async def test_a_hook_requires_admin_on_everything_it_covers() -> None:
     async with World() as world:
         await world.make("eve/web", "eve/api")
         await world.edit({"eve/web": {"grants": {"bob": "write"}}, "eve/api": {"grants": {"bob": "admin"}}})
@@ -34,7 +34,7 @@ async def test_a_hook_takes_admin_on_all_that_it_names() -> None:
 
 
 @simulated
-async def test_only_its_maker_and_cluster_admins_see_test_and_remove_a_hook() -> None:
+async def test_only_its_creator_and_cluster_admins_can_see_test_and_remove_a_hook() -> None:
     async with World() as world:
         first, hooks = await world.hook("bob/*"), world[B].service.hooks
         assert [len(await hooks.states(by)) for by in (BOB, ADA, OPERATOR, EVE)] == [1, 1, 1, 0]
@@ -58,7 +58,7 @@ async def test_only_its_maker_and_cluster_admins_see_test_and_remove_a_hook() ->
 
 
 @simulated
-async def test_only_a_cluster_admin_writes_the_record_itself_as_an_import_does() -> None:
+async def test_only_a_cluster_admin_may_write_a_hook_record_directly() -> None:
     async with World() as world:
         await world.hook("bob/*")
         record = as_json(world.service.access.snapshot.hooks["hook:ci"], hashes=True)
@@ -91,8 +91,8 @@ async def test_hooks_and_tests_of_one_account_are_bounded() -> None:
 
 @pytest.mark.parametrize("patch", [{"eve/web": {"grants": {"bob": None}}}, {"bob": {"disabled": True}}, {"bob": None}])
 @simulated
-async def test_a_hook_hears_nothing_once_its_maker_may_not_read(patch: dict[str, Any]) -> None:
-    """Not even what waited already."""
+async def test_a_hook_receives_nothing_once_its_creator_loses_read_access(patch: dict[str, Any]) -> None:
+    """This includes events that were already pending."""
     async with World() as world:
         await world.make("eve/web")
         await world.edit({"eve/web": {"grants": {"bob": "admin"}}})
@@ -111,7 +111,7 @@ async def test_a_hook_hears_nothing_once_its_maker_may_not_read(patch: dict[str,
 
 
 @simulated
-async def test_the_hook_of_a_removed_account_hears_nothing_of_its_old_repositories() -> None:
+async def test_the_hook_of_a_removed_account_receives_nothing_from_its_old_repositories() -> None:
     async with World() as world:
         await world.make("bob/web")
         await world.hook("bob/*")
@@ -122,7 +122,7 @@ async def test_the_hook_of_a_removed_account_hears_nothing_of_its_old_repositori
 
 
 @simulated
-async def test_no_hook_hears_of_the_access_register() -> None:
+async def test_no_hook_receives_events_of_the_access_register() -> None:
     async with World() as world:
         await world.hook("*", by=OPERATOR)
         await world.make("bob/web")
@@ -133,7 +133,7 @@ async def test_no_hook_hears_of_the_access_register() -> None:
 
 
 @simulated
-async def test_a_sender_that_missed_the_end_of_a_grant_tells_nothing_of_a_new_repository() -> None:
+async def test_a_sender_that_missed_a_revocation_sends_nothing_about_a_new_repository() -> None:
     async with World() as world:
         await world.make("eve/web")
         await world.edit({"eve/web": {"grants": {"bob": "admin"}}})
@@ -145,14 +145,14 @@ async def test_a_sender_that_missed_the_end_of_a_grant_tells_nothing_of_a_new_re
         await world.make("eve/web")
         await world.move("eve/web", ["secret"])
         await world.settle(0.001)
-        access.snapshot, access.refs, access._taken = old, refs, taken  # as if it had not heard
+        access.snapshot, access.refs, access._taken = old, refs, taken  # as if it had missed the change
         await world.settle()
         assert not [posted for posted in world.receiver.tried if posted.data["exists"]]
 
 
 @simulated
-async def test_rights_on_a_new_repository_open_nothing_of_an_earlier_one() -> None:
-    """The sender has the new rights, and its turn is still for a version of the old repository."""
+async def test_rights_on_a_new_repository_reveal_nothing_of_an_earlier_one() -> None:
+    """The sender has the new rights, but its pending delivery is for a version of the old repository."""
     async with World() as world:
         await world.make("eve/web")
         await world.edit({"eve/web": {"grants": {"bob": "admin"}}})
@@ -171,7 +171,7 @@ async def test_rights_on_a_new_repository_open_nothing_of_an_earlier_one() -> No
 
 
 @simulated
-async def test_a_target_that_is_not_listed_is_refused_and_one_taken_off_pauses() -> None:
+async def test_an_unlisted_target_is_refused_and_a_delisted_one_pauses_its_hook() -> None:
     async with World() as world:
         for url in ("http://ci.example.org/", "https://ci.example.org:8443/", "https://ci.example.org.evil.org/"):
             with pytest.raises(RecordRefused, match="is not in hook_targets"):
@@ -197,7 +197,7 @@ async def test_a_target_that_is_not_listed_is_refused_and_one_taken_off_pauses()
 async def test_no_hook_is_written_until_every_node_is_known_to_read_it() -> None:
     async with World() as world:
         await world[C].crash()
-        await world.hook("bob/*")  # it was heard before
+        await world.hook("bob/*")  # its version is known from earlier
         world[A].runtime.hooks.exchange.versions[C] = ""
         with pytest.raises(RecordRefused, match="start or upgrade node-3"):
             await world.hook("bob/*", name="next")

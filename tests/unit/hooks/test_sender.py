@@ -1,4 +1,4 @@
-"""Who sends, and when: while receivers and nodes fail."""
+"""Which node sends events, and when, while receivers and nodes fail."""
 
 from collections import Counter
 
@@ -93,7 +93,7 @@ async def test_events_are_repeated_only_if_several_nodes_lose_their_marks(
 
 @pytest.mark.parametrize(("away_s", "tries_max", "back_s"), [(60, 170, 5), (300, 340, 13)])
 @simulated
-async def test_a_receiver_that_is_away_is_asked_seldom_and_soon_has_everything(
+async def test_an_unavailable_receiver_is_retried_rarely_and_catches_up_quickly(
     away_s: int, tries_max: int, back_s: int
 ) -> None:
     async with World() as world:
@@ -169,7 +169,7 @@ async def test_receivers_that_hang_delay_no_push_and_no_other_hook() -> None:
 
 
 @simulated
-async def test_without_hooks_or_without_news_nothing_is_read_or_asked(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_nothing_is_read_or_queried_without_hooks_or_new_changes(monkeypatch: pytest.MonkeyPatch) -> None:
     async with World() as world:
         sender, calls = world[A].runtime.hooks, Counter[str]()
         one_round, page = sender._round, sender.page
@@ -204,7 +204,7 @@ async def test_without_hooks_or_without_news_nothing_is_read_or_asked(monkeypatc
 
 
 async def pause_by(world, status):
-    """One event gets this answer. Then repositories of every sender move, and the receiver would take their events."""
+    """Answers one event with ``status``, then pushes to repositories of every sender. Later events would be accepted."""
     await world.make(*MANY[:9])
     assert len({world.sender(name) for name in MANY[:9]}) == 3
     await world.hook("bob/*")

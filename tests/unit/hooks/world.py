@@ -1,4 +1,4 @@
-"""A simulated cluster with accounts and a receiver. Ada is its admin; bob and eve have what is named under them."""
+"""A simulated cluster with accounts and a receiver. Ada is the admin; bob and eve own the repositories under their names."""
 
 import asyncio
 from collections import Counter
@@ -32,7 +32,7 @@ class World(Cluster):
 
     @property
     def service(self) -> Any:
-        """Of a node that runs, and is not cut off."""
+        """The service of a node that is running and not partitioned."""
         cut = Counter(node for pair in self.network.cut for node in pair)
         return next(box.service for box in self.boxes.values() if box.up and cut[box.node] < 2)
 
@@ -42,14 +42,14 @@ class World(Cluster):
         return found
 
     def set(self, **settings: Any) -> None:
-        """For nodes that start from now on."""
+        """Changes the settings of nodes that start from now on."""
         self._settings |= settings
 
     async def edit(self, patch: dict[str, Any], by: Credential = OPERATOR) -> None:
         _committed(await self.service.edit_access(by, patch))
 
     async def hook(self, *repos: str, name: str = "ci", by: Credential = BOB, url: str = URL) -> str:
-        """Returns its secret."""
+        """Adds a hook and returns its secret."""
         await asyncio.sleep(0.01)
         made = await self.service.hooks.add(by, name, url, repos)
         _committed(made.outcome)
@@ -64,7 +64,7 @@ class World(Cluster):
         self._tips = Counter({key: tip for key, tip in self._tips.items() if key[0] != name})
 
     async def move(self, name: str, branches: Sequence[str] = ("main",), by: Credential = ADA) -> int:
-        """One push that moves each branch to the next object number. Returns the version."""
+        """Moves each branch to the next object number in one push. Returns the new version."""
         tips = self._tips
         commands = [Command(RefName(f"refs/heads/{b}"), oid(tips[name, b]), oid(tips[name, b] + 1)) for b in branches]
         outcome = _committed(await self.service.push(RepositoryName.parse(name), commands, stream(b""), by=by))
@@ -72,7 +72,7 @@ class World(Cluster):
         return outcome.position.version if outcome.position else 0
 
     def spans(self) -> list[tuple[str, int, int]]:
-        """(repository, from, to) of the events that were taken."""
+        """Returns (repository, from, to) for each event that the receiver accepted."""
         return [(event["repository"], event["from"], event["to"]) for event in self.receiver.events]
 
 

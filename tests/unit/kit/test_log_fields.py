@@ -1,4 +1,4 @@
-"""The check of logs can fail."""
+"""The log checker detects wrong field types and leaked secrets."""
 
 from pathlib import Path
 

@@ -1,4 +1,4 @@
-"""Where the cluster tests take RabbitMQ from: the order, what is said, and what a URL cannot serve."""
+"""How the cluster tests find RabbitMQ: the order of sources, the messages, and the fallback for what a URL cannot provide."""
 
 import socket
 import threading
@@ -37,7 +37,7 @@ def amqp() -> Iterator[int]:
 def machine(
     monkeypatch: pytest.MonkeyPatch, *, engine: bool = False, images: tuple[str, ...] = (), server: bool = False
 ) -> None:
-    """What is installed here; no registry answers."""
+    """Fakes what is installed on this machine. No registry is reachable."""
     monkeypatch.setattr(sources.docker, "engine", lambda: engine)
     monkeypatch.setattr(sources, "_is_here", lambda image: image in images)
     monkeypatch.setattr(sources, "server_script", lambda: Path("/usr/lib/rabbitmq/bin/rabbitmq-server") if server else None)
@@ -70,7 +70,7 @@ def test_a_docker_engine_comes_before_this_machines_server(monkeypatch: pytest.M
     assert found.lines() == [f"RabbitMQ: {IMAGES[0]} in Docker, by testcontainers and by gitquorum up --broker docker"]
 
 
-def test_the_image_is_the_one_named_else_the_first_that_is_here(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_named_image_is_used_or_else_the_first_local_one(monkeypatch: pytest.MonkeyPatch) -> None:
     machine(monkeypatch, engine=True, images=(IMAGES[1], "mine:1"))
     assert (found := find({}).first)
     assert found.image == IMAGES[1]
@@ -78,7 +78,7 @@ def test_the_image_is_the_one_named_else_the_first_that_is_here(monkeypatch: pyt
     assert named.image == "mine:1"
 
 
-def test_without_image_and_registry_the_next_source_is_taken_and_it_is_said_why(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_without_image_and_registry_the_next_source_is_used_with_an_explanation(monkeypatch: pytest.MonkeyPatch) -> None:
     machine(monkeypatch, engine=True, server=True)
     found = find({})
     assert kinds(found) == ("local", "local", "local")
@@ -87,7 +87,7 @@ def test_without_image_and_registry_the_next_source_is_taken_and_it_is_said_why(
     )
 
 
-def test_nothing_at_all_is_said_and_the_reason_of_every_skip(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_without_any_source_every_reason_is_reported(monkeypatch: pytest.MonkeyPatch) -> None:
     machine(monkeypatch)
     found = find({})
     assert kinds(found) == (None, None, None)
@@ -96,7 +96,7 @@ def test_nothing_at_all_is_said_and_the_reason_of_every_skip(monkeypatch: pytest
 
 
 @pytest.mark.parametrize(("tags", "users"), [(["administrator"], "url"), (["monitoring"], "local"), (None, "local")])
-def test_a_url_comes_first_and_what_it_cannot_serve_has_the_next_source(
+def test_a_url_comes_first_and_the_next_source_covers_what_it_cannot(
     monkeypatch: pytest.MonkeyPatch, amqp: int, tags: list[str] | None, users: str
 ) -> None:
     machine(monkeypatch, server=True)
@@ -120,7 +120,7 @@ def test_a_url_that_cannot_be_used_is_an_error_and_not_passed_over(monkeypatch: 
         find({URL: f"amqp://a:b@127.0.0.1:{amqp}/", MANAGEMENT_URL: "http://127.0.0.1:2"})
 
 
-def test_a_source_that_a_failure_shows_has_no_password_in_it() -> None:
+def test_the_repr_of_a_source_hides_the_password() -> None:
     shown = repr(Source("url", "title", url="amqp://a:geheim@h/v", management=Management("http://h", "a", "geheim")))
     assert "title" in shown
     assert "geheim" not in shown

@@ -1,4 +1,4 @@
-"""The comparer of tests/kit/transcript.py: what it must let pass, and above all what it must not."""
+"""The comparer in tests/kit/transcript.py: what it must accept and, above all, what it must reject."""
 
 from collections.abc import Iterator
 from pathlib import Path
@@ -76,14 +76,14 @@ def test_changed_words_do_not_match(seen: str) -> None:
     assert not matches("node-3: killed\nleft: 2 of 3", seen)
 
 
-def test_a_token_is_another_one_each_time_but_always_one() -> None:
+def test_a_token_may_vary_but_must_look_like_a_token() -> None:
     page = "Password: gqt_0pXv…      shown once; expires 2027-12-17"
     assert matches(page, "Password: gqt_A-b_9cD3e      shown once; expires 2030-01-02\n")
     assert not matches(page, "Password: A-b_9cD3e      shown once; expires 2030-01-02\n")
     assert not matches(page, "Password: gqt_A-b_9cD3e      shown once; expires never\n")
 
 
-def test_words_where_the_page_has_none_do_not_match() -> None:
+def test_unexpected_output_does_not_match() -> None:
     assert not matches("", "error: something\n")
 
 
@@ -131,7 +131,7 @@ def test_a_command_must_exit_with_0_unless_the_page_says_that_it_fails(words: st
     assert not matches("…", words, code=1), "what is only seen does not excuse it"
 
 
-def test_a_wrong_exit_code_is_told() -> None:
+def test_a_wrong_exit_code_is_reported() -> None:
     with pytest.raises(AssertionError, match="exit code 3, and the page says that it does not fail"):
         Comparer().check(Step("command", ("done",), 1), Ended("done\n", 3))
 
@@ -155,7 +155,7 @@ def test_a_wrong_exit_code_is_told() -> None:
         ("node-1  http://h  17  ready", "node-1  http://h    17  ready", "node-1  http://h 17  ready"),
     ],
 )
-def test_what_varies_must_be_there_and_of_its_kind(words: str, good: str, bad: str) -> None:
+def test_variable_parts_must_be_present_and_of_the_right_kind(words: str, good: str, bad: str) -> None:
     assert matches(words, good)
     assert not matches(words, bad)
 
@@ -169,7 +169,7 @@ def test_a_transaction_is_the_same_wherever_the_page_names_it() -> None:
     assert not matches(f"{ID_3} {ID_3}", f"{ID_1} {ID_2}")
 
 
-def test_ports_of_nodes_are_the_pages_in_output_and_the_real_ones_in_commands() -> None:
+def test_node_ports_are_translated_between_the_page_and_the_real_cluster() -> None:
     comparer = Comparer({"3001": "41001", "3002": "41002"})
     assert comparer.command(Step("git clone http://127.0.0.1:3002/a.git", (), 1)) == "git clone http://127.0.0.1:41002/a.git"
     assert matches("To http://127.0.0.1:3001/a.git", "To http://127.0.0.1:41001/a.git", comparer)
@@ -199,7 +199,7 @@ def test_a_shell_keeps_folder_and_environment_and_both_outputs_in_order(shell: S
     assert shell.run("cat", 10) == Ended("", 0), "there is nothing to read"
 
 
-def test_a_shell_tells_how_each_command_exited(shell: Shell) -> None:
+def test_a_shell_reports_the_exit_code_of_each_command(shell: Shell) -> None:
     assert shell.run("false", 10) == Ended("", 1)
     assert shell.run("echo 7; (exit 130)   # a remark", 10) == Ended("7\n", 130)
     assert shell.run("false && true", 10).code == 1

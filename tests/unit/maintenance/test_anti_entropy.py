@@ -1,4 +1,4 @@
-"""Anti-entropy over simulated time: what nobody told is found, a divergent replica is set aside, idle costs nothing."""
+"""Anti-entropy in simulated time: it finds missed changes, sets divergent replicas aside, and is cheap when idle."""
 
 import asyncio
 
@@ -18,7 +18,7 @@ def questions(cluster: Cluster, node: NodeId) -> int:
 
 
 @simulated
-async def test_nodes_that_agree_ask_each_other_nothing_but_the_root() -> None:
+async def test_nodes_that_agree_compare_only_the_root_hash() -> None:
     async with Cluster(**OFTEN) as cluster:
         for number in range(20):
             await cluster.create(A, RepositoryName("alice", f"r{number}"))
@@ -29,8 +29,8 @@ async def test_nodes_that_agree_ask_each_other_nothing_but_the_root() -> None:
 
 
 @simulated
-async def test_a_change_that_nobody_told_of_is_found_and_caught_up_with() -> None:
-    """The follower looked already, and saw nothing: as if its page had been lost."""
+async def test_a_missed_change_is_found_and_fetched() -> None:
+    """The follower's bookmark is already past the change, as if a page of summaries had been lost."""
     async with Cluster(**OFTEN) as cluster:
         await cluster.create()
         await cluster.push(A, 1)
@@ -46,7 +46,7 @@ async def test_a_change_that_nobody_told_of_is_found_and_caught_up_with() -> Non
 
 
 @simulated
-async def test_of_two_digests_at_one_version_the_lonely_one_is_set_aside_and_relearned() -> None:
+async def test_the_replica_with_the_minority_digest_is_set_aside_and_rebuilt() -> None:
     async with Cluster(**OFTEN) as cluster:
         await cluster.create()
         await cluster.push(A, 1)

@@ -1,4 +1,4 @@
-"""K5, on a whole node with real git: a large repository has a bitmap, whatever happens to its packs."""
+"""A large repository has a bitmap, whatever happens to its packs (K5). Runs on a full node with real git."""
 
 import asyncio
 import os
@@ -46,7 +46,7 @@ async def grown(cluster: Cluster, parent: Thing | None, commits: int) -> Thing:
 
 
 async def covered(cluster: Cluster, packs: int) -> Path:
-    """Waits until the repository has so many packs, and one bitmap for exactly these. git finds that bitmap right."""
+    """Waits until the repository has ``packs`` packs and one bitmap that covers exactly those, then has git verify it."""
     replica, folder = await cluster[A].replica(), cluster[A].store.path(str(NAME))
 
     def done() -> bool:
@@ -61,7 +61,7 @@ async def covered(cluster: Cluster, packs: int) -> Path:
     return folder
 
 
-async def test_it_comes_with_size_and_is_renewed_by_large_pushes_and_joins(tmp_path: Path) -> None:
+async def test_a_bitmap_is_built_at_the_size_threshold_and_renewed_by_large_pushes_and_repacks(tmp_path: Path) -> None:
     async with Cluster((A,), disks=tmp_path, join_packs=5, **LARGE) as cluster:
         await cluster.create()
         with capture_logs() as logs:
@@ -75,7 +75,7 @@ async def test_it_comes_with_size_and_is_renewed_by_large_pushes_and_joins(tmp_p
         assert not [line for line in logs if line["log_level"] in ("warning", "error")]
 
 
-async def test_the_regular_rewrite_of_the_index_leaves_it_alone(tmp_path: Path) -> None:
+async def test_the_regular_index_rewrite_keeps_the_bitmap(tmp_path: Path) -> None:
     async with Cluster((A,), disks=tmp_path, **LARGE) as cluster:
         await cluster.create()
         await grown(cluster, None, 300)
@@ -85,7 +85,7 @@ async def test_the_regular_rewrite_of_the_index_leaves_it_alone(tmp_path: Path) 
         assert bitmap_of(folder) == before
 
 
-async def test_a_sweep_does_not_wait_for_the_next_one(tmp_path: Path) -> None:
+async def test_a_sweep_does_not_wait_for_the_next_bitmap(tmp_path: Path) -> None:
     async with Cluster((A,), disks=tmp_path, **{**LARGE, "replaced_packs_keep_s": 0.5}) as cluster:
         await cluster.create()
         await grown(cluster, None, 300)
@@ -120,7 +120,7 @@ async def test_after_a_restart_swept_packs_wait_for_no_bitmap(tmp_path: Path, mo
         await until(lambda: not any(file.endswith(".replaced") for file in pack_files(folder)), 60, every_s=0.02)
 
 
-async def test_a_restart_does_not_give_a_bitmap_the_time_that_swept_packs_have_waited(
+async def test_a_restart_does_not_extend_the_retention_of_swept_packs_for_a_bitmap(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(repacker.DiskRepacker, "make_bitmap", lambda *_: asyncio.Event().wait())
@@ -162,7 +162,7 @@ async def test_swept_packs_are_hidden_and_deleted_although_no_bitmap_ever_ends(t
 
 
 async def test_a_clone_gets_no_delta_without_its_base(tmp_path: Path) -> None:
-    """A forced push from a shallow clone. Its thin pack is the largest, and stands on a file that no ref reaches any more."""
+    """After a forced push from a shallow clone, the largest pack is thin and has deltas against an unreachable blob."""
     work, text = tmp_path / "work", "".join(f"{number**7}\n" for number in range(500))
     git("init", "--quiet", work)
 
@@ -190,7 +190,7 @@ async def test_a_clone_gets_no_delta_without_its_base(tmp_path: Path) -> None:
         git("clone", "--quiet", "--bare", "--upload-pack", server, f"file://{await covered(cluster, 2)}", tmp_path / "clone")
 
 
-async def test_a_damaged_one_is_found_and_made_anew(tmp_path: Path) -> None:
+async def test_a_damaged_bitmap_is_detected_and_rebuilt(tmp_path: Path) -> None:
     async with Cluster((A,), disks=tmp_path, **LARGE) as cluster:
         await cluster.create()
         await grown(cluster, None, 300)
@@ -207,7 +207,7 @@ async def test_a_damaged_one_is_found_and_made_anew(tmp_path: Path) -> None:
         assert trailed(anew)
 
 
-async def test_a_failure_is_told_once_and_delays_nothing(tmp_path: Path) -> None:
+async def test_a_failure_is_logged_once_and_delays_nothing(tmp_path: Path) -> None:
     async def failing(_: object) -> None:
         raise PackRefused("out of memory")
 

@@ -1,4 +1,4 @@
-"""K3 on whole nodes with real git: what a sweep takes, what it leaves, and pushes that meet one.
+"""Garbage collection on full nodes with real git: what a sweep removes, what it keeps, and concurrent pushes (K3).
 
 ``GITQUORUM_TEST_SWEEP_STEPS`` (300) is the length of the random run. Runs with different ``--seed`` add up.
 """
@@ -47,11 +47,11 @@ def _hurry(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(pack_scheduler, "TICK_S", 0.02)
     monkeypatch.setattr(pack_scheduler, "RETRY_S", 0.05)
     monkeypatch.setattr(obsolete_packs, "SYNC_POLL_S", 0.02)
-    monkeypatch.setattr(repacker, "NICE", 0)  # beside other tests its git would take seconds
+    monkeypatch.setattr(repacker, "NICE", 0)  # at low priority, git would take seconds next to other tests
 
 
 async def with_garbage(cluster: Cluster, content: bytes = b"password\n") -> tuple[list[Thing], list[Thing]]:
-    """(the objects of main, those of a deleted branch)."""
+    """Creates a repository, and returns the objects of main and those of a deleted branch."""
     await cluster.create()
     main = history(2)
     gone = history(2, content, main[-1])
@@ -74,7 +74,7 @@ async def create(cluster: Cluster, node: NodeId, ref: RefName, new: Thing, *sent
 
 
 async def swept(cluster: Cluster) -> set[str]:
-    """Waits for the end of the sweep, and of the old files. Returns the objects that every node has then."""
+    """Waits until the sweep has ended and the old files are gone. Returns the objects that every node then has."""
     found = []
     for box in (cluster[node] for node in cluster.nodes if cluster[node].up):
         await cluster.read(box.node)
@@ -87,7 +87,7 @@ async def swept(cluster: Cluster) -> set[str]:
         await replica.place()
         git("-C", folder, "fsck", "--strict", "--no-dangling")
         listed = git("-C", folder, "cat-file", "--batch-all-objects", "--batch-check=%(objectname)")
-        git("-C", folder, "rev-list", "--objects", "--stdin", stdin=listed.encode())  # also what no ref reaches is whole
+        git("-C", folder, "rev-list", "--objects", "--stdin", stdin=listed.encode())  # unreachable objects must be complete too
         found.append(set(listed.split()))
     assert all(each == found[0] for each in found)
     return found[0]
@@ -98,7 +98,7 @@ def names(*things: Thing) -> set[str]:
 
 
 def held_up(part: Any, method: str) -> tuple[asyncio.Event, asyncio.Event]:
-    """(set when the method is called, to be set so that it goes on)."""
+    """Blocks a method. Returns an event that is set when it is called, and an event that releases it."""
     real, reached, go_on = getattr(part, method), asyncio.Event(), asyncio.Event()
 
     async def waiting(*arguments: Any, **options: Any) -> Any:
@@ -110,7 +110,7 @@ def held_up(part: Any, method: str) -> tuple[asyncio.Event, asyncio.Event]:
     return reached, go_on
 
 
-async def test_every_node_loses_what_no_ref_reaches_and_nothing_else(tmp_path: Path) -> None:
+async def test_every_node_removes_exactly_the_unreachable_objects(tmp_path: Path) -> None:
     async with Cluster(disks=tmp_path, **SOON) as cluster:
         main, _ = await with_garbage(cluster)
         key = blob(b"a tag of a file\n")
@@ -124,10 +124,10 @@ async def test_every_node_loses_what_no_ref_reaches_and_nothing_else(tmp_path: P
         assert {each.kind for each in activity.pushes} == {ChangeKind.CREATE, ChangeKind.UPDATE}
 
 
-async def test_a_node_that_rejoins_hides_the_swept_packs_that_history_has_brought(
+async def test_a_rejoining_node_hides_swept_packs_that_it_fetched_with_history(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The first page of history is placed before the sweep is known. Nobody uses the repository afterwards."""
+    """The first page of history is written before the node learns of the sweep. The repository is idle afterwards."""
     monkeypatch.setattr(catch_up, "HISTORY_PAGE", 4)
     monkeypatch.setattr(obsolete_packs, "PAGES_S", 0.05)
     async with Cluster(disks=tmp_path) as cluster:
@@ -144,7 +144,7 @@ async def test_a_node_that_rejoins_hides_the_swept_packs_that_history_has_brough
         await until(lambda: {path.stem for path in folder.glob("*.idx")} == set(replica.register.packs), every_s=0.02)
 
 
-async def test_what_refs_reached_lately_stays_until_its_days_are_over(tmp_path: Path) -> None:
+async def test_recently_reachable_objects_are_kept_for_the_retention_period(tmp_path: Path) -> None:
     async with Cluster((A,), disks=tmp_path, **SOON) as cluster:
         main, old = await with_garbage(cluster)
         clock, wall_ms = cluster[A].clock, cluster[A].clock.wall_ms
@@ -164,7 +164,7 @@ async def test_what_refs_reached_lately_stays_until_its_days_are_over(tmp_path: 
 
 @pytest.mark.parametrize("held", ["before the sweep", "before the old packs are hidden"])
 @pytest.mark.parametrize("sends", ["nothing", "a commit", "a large file"])
-async def test_a_push_that_stands_on_marked_objects_brings_them_along(tmp_path: Path, held: str, sends: str) -> None:
+async def test_a_push_that_depends_on_marked_objects_preserves_them(tmp_path: Path, held: str, sends: str) -> None:
     async with Cluster((A,), disks=tmp_path, **SOON) as cluster:
         main, gone = await with_garbage(cluster)
         store = cluster[A].store
@@ -179,7 +179,7 @@ async def test_a_push_that_stands_on_marked_objects_brings_them_along(tmp_path: 
         assert await swept(cluster) == names(*main, *gone[:3], *new)
 
 
-async def test_a_small_push_does_not_stand_on_packs_from_before_the_mark(tmp_path: Path) -> None:
+async def test_a_small_push_cannot_depend_on_packs_from_before_the_mark(tmp_path: Path) -> None:
     async with Cluster((A,), disks=tmp_path, **SOON) as cluster:
         main, gone = await with_garbage(cluster)
         await mark(cluster)
@@ -207,7 +207,7 @@ async def test_a_push_that_a_mark_overtakes_is_examined_again(tmp_path: Path, si
 
 
 @pytest.mark.parametrize("lie", ["loses an object", "keeps one too many"])
-async def test_a_node_whose_git_lies_replaces_no_pack_and_another_one_sweeps(tmp_path: Path, lie: str) -> None:
+async def test_a_node_with_a_faulty_git_replaces_no_pack_and_another_node_sweeps(tmp_path: Path, lie: str) -> None:
     async with Cluster(disks=tmp_path, join_quiet_s=4.0, **SOON) as cluster:
         main, gone = await with_garbage(cluster)
         liar, honest = cluster[A].store.repacker, cluster[A].store.repacker.sweep
@@ -228,8 +228,8 @@ async def test_a_node_whose_git_lies_replaces_no_pack_and_another_one_sweeps(tmp
         assert await swept(cluster) == names(*main)
 
 
-async def test_a_node_calls_its_slow_sweep_off_when_a_peer_has_the_pack(tmp_path: Path) -> None:
-    """A node runs one git for maintenance at a time. Its check of the peer's pack would wait for its own."""
+async def test_a_node_cancels_its_slow_sweep_when_a_peer_has_the_pack(tmp_path: Path) -> None:
+    """A node runs one maintenance git at a time, so its check of the peer's pack would wait for its own sweep."""
     async with Cluster((A, B), disks=tmp_path, join_quiet_s=2.0, **SOON) as cluster:
         main, _ = await with_garbage(cluster)
         slow, begun = cluster[A].store.repacker, asyncio.Event()
@@ -251,7 +251,7 @@ async def test_a_node_calls_its_slow_sweep_off_when_a_peer_has_the_pack(tmp_path
         await until(lambda: cluster[A].service.state().maintenance.startswith("1 sweep replaced"))
 
 
-async def test_a_fast_node_whose_packs_are_refused_does_not_call_the_others_off_for_ever(tmp_path: Path) -> None:
+async def test_a_fast_node_whose_packs_are_refused_does_not_starve_the_others(tmp_path: Path) -> None:
     async with Cluster((A, B), disks=tmp_path, join_quiet_s=0.05, **SOON) as cluster:
         _, gone = await with_garbage(cluster)
         liar, honest = cluster[A].store.repacker, cluster[A].store.repacker.sweep
@@ -273,8 +273,8 @@ async def test_a_fast_node_whose_packs_are_refused_does_not_call_the_others_off_
         assert pauses_s[1][0] > pauses_s[1][1], "they would begin together for ever, and the liar would win"
 
 
-async def test_a_second_mark_calls_the_first_sweep_off(tmp_path: Path) -> None:
-    """The admin forgets --now, and repeats the command with it. The password does not wait for two sweeps."""
+async def test_a_second_mark_cancels_the_first_sweep(tmp_path: Path) -> None:
+    """The admin forgets --now and repeats the command with it. Removing a leaked password must not take two sweeps."""
     async with Cluster((A,), disks=tmp_path, **SOON) as cluster:
         main, _ = await with_garbage(cluster)
         repacker, sweep = cluster[A].store.repacker, cluster[A].store.repacker.sweep
@@ -286,7 +286,7 @@ async def test_a_second_mark_calls_the_first_sweep_off(tmp_path: Path) -> None:
         assert await swept(cluster) == names(*main)
 
 
-async def test_a_pack_that_is_called_off_in_its_last_moment_leaves_the_stage(tmp_path: Path) -> None:
+async def test_a_pack_cancelled_at_the_last_moment_leaves_the_stage(tmp_path: Path) -> None:
     async with Cluster((A,), disks=tmp_path, **SOON) as cluster:
         main, _ = await with_garbage(cluster)
         await (replica := await cluster[A].replica()).place()
@@ -339,7 +339,7 @@ async def test_a_node_that_was_away_for_the_sweep_loses_the_objects_too(tmp_path
         assert await swept(cluster) == names(*main)
 
 
-async def test_a_repository_without_refs_is_left_empty_and_takes_pushes(tmp_path: Path) -> None:
+async def test_a_repository_without_refs_is_left_empty_and_accepts_pushes(tmp_path: Path) -> None:
     async with Cluster((A,), disks=tmp_path, **SOON) as cluster:
         await cluster.create()
         await mark(cluster)
@@ -369,7 +369,7 @@ async def test_the_scrub_begins_a_sweep_that_frees_enough(
         assert await swept(cluster) == names(*main, *([] if goes else gone))
 
 
-async def test_a_sweep_that_was_asked_for_goes_before_all_that_the_scrub_suggests(
+async def test_a_requested_sweep_runs_before_those_suggested_by_the_scrub(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A thorough pass suggests every repository, faster than they are considered."""
@@ -391,7 +391,7 @@ async def test_access_rights_are_never_swept(tmp_path: Path) -> None:
         assert garbage_collection.obstacle_to_sweep(insides.context(cluster[A].runtime), await cluster.read(A, REGISTER))
 
 
-async def test_a_repair_does_not_bring_a_swept_pack_back_for_a_push_to_stand_on(tmp_path: Path) -> None:
+async def test_a_repair_does_not_restore_a_swept_pack_that_a_push_could_depend_on(tmp_path: Path) -> None:
     async with Cluster(disks=tmp_path, **SOON) as cluster:
         _, gone = await with_garbage(cluster)
         register = await cluster.read(B)
@@ -411,14 +411,14 @@ async def test_a_repair_does_not_bring_a_swept_pack_back_for_a_push_to_stand_on(
         await asyncio.wait_for(downloaded.wait(), 30)
         await mark(cluster)
         await swept(cluster)
-        assert await replica.is_swept()  # any page or push asks this
+        assert await replica.is_swept()  # every page view or push calls this
         go_on.set()
         assert not (await repair).problem
         assert (await create(cluster, B, AGAIN, gone[-1])).kind is OutcomeKind.REJECTED
 
 
 def staged(cluster: Cluster, node: NodeId) -> dict[str, int]:
-    """For how many seconds each file stays on the stage."""
+    """Returns the number of seconds that each file has left on the stage."""
     stage = cluster[node].store._stage
     return {
         key[:8]: round(at - time.monotonic()) for key, at in stage._condemned.items() if (stage.folder / f"{key}.pack").exists()
@@ -448,7 +448,7 @@ async def test_a_pack_that_a_late_peer_downloads_leaves_the_stage_within_15_minu
 
 
 async def test_a_pack_that_a_promise_has_named_leaves_the_stage(tmp_path: Path) -> None:
-    """B's claim makes A look for the packs of its last accepted change, which is placed already."""
+    """B's claim makes A look for the packs of its last accepted change, which is already written to the repository."""
     async with Cluster(disks=tmp_path, **SOON) as cluster:
         await cluster.create()
         await push(cluster, A, MAIN, None, things := history(1, os.urandom(100_000)))
@@ -486,7 +486,7 @@ async def test_a_node_that_restarts_deletes_its_hidden_packs(tmp_path: Path) -> 
 
 
 async def test_a_swept_pack_that_a_second_mark_overtakes_leaves_the_stage_within_15_minutes(tmp_path: Path) -> None:
-    """The first pack is made already."""
+    """The first sweep has already built its pack."""
     async with Cluster(disks=tmp_path, **SOON) as cluster:
         await with_garbage(cluster, os.urandom(100_000))
         reached, go_on = held_up(insides.packing(cluster[A].runtime)._replacing, "propose")
@@ -542,7 +542,7 @@ class Client:
 
 @pytest.mark.slow
 @pytest.mark.timeout(0)
-async def test_after_random_pushes_deletions_restored_branches_and_sweeps_git_misses_nothing(
+async def test_git_fsck_passes_after_random_pushes_deletions_restored_branches_and_sweeps(
     tmp_path: Path, pytestconfig: pytest.Config
 ) -> None:
     steps, counts = int(os.environ.get("GITQUORUM_TEST_SWEEP_STEPS", "300")), Counter[str]()
@@ -572,7 +572,7 @@ async def test_after_random_pushes_deletions_restored_branches_and_sweeps_git_mi
 
 
 async def quiet(cluster: Cluster) -> None:
-    """No node has a repack or a sweep to do."""
+    """Waits until no node has a repack or a sweep to do."""
     packings = [insides.packing(cluster[node].runtime) for node in cluster.nodes]
     await asyncio.sleep(0.1)
     await until(lambda: not any(each._working or each._sweeps or each._plans for each in packings), 120, every_s=0.02)

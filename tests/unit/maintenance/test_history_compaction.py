@@ -1,4 +1,4 @@
-"""K7 in three nodes, of which one has a real journal: it compresses by itself, and repairs a block from its peers."""
+"""One of three nodes has a real journal. It compresses old history on its own, and repairs a block from its peers (K7)."""
 
 from pathlib import Path
 from typing import Any

@@ -1,4 +1,4 @@
-"""Following a peer's journal: from where it was looked at last, and from the beginning where it is another one."""
+"""Following a peer's journal: from the last bookmark, or from the beginning if the journal was replaced."""
 
 import asyncio
 from dataclasses import replace
@@ -26,7 +26,7 @@ from tests.kit.runtime import NAME, A, B, Cluster, simulated
 
 
 class Peer:
-    """Tells what it was asked."""
+    """A fake peer that records the queries it receives."""
 
     def __init__(self) -> None:
         self.sequence = 0
@@ -44,7 +44,7 @@ class Peer:
 
 @simulated
 async def test_a_peer_that_has_rejoined_is_followed_from_the_beginning() -> None:
-    """[its journal dropped rows and gave their numbers to other changes: nothing seemed to have grown]"""
+    """A rejoined journal reuses the sequence numbers of dropped rows, so it may not appear to have grown."""
     peer, nobody_is_loaded = Peer(), None
     lag_detector = LagDetector(peer, nobody_is_loaded, None, MemoryJournal(B).followed, SystemClock(), Tasks())  # type: ignore[arg-type]
     peer.sequence = 5
@@ -60,13 +60,13 @@ async def test_a_peer_that_has_rejoined_is_followed_from_the_beginning() -> None
 
 
 @simulated
-async def test_an_answer_of_the_old_life_is_not_taken_for_one_of_the_new_one() -> None:
+async def test_a_reply_from_the_old_incarnation_is_not_attributed_to_the_new_one() -> None:
     peer, nobody_is_loaded = Peer(), None
     lag_detector = LagDetector(peer, nobody_is_loaded, None, MemoryJournal(B).followed, SystemClock(), Tasks())  # type: ignore[arg-type]
     peer.sequence = 5
     lag_detector.on_pong(A, peer.pong(1))
     await asyncio.sleep(0.5)
-    lag_detector.on_pong(A, peer.pong(2))  # while the first question is under way
+    lag_detector.on_pong(A, peer.pong(2))  # while the first query is in flight
     await asyncio.sleep(10)
     assert peer.asked == [0, 0]
 
@@ -86,7 +86,7 @@ async def test_a_busy_peer_is_asked_once_per_heartbeat() -> None:
 
 
 @simulated
-async def test_summaries_in_a_heartbeat_count_only_for_the_journal_that_they_were_asked_of() -> None:
+async def test_summaries_in_a_heartbeat_apply_only_to_the_journal_they_were_requested_from() -> None:
     peer = Peer()
     lag_detector = LagDetector(peer, None, None, MemoryJournal(B).followed, SystemClock(), Tasks())  # type: ignore[arg-type]
     for peer.sequence, incarnation, asked in ((5, 1, [0]), (7, 1, [0]), (9, 2, [0, 0])):
@@ -153,7 +153,7 @@ async def test_a_removed_node_leaves_nobody_behind() -> None:
 
 
 @simulated
-async def test_a_failed_first_question_does_not_leave_an_up_to_date_node_behind() -> None:
+async def test_a_failed_first_query_does_not_leave_a_current_node_marked_as_behind() -> None:
     peer, followed = Peer(), MemoryJournal(B).followed
     lag_detector = LagDetector(peer, None, None, followed, SystemClock(), Tasks())  # type: ignore[arg-type]
     peer.sequence = 5
@@ -171,7 +171,7 @@ async def test_a_failed_first_question_does_not_leave_an_up_to_date_node_behind(
 def test_a_repository_that_cannot_be_read_keeps_no_other_from_being_followed(
     fault: Exception, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """[the same page was asked for at every heartbeat, and nothing of it or after it was ever caught up with]"""
+    """Otherwise every heartbeat would request the same page, and nothing on or after it would catch up."""
     monkeypatch.setattr("node.service.peers.SUMMARY_PAGE", 4)
 
     @simulated
@@ -182,7 +182,7 @@ def test_a_repository_that_cannot_be_read_keeps_no_other_from_being_followed(
                 await cluster.create(A, name)
             await cluster.settle(5)
             box = cluster[B]
-            await box.journal.flush()  # a start has nothing to replay
+            await box.journal.flush()  # so that the next start has nothing to replay
             await box.crash()
             for name in names:
                 assert (await cluster.push(A, 1, name=name)).kind is OutcomeKind.COMMITTED
@@ -207,7 +207,7 @@ def test_a_repository_that_cannot_be_read_keeps_no_other_from_being_followed(
 
 
 @simulated
-async def test_a_start_goes_on_from_the_bookmark_and_loads_only_what_is_behind() -> None:
+async def test_a_restart_resumes_from_the_bookmark_and_loads_only_lagging_repositories() -> None:
     async with Cluster(anti_entropy_interval_s=3600.0) as cluster:
         names = [RepositoryName("zoe", f"p{number}") for number in range(10)]
         for name in names:

@@ -21,11 +21,11 @@ from tests.kit.runtime import MAIN, NAME, A, B, C, Cluster, stream, until
 from tests.kit.storage import Thing, blob, commit, pack_of, tree
 
 STEPS = int(os.environ.get("STEPS", "120"))
-"""``STEPS=10000`` for the long run."""
+"""The number of random steps. Set ``STEPS=10000`` for the long run."""
 
 
 def pointing(content: bytes, padding: int = 0) -> list[Thing]:
-    """A commit with one pointer. With padding its pack is too large to be read without git."""
+    """Returns the objects of a commit with one pointer. Padding makes its pack too large to be read without git."""
     blobs = [blob(pointer(content)), *(blob(os.urandom(500)) for _ in range(padding))]
     root = tree(*((b"100644", b"%06d" % number, each) for number, each in enumerate(blobs)))
     return [*blobs, root, commit(root)]
@@ -58,13 +58,13 @@ async def swept(cluster: Cluster, *, now: bool = True) -> None:
         (lambda text: pointer(b""), False),
     ],
 )
-def test_a_pointer_is_what_git_lfs_takes_for_one(change: object, is_one: bool) -> None:
+def test_pointers_are_recognized_as_git_lfs_recognizes_them(change: object, is_one: bool) -> None:
     assert file_named_by(change(pointer(b"logo"))) == (file_of(b"logo").sha256 if is_one else None)  # type: ignore[operator]
 
 
 @pytest.mark.parametrize("padding", [0, 70, 200], ids=["tiny", "small", "large"])
 async def test_pointers_need_their_files_from_the_first_upload_on(tmp_path: Path, padding: int) -> None:
-    """L4."""
+    """Once a repository has a large file, a push is refused if a new pointer lacks its file (L4)."""
     async with Cluster(disks=tmp_path) as cluster:
         await cluster.create()
         assert (await push(cluster, A, MAIN, pointing(b"lost", padding))).kind is OutcomeKind.COMMITTED
@@ -90,7 +90,7 @@ async def test_pushes_are_not_searched_for_pointers_before_the_first_upload(
 
 
 async def test_a_sweep_drops_only_old_files_that_nothing_points_to(tmp_path: Path) -> None:
-    """L5."""
+    """A recent upload is kept by default, because its push may still be on the way (L5)."""
     async with Cluster(disks=tmp_path, replaced_packs_keep_s=0.2) as cluster:
         await cluster.create()
         for content in (b"secret", b"logo"):
@@ -107,7 +107,7 @@ async def test_a_sweep_drops_only_old_files_that_nothing_points_to(tmp_path: Pat
 
 @pytest.mark.timeout(420 + STEPS)
 async def test_no_pointer_loses_its_file_among_random_sweeps(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """L5: four clients do as git-lfs does, while sweeps keep nothing that they need not."""
+    """Four clients behave like git-lfs, while sweeps drop every file that they may (L5)."""
     monkeypatch.setattr(pack_scheduler, "TICK_S", 0.01)
     rng, steps, counts = random.Random(STEPS), iter(range(STEPS)), Counter[str]()
     contents = {pointing(b"%d" % number)[-1].oid: b"%d" % number for number in range(12)}

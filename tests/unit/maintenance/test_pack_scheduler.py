@@ -1,4 +1,4 @@
-"""Whole nodes with real git: who repacks packs and when (K8), who checks them (K2), and when replaced ones go (K4)."""
+"""Full nodes with real git: which node repacks and when (K8), who verifies packs (K2), and when obsolete ones go (K4)."""
 
 import asyncio
 from collections.abc import Sequence
@@ -39,11 +39,11 @@ def _hurry(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(applier, "SYNC_DELAY_S", 0.02)
     monkeypatch.setattr(pack_scheduler, "TICK_S", 0.02)
     monkeypatch.setattr(obsolete_packs, "SYNC_POLL_S", 0.02)
-    monkeypatch.setattr(repacker, "NICE", 0)  # beside other tests its git would take seconds
+    monkeypatch.setattr(repacker, "NICE", 0)  # at low priority, git would take seconds next to other tests
 
 
 async def pushes(cluster: Cluster, nodes: Sequence[NodeId], parent: Thing | None = None) -> Thing:
-    """One commit through each of ``nodes``. Returns the last."""
+    """Pushes one commit through each of ``nodes``. Returns the last commit."""
     for node in nodes:
         things = history(1, parent.raw if parent else b"", parent)
         await push(cluster, node, MAIN, parent, things)
@@ -74,7 +74,7 @@ async def tidy(cluster: Cluster, count: int) -> Register:
     return replica.register
 
 
-async def test_the_node_that_decided_joins_and_every_node_deletes(tmp_path: Path) -> None:
+async def test_the_deciding_node_repacks_and_every_node_deletes_the_old_packs(tmp_path: Path) -> None:
     async with Cluster(disks=tmp_path, **SOON) as cluster:
         await cluster.create()
         with capture_logs() as logs:
@@ -93,9 +93,9 @@ async def test_the_node_that_decided_joins_and_every_node_deletes(tmp_path: Path
         assert ChangeKind.PACK not in {each.kind for each in activity.pushes}
 
 
-async def test_a_quiet_repository_is_joined_by_another_node_if_the_first_does_not(tmp_path: Path) -> None:
+async def test_another_node_repacks_an_idle_repository_if_the_first_does_not(tmp_path: Path) -> None:
     async with Cluster(disks=tmp_path, join_quiet_packs=2, join_quiet_s=0.5, replaced_packs_keep_s=0.05) as cluster:
-        cluster[A].store.repacker.join = lambda *_: asyncio.Event().wait()  # however late it is stopped
+        cluster[A].store.repacker.join = lambda *_: asyncio.Event().wait()  # A never finishes, however late it is stopped
         await cluster.create()
         await pushes(cluster, (A, A, A))
         await cluster.read(B)
@@ -106,7 +106,7 @@ async def test_a_quiet_repository_is_joined_by_another_node_if_the_first_does_no
 
 
 async def test_a_node_whose_git_loses_an_object_replaces_no_pack(tmp_path: Path) -> None:
-    """K2. It repacks all packs but one, and its own check is as broken as that."""
+    """The node repacks all packs but one, and its own check is broken too. Its peers must refuse the pack (K2)."""
     async with Cluster(disks=tmp_path, **SOON) as cluster:
         liar, honest = cluster[A].store.repacker, cluster[A].store.repacker.join
 
@@ -135,7 +135,7 @@ async def test_a_node_checks_its_own_joined_pack(tmp_path: Path) -> None:
 
 
 async def test_a_branch_that_is_deleted_and_pushed_again_keeps_its_pack(tmp_path: Path) -> None:
-    """K4. The same pack comes back after the repack has made it obsolete, and before its removal."""
+    """The same pack is pushed again after a repack made it obsolete, but before it is removed (K4)."""
     async with Cluster((A,), disks=tmp_path, **SOON) as cluster:
         await cluster.create()
         branch, steps = history(1, b"branch"), cluster[A].store.obsolete_packs
@@ -161,7 +161,7 @@ async def test_a_branch_that_is_deleted_and_pushed_again_keeps_its_pack(tmp_path
 
 
 async def test_the_pack_of_an_accepted_change_is_needed(tmp_path: Path) -> None:
-    """K4. After a restart no holder on the stage says so."""
+    """After a restart, no holder on the stage protects the pack (K4)."""
     async with Cluster(disks=tmp_path, **SOON) as cluster:
         await cluster.create()
         cluster.network.rule = lambda sender, to, message: None if isinstance(message, Vote | Commit) else 0.0
@@ -174,7 +174,7 @@ async def test_the_pack_of_an_accepted_change_is_needed(tmp_path: Path) -> None:
         await pushing
 
 
-async def test_no_pack_goes_before_the_joined_one_is_synced(tmp_path: Path) -> None:
+async def test_no_pack_is_removed_before_its_replacement_is_synced(tmp_path: Path) -> None:
     async with Cluster((A,), disks=tmp_path, **SOON) as cluster:
         await cluster.create()
         store, go_on = cluster[A].store, asyncio.Event()
@@ -211,8 +211,8 @@ async def test_hidden_packs_wait_for_their_time_and_the_scrub_finds_old_strays(t
         await tidy(cluster, 1)
 
 
-async def test_a_join_gives_way_to_a_queue_of_pushes_but_not_for_ever(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """K8."""
+async def test_a_repack_yields_to_queued_pushes_but_not_for_ever(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Queued pushes delay a repack by at most ``GIVE_WAY_S_MAX`` (K8)."""
     async with Cluster((A,), disks=tmp_path, **SOON) as cluster:
         insides.packing(cluster[A].runtime)._pushes = SimpleNamespace(load=Load(1, 1, 1, 0))
         await cluster.create()
@@ -243,7 +243,7 @@ async def test_a_node_that_was_away_while_packs_were_deleted_catches_up(tmp_path
         assert not [reason for reason in reasons if "cannot be downloaded" in reason], "it is told that they are gone"
 
 
-async def test_access_rights_are_joined_too_and_can_be_read_afterwards(tmp_path: Path) -> None:
+async def test_access_records_are_repacked_too_and_stay_readable(tmp_path: Path) -> None:
     async with Cluster((A,), disks=tmp_path, access="tokens", **SOON) as cluster:
         service, names = cluster[A].service, [f"user-{number}" for number in range(6)]
         for name in names:
@@ -255,7 +255,7 @@ async def test_access_rights_are_joined_too_and_can_be_read_afterwards(tmp_path:
         assert len(rights.packs) < len(names) <= len(wanted)
 
 
-def test_a_join_is_no_event_no_loss_and_one_row_of_an_audit() -> None:
+def test_a_repack_is_no_event_or_data_loss_and_is_one_audit_row() -> None:
     first, second, joined = (pack_of(bytes([number]))[0] for number in range(3))
     change = replacing(nothing(), joined, first, second)
     span = events.Movement(0, 1)

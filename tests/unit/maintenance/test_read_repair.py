@@ -1,4 +1,4 @@
-"""Whatever meets damage reports it, and waits while it is repaired; a client that only says so causes a handful of looks."""
+"""An operation that hits damage reports it and waits for the repair. Unconfirmed client reports cause only a few checks."""
 
 import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Sequence
@@ -28,7 +28,7 @@ def read_repair(cluster: Cluster) -> ReadRepair:
 
 
 def damaged_pack(cluster: Cluster, *, noticed: bool, node: NodeId = B) -> str:
-    """``noticed``: the file's stat tells."""
+    """Corrupts a pack and returns its name. With ``noticed``, the file's stat reveals the damage."""
     store = cluster[node].store
     packs = store.repositories[str(NAME)].packs
     sha256 = next(iter(packs))
@@ -45,7 +45,7 @@ async def applied(cluster: Cluster) -> Register:
 
 
 @simulated
-async def test_a_fetch_waits_until_what_somebody_touched_is_repaired_and_votes_go_on() -> None:
+async def test_a_fetch_waits_for_the_repair_of_a_modified_file_while_voting_continues() -> None:
     async with Cluster(**FAST) as cluster:
         await pushed(cluster)
         await cluster[C].crash()  # B's vote is needed
@@ -63,7 +63,7 @@ async def test_a_fetch_waits_until_what_somebody_touched_is_repaired_and_votes_g
 
 
 @simulated
-async def test_a_push_waits_too_and_a_file_that_is_right_is_trusted_again() -> None:
+async def test_a_push_waits_for_the_repair_and_an_intact_file_is_trusted_again() -> None:
     async with Cluster(**FAST) as cluster:
         await pushed(cluster)
         damaged_pack(cluster, noticed=True)
@@ -76,8 +76,8 @@ async def test_a_push_waits_too_and_a_file_that_is_right_is_trusted_again() -> N
 
 
 @simulated
-async def test_a_node_that_sends_a_rotten_pack_to_another_repairs_its_own() -> None:
-    """[the other asked the next node, and nobody told this one]"""
+async def test_a_node_that_sends_a_corrupt_pack_to_a_peer_repairs_its_own_copy() -> None:
+    """The peer simply tries the next node, so the sender needs its own sign of the damage."""
     async with Cluster(**FAST) as cluster:
         await pushed(cluster)
         await cluster[B].journal.flush()  # drops its copies of small packs
@@ -89,7 +89,7 @@ async def test_a_node_that_sends_a_rotten_pack_to_another_repairs_its_own() -> N
 
 
 @simulated
-async def test_a_repair_that_takes_long_goes_on_without_who_waited() -> None:
+async def test_a_slow_repair_continues_after_the_request_times_out() -> None:
     async with Cluster(**FAST) as cluster:
         await pushed(cluster)
         repair = cluster[B].store.repairer.repair_refs
@@ -112,8 +112,8 @@ async def test_a_repair_that_takes_long_goes_on_without_who_waited() -> None:
 
 
 @simulated
-async def test_a_folder_that_goes_while_a_file_of_it_is_repaired_is_found_by_the_next_look() -> None:
-    """[the repair took it for a failing disk, set the replica aside, and read every pack before it took it back: 8 s]"""
+async def test_a_folder_deleted_during_a_repair_is_found_by_the_next_check() -> None:
+    """Treating this as a failing disk would set the replica aside until every pack had been read."""
     async with Cluster(**FAST) as cluster:
         await pushed(cluster)
         store = cluster[B].store
@@ -134,7 +134,7 @@ async def test_a_folder_that_goes_while_a_file_of_it_is_repaired_is_found_by_the
 
 @simulated
 async def test_a_pack_whose_repair_was_disturbed_is_read_again() -> None:
-    """[its length was right, so the next look found nothing, and the wrong bytes stayed]"""
+    """The pack's length is right, so a quick check would leave the wrong bytes in place."""
     async with Cluster(**FAST) as cluster:
         await pushed(cluster)
         await cluster[B].journal.flush()
@@ -156,7 +156,7 @@ async def test_a_pack_whose_repair_was_disturbed_is_read_again() -> None:
 
 
 @simulated
-async def test_what_nobody_can_repair_now_is_set_aside_and_said() -> None:
+async def test_a_replica_that_cannot_be_repaired_yet_is_set_aside_and_reported() -> None:
     async with Cluster(**FAST) as cluster:
         await pushed(cluster)
         name = damaged_pack(cluster, noticed=True)
@@ -171,7 +171,7 @@ async def test_what_nobody_can_repair_now_is_set_aside_and_said() -> None:
 
 @pytest.mark.slow
 @simulated
-async def test_many_requests_for_unknown_objects_cause_few_looks_and_hide_no_damage() -> None:
+async def test_many_requests_for_unknown_objects_cause_few_checks_and_hide_no_damage() -> None:
     async with Cluster(**FAST) as cluster:
         await pushed(cluster)
         box, read = cluster[B], list[str]()
@@ -203,7 +203,7 @@ async def test_many_requests_for_unknown_objects_cause_few_looks_and_hide_no_dam
 
 
 @simulated
-async def test_what_only_a_client_could_notice_is_found_in_the_background() -> None:
+async def test_damage_that_only_a_client_could_notice_is_found_in_the_background() -> None:
     async with Cluster(**FAST) as cluster:
         await pushed(cluster)
         damaged_pack(cluster, noticed=False)
@@ -213,7 +213,7 @@ async def test_what_only_a_client_could_notice_is_found_in_the_background() -> N
 
 
 @simulated
-async def test_who_got_something_broken_and_asks_again_gets_what_is_right() -> None:
+async def test_a_client_that_retries_after_a_corrupt_response_gets_correct_data() -> None:
     async with Cluster(**FAST) as cluster:
         await pushed(cluster)
         store, found = cluster[B].store, list[bool]()
@@ -256,7 +256,7 @@ async def test_a_read_waits_for_a_replica_that_is_set_aside_while_it_is_repaired
 
 
 @simulated
-async def test_words_of_a_client_that_git_repeats_are_no_sign_of_damage() -> None:
+async def test_client_input_echoed_by_git_is_not_a_sign_of_damage() -> None:
     async with Cluster(**FAST) as cluster:
         await pushed(cluster)
         value, name = await applied(cluster), f"pack-{'0' * 40}"
@@ -276,13 +276,13 @@ async def test_words_of_a_client_that_git_repeats_are_no_sign_of_damage() -> Non
 
 
 @simulated
-async def test_what_the_disk_says_never_waits_for_what_clients_cause() -> None:
-    """[the same fetch twice in each of 64 large repositories, and no damage was looked for any more]"""
+async def test_checks_caused_by_disk_errors_never_wait_for_checks_caused_by_clients() -> None:
+    """Otherwise repeating a fetch in each of 64 large repositories would block all checks for damage."""
     async with Cluster(**FAST) as cluster:
         await pushed(cluster)
         value = await applied(cluster)
         name = damaged_pack(cluster, noticed=False)
-        async with read_repair(cluster)._client.turn:  # as a look at all of a large repository takes it
+        async with read_repair(cluster)._client.turn:  # held as during a full check of a large repository
             for repository in (KEY, *(RepoId(f"mallory/{number}") for number in range(LOOKS_MAX))):
                 read_repair(cluster).doubt(replace(value, repository=repository), "the same fetch again")
             assert await read_repair(cluster).failed(value, f"packed object 12 (stored in {name}.pack) is corrupt")
@@ -290,7 +290,7 @@ async def test_what_the_disk_says_never_waits_for_what_clients_cause() -> None:
 
 
 @simulated
-async def test_what_is_quickly_seen_is_repaired_before_all_packs_are_read() -> None:
+async def test_quickly_detected_damage_is_repaired_before_all_packs_are_read() -> None:
     async with Cluster(**FAST) as cluster:
         await pushed(cluster)
 
@@ -308,11 +308,11 @@ async def test_what_is_quickly_seen_is_repaired_before_all_packs_are_read() -> N
 
 
 @simulated
-async def test_a_pack_that_git_names_does_not_wait_for_a_look_at_all_of_another_repository() -> None:
+async def test_a_pack_that_git_names_does_not_wait_for_a_full_check_of_another_repository() -> None:
     async with Cluster(**FAST) as cluster:
         await pushed(cluster)
         name = damaged_pack(cluster, noticed=False)
-        async with read_repair(cluster)._disk.turn:  # as a look at all of a large repository takes it
+        async with read_repair(cluster)._disk.turn:  # held as during a full check of a large repository
             assert await read_repair(cluster).failed(
                 await applied(cluster), f"packed object 12 (stored in {name}.pack) is corrupt"
             )
@@ -320,7 +320,7 @@ async def test_a_pack_that_git_names_does_not_wait_for_a_look_at_all_of_another_
 
 
 @simulated
-async def test_requests_that_meet_what_nobody_can_repair_do_not_put_off_the_next_try() -> None:
+async def test_requests_that_hit_unrepairable_damage_do_not_postpone_the_next_attempt() -> None:
     async with Cluster(**FAST) as cluster:
         await pushed(cluster)
         damaged_pack(cluster, noticed=True)
@@ -334,7 +334,7 @@ async def test_requests_that_meet_what_nobody_can_repair_do_not_put_off_the_next
 
 
 @simulated
-async def test_what_two_looks_find_is_repaired_once() -> None:
+async def test_damage_found_by_two_checks_is_repaired_once() -> None:
     async with Cluster(**FAST) as cluster:
         await pushed(cluster)
         name, fetched, fetch = damaged_pack(cluster, noticed=True), list[str](), cluster[B].store.repairer.restage
@@ -354,7 +354,7 @@ async def test_what_two_looks_find_is_repaired_once() -> None:
 
 @simulated
 async def test_a_pack_of_a_deleted_repository_is_not_put_into_its_successor() -> None:
-    """Else this node would take a push that stands on objects which no other node has."""
+    """Otherwise this node would accept a push that depends on objects which no other node has."""
     async with Cluster(**FAST) as cluster:
         await pushed(cluster)
         store = cluster[B].store
@@ -377,8 +377,8 @@ async def test_a_pack_of_a_deleted_repository_is_not_put_into_its_successor() ->
 
 
 @simulated
-async def test_a_refusal_for_unknown_objects_does_not_wait_for_a_look_at_everything() -> None:
-    """[it heard "is being repaired" of one that was whole]"""
+async def test_a_refusal_for_unknown_objects_does_not_wait_for_a_full_check() -> None:
+    """Otherwise the client would get "is being repaired" for an intact repository."""
     async with Cluster(**FAST) as cluster:
         await pushed(cluster)
 
@@ -391,7 +391,7 @@ async def test_a_refusal_for_unknown_objects_does_not_wait_for_a_look_at_everyth
 
 
 @simulated
-async def test_a_fault_of_ours_in_a_look_refuses_nobody() -> None:
+async def test_a_bug_in_a_check_refuses_no_request() -> None:
     async with Cluster(**FAST) as cluster:
         await pushed(cluster)
 
@@ -405,8 +405,8 @@ async def test_a_fault_of_ours_in_a_look_refuses_nobody() -> None:
 
 
 @simulated
-async def test_a_fetch_whose_folder_was_removed_a_moment_ago_is_served_and_not_told_that_there_is_none() -> None:
-    """With thousands of files a node does not compare them before each fetch. [404, once in 100 damages under 16 clients]"""
+async def test_a_fetch_is_served_even_if_the_folder_was_just_removed() -> None:
+    """With thousands of files, a node does not check them all before each fetch. The client must not get a 404."""
     async with Cluster(**FAST) as cluster:
         await pushed(cluster)
         del cluster[B].store.repositories[str(NAME)]
@@ -422,8 +422,8 @@ async def test_a_fetch_whose_folder_was_removed_a_moment_ago_is_served_and_not_t
 
 
 @simulated
-async def test_a_damaged_ref_is_repaired_without_a_look_at_every_pack() -> None:
-    """[two walks through the history for each repair: seconds, after a thousand pushes]"""
+async def test_a_damaged_ref_is_repaired_without_checking_every_pack() -> None:
+    """Walking the history for each repair would take seconds after a thousand pushes."""
     async with Cluster(**FAST) as cluster:
         await pushed(cluster)
         store = cluster[B].store
@@ -519,8 +519,8 @@ async def test_what_git_read_while_a_pack_was_damaged_reaches_no_client() -> Non
 
 
 @simulated
-async def test_damage_right_after_a_repair_is_looked_for_too() -> None:
-    """[for ten seconds every failure was blamed on the damage before, and git ran again without a repair]"""
+async def test_damage_right_after_a_repair_is_detected_too() -> None:
+    """A new failure must not be blamed on the earlier damage, or git would run again without a repair."""
     async with Cluster(**FAST) as cluster:
         await pushed(cluster)
         for repaired in (1, 2):

@@ -1,4 +1,4 @@
-"""Copies without a vote in other regions: where they are, how they follow, and what they serve."""
+"""Non-voting replicas in other regions: where they are placed, how they follow, and what they serve."""
 
 import asyncio
 
@@ -112,7 +112,7 @@ async def test_reads_are_routed_to_the_nearest_copy_and_writes_to_the_voters():
 
 
 @simulated
-async def test_read_replicas_come_and_go_with_their_number_their_nodes_and_their_repository():
+async def test_read_replicas_track_changes_of_their_count_nodes_and_repository():
     async with Regions() as cluster:
         for count, holders in ((2, cluster.far), (0, []), (1, [cluster.replica])):
             await cluster.place(read_replicas=count)
@@ -168,7 +168,7 @@ async def test_a_dead_read_replica_is_replaced_but_a_region_that_is_cut_off_lose
 
 
 @simulated
-async def test_a_repository_can_be_at_home_in_another_region_and_the_whole_home_can_move():
+async def test_a_repository_can_have_another_home_region_and_the_cluster_home_can_move():
     async with Regions(far=3) as cluster:
         await cluster[cluster.replica].service.create(OTHER, by=Credential(), head=None, key=None, home="eu")
         assert set(cluster.voters(OTHER).nodes) == set(cluster.far)

@@ -1,4 +1,4 @@
-"""Which moves the nodes make by themselves, within which limits."""
+"""Which moves the nodes make automatically, and within which limits."""
 
 import asyncio
 

@@ -1,6 +1,6 @@
-"""schemathesis over the OpenAPI document: whatever fits or does not fit it, the API keeps to what it says of itself.
+"""Uses schemathesis to check that the API conforms to its OpenAPI document, for valid and invalid requests.
 
-In process, over a fake node with one repository in it; seeded, so that a failure is repeatable; bounded by examples.
+Runs in process against a fake node with one repository. The examples are seeded, so failures repeat, and limited in number.
 """
 
 import asyncio
@@ -31,7 +31,7 @@ SERVER_ERRORS = CHECKS.get_one("not_a_server_error")
 
 
 def no_server_error_but_a_version_not_reached(ctx: Any, response: Any, case: Any) -> bool | None:
-    """A client may have seen a version that this node has not: that is no fault of the node, and says when to come again."""
+    """Accepts a 503 with Retry-After if the client asks for a version that this node has not reached."""
     asked = any(name.lower() == "x-gitquorum-min-version" for name in case.headers or {})
     if asked and response.status_code == 503 and response.json()["type"] == "/problems/version-not-reached":
         assert int(response.headers["retry-after"][0]) > 0
@@ -58,7 +58,7 @@ SCHEMA: Any = schemathesis.openapi.from_asgi("/openapi.json", APP)
 
 @pytest.fixture(autouse=True)
 def one_repository():
-    """No operation depends on which others this process has tested."""
+    """Resets the service, so that no operation depends on those tested before it."""
     vars(SERVICE).update(vars(FakeService()))
     asyncio.run(SERVICE.create(RepositoryName("alice", "project"), by=Credential(), head=None, key=None))
 
@@ -73,5 +73,5 @@ def one_repository():
     phases=[Phase.explicit, Phase.generate],
     suppress_health_check=list(HealthCheck),
 )
-def test_the_api_does_what_its_document_says(case: Any, checks: list[Any]) -> None:
+def test_the_api_conforms_to_its_openapi_document(case: Any, checks: list[Any]) -> None:
     case.call_and_validate(checks=checks)

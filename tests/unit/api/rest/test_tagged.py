@@ -1,4 +1,4 @@
-"""REST's reads may be kept by a client: ``ETag``, 304, and the right before both."""
+"""Clients may cache REST reads with ``ETag`` and 304. Permissions are checked first."""
 
 from pathlib import Path
 from typing import Any
@@ -37,7 +37,7 @@ def stable_headers(answer: Answer) -> dict[str, str]:
 
 
 @pytest.mark.parametrize("template", sorted(READS.keys() - NOT_KEPT - NEEDS_A_DISK))
-async def test_a_read_that_the_client_has_is_304_with_the_same_headers(app: Any, template: str) -> None:
+async def test_a_cached_read_gets_304_with_the_same_headers(app: Any, template: str) -> None:
     first = await ask(app, "GET", template.format_map(PARTS))
     assert (first.status, first.headers["cache-control"]) == (200, "private, no-cache")
     again = await ask(app, "GET", template.format_map(PARTS), headers={"If-None-Match": first.headers["etag"]})
@@ -53,14 +53,14 @@ async def test_tags_are_compared_weakly_and_may_come_in_a_list(app: Any, given: 
     assert (await ask(app, "GET", REPO, headers={"If-None-Match": given.format(tag)})).status == status
 
 
-async def test_a_change_gives_another_tag(app: Any) -> None:
+async def test_a_change_produces_a_new_etag(app: Any) -> None:
     kept = {"If-None-Match": (await ask(app, "GET", "/repos")).headers["etag"]}
     await ask(app, "POST", "/repos", json_body={"repo_id": "ada/more"})
     after = await ask(app, "GET", "/repos", headers=kept)
     assert (after.status, after.headers["etag"] == kept["If-None-Match"]) == (200, False)
 
 
-async def test_a_right_that_is_lost_counts_also_for_a_client_that_has_the_answer(app: Any, service: FakeService) -> None:
+async def test_a_revoked_permission_also_applies_to_a_client_with_a_cached_response(app: Any, service: FakeService) -> None:
     accounts, bob = {"ada": user("ada"), "bob": user("bob")}, {"Authorization": "Bearer bob-read"}
     service.access = FakeAccess(access({**accounts, "ada/web": {"grants": {"bob": "read"}}}))
     tag = (await ask(app, "GET", REPO, headers=bob)).headers["etag"]
@@ -70,7 +70,7 @@ async def test_a_right_that_is_lost_counts_also_for_a_client_that_has_the_answer
         assert (answer.status, "etag" in answer.headers) == (404, False)
 
 
-async def test_writes_and_probes_are_never_kept(app: Any) -> None:
+async def test_writes_and_probes_are_never_cached(app: Any) -> None:
     anything = {"If-None-Match": "*"}
     answers = [await ask(app, "GET", path.format_map(PARTS), headers=anything) for path in NOT_KEPT]
     answers.append(await ask(app, "POST", "/repos", json_body={"repo_id": "ada/more"}, headers=anything))

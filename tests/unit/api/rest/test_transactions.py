@@ -1,4 +1,4 @@
-"""A transaction that somebody may not see is like none: in the answer, and in what the node asks its peers."""
+"""A hidden transaction is indistinguishable from a nonexistent one, both in the response and in the queries sent to peers."""
 
 from collections import Counter
 
@@ -20,7 +20,7 @@ BEATS = ("Ping", "Pong")
 
 
 async def furnish(cluster: Cluster) -> dict[str, TxnId]:
-    """Transactions that eve may not see."""
+    """Creates transactions that eve may not see."""
     service = cluster[A].service
     rights = await service.edit_access(OPERATOR, {"alice": user("alice"), "eve": user("eve")})
     private = await service.create(NAME, by=OPERATOR, head=None, key=None)
@@ -32,14 +32,14 @@ async def furnish(cluster: Cluster) -> dict[str, TxnId]:
 
 
 async def steps(cluster: Cluster, node: NodeId, txn: TxnId, base: Base | None) -> tuple[object, dict[str, int]]:
-    """The answer, and the questions of that node."""
+    """Returns the result of a lookup and the number of messages of each kind that the node sent."""
     await cluster.settle(1)
     before = Counter(cluster.network.sent)
     record = await find(cluster[node].service, EVE, txn, base, admin=False)
     asked = {kind: n for (sender, kind), n in (cluster.network.sent - before).items() if sender == node and kind not in BEATS}
     if record is None:
         return None, asked
-    # The ballot in ``settled_by`` rises with each question.
+    # The ballot in ``settled_by`` rises with each query.
     return state_of(record).model_dump(exclude={"transaction_id", "settled_by"}) | {"by": record.settled_by[:40]}, asked
 
 
@@ -50,10 +50,10 @@ async def steps(cluster: Cluster, node: NodeId, txn: TxnId, base: Base | None) -
     ids=["no base", "own, old", "own, newest", "own, absent", "private"],
 )
 @simulated
-async def test_a_hidden_transaction_takes_the_steps_of_none(node: NodeId, base: Base | None) -> None:
+async def test_a_hidden_transaction_is_looked_up_like_a_nonexistent_one(node: NodeId, base: Base | None) -> None:
     async with Cluster(access="tokens", access_max_age_s=600) as cluster:
         hidden = await furnish(cluster)
-        await steps(cluster, node, NONE, base)  # the first question makes this node the coordinator
+        await steps(cluster, node, NONE, base)  # the first query makes this node the coordinator
         nothing = await steps(cluster, node, NONE, base)
         assert nothing[1]["Transaction"] >= 2
         for what, txn in hidden.items():
@@ -62,7 +62,7 @@ async def test_a_hidden_transaction_takes_the_steps_of_none(node: NodeId, base: 
 
 
 @simulated
-async def test_without_a_majority_neither_is_called_absent() -> None:
+async def test_without_a_majority_no_transaction_is_reported_absent() -> None:
     async with Cluster(access="tokens") as cluster:
         hidden = await furnish(cluster)
         cluster.network.cut |= {frozenset((A, B)), frozenset((A, C))}
@@ -72,7 +72,7 @@ async def test_without_a_majority_neither_is_called_absent() -> None:
 
 
 @simulated
-async def test_a_right_that_this_node_has_missed_counts_at_once() -> None:
+async def test_a_grant_that_this_node_has_missed_applies_immediately() -> None:
     async with Cluster(access="tokens", access_max_age_s=600) as cluster:
         hidden = await furnish(cluster)
         cluster.network.cut |= {frozenset((A, C)), frozenset((B, C))}

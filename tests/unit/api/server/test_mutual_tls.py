@@ -17,7 +17,7 @@ from tests.kit.certificates import certify
 
 
 class Wire(asyncio.Transport, asyncio.Protocol):
-    """The socket below a ``TlsLayer``, and the connection above it."""
+    """Acts as both the socket below a ``TlsLayer`` and the connection above it."""
 
     def __init__(self):
         super().__init__()
@@ -44,7 +44,7 @@ class Nodes:
         self.certificate = ServerCertificate(*certify(folder))
 
     def connect(self, context, server):
-        """How the server sees a client that sends seven bytes at a time."""
+        """Returns how the server classifies a client that sends seven bytes at a time."""
         wire, outgoing = Wire(), ssl.MemoryBIO()
         layer = TlsLayer(self.certificate.context, wire, server)
         layer.connection_made(wire)

@@ -1,4 +1,4 @@
-"""Part of an answer goes from a file to the client, in between bytes: whole, in order, at the client's pace."""
+"""Responses that mix bytes with ranges of a file arrive complete, in order, and at the client's pace."""
 
 import asyncio
 import os
@@ -51,7 +51,7 @@ class Sender:
 
 
 async def slow(server: Server) -> Client:
-    """A client whose socket takes little at once."""
+    """Returns a client with a small receive buffer."""
     connected = socket.socket()
     connected.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 16 * 1024)
     connected.connect(("127.0.0.1", server.port))
@@ -60,7 +60,7 @@ async def slow(server: Server) -> Client:
 
 
 async def body(client: Client) -> bytes:
-    """A chunked answer's, with its framing looked at; raises if it breaks off."""
+    """Reads a chunked response body and checks its framing. Raises if the body is truncated."""
     await client.reader.readuntil(b"\r\n\r\n")
     came = []
     while size := int(await client.reader.readuntil(b"\r\n"), 16):
@@ -74,7 +74,7 @@ async def body(client: Client) -> bytes:
 @pytest.mark.parametrize(
     ("size", "piece_bytes"), [(100, 1), (100_000, 16 * 1024), (len(CONTENT), 256 * 1024), (len(CONTENT),) * 2]
 )
-async def test_fast_and_slow_clients_get_all_of_it_and_may_ask_again(
+async def test_fast_and_slow_clients_get_the_whole_body_and_can_reuse_the_connection(
     tmp_path: Path, file: IO[bytes], size: int, piece_bytes: int, tls: bool
 ) -> None:
     async with asyncio.timeout(30), serving(tmp_path, app=Sender(file, size, piece_bytes), tls=tls) as server:
@@ -111,8 +111,8 @@ async def test_a_client_that_stops_reading_is_cut_off_and_the_others_do_not_noti
         stuck.writer.close()
 
 
-async def test_a_file_that_is_closed_meanwhile_breaks_the_answer_off(tmp_path: Path, file: IO[bytes]) -> None:
-    """Whatever gets its descriptor's number next is not sent."""
+async def test_closing_the_file_during_a_response_aborts_the_response(tmp_path: Path, file: IO[bytes]) -> None:
+    """The file that reuses the descriptor number must not be sent."""
     async with asyncio.timeout(30), serving(tmp_path, app=Sender(file, piece_bytes=len(CONTENT))) as server:
         client = await slow(server)
         await client.send(ASK)
@@ -127,7 +127,7 @@ async def test_a_file_that_is_closed_meanwhile_breaks_the_answer_off(tmp_path: P
         client.writer.close()
 
 
-async def test_a_client_that_hangs_up_ends_it(tmp_path: Path, file: IO[bytes]) -> None:
+async def test_a_client_disconnect_ends_the_response(tmp_path: Path, file: IO[bytes]) -> None:
     app = Sender(file)
     async with asyncio.timeout(30), serving(tmp_path, app=app) as server:
         client = await slow(server)
@@ -138,9 +138,7 @@ async def test_a_client_that_hangs_up_ends_it(tmp_path: Path, file: IO[bytes]) -
         await app.ended.wait()
 
 
-async def test_what_the_system_has_no_longer_in_memory_is_read_on_a_thread(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_data_that_is_not_in_the_page_cache_is_read_on_a_thread(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     def on_disk(*_: object) -> int:
         raise BlockingIOError
 

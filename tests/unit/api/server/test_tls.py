@@ -1,4 +1,4 @@
-"""The front end over TLS, where it differs from plain HTTP. What else clients do to it is in ``test_connection.py``."""
+"""Where the HTTP server behaves differently over TLS. Other client behavior is tested in ``test_connection.py``."""
 
 import asyncio
 import ssl
@@ -41,7 +41,7 @@ async def test_plain_http_is_told_to_use_https(tmp_path: Path) -> None:
     assert b"use https://" in received
 
 
-async def test_a_client_that_never_ends_the_handshake_takes_a_place_for_a_while(tmp_path: Path) -> None:
+async def test_an_unfinished_handshake_holds_a_connection_slot_until_it_times_out(tmp_path: Path) -> None:
     async with serving(tmp_path, replace(QUICK, connections_max=8), tls=True) as server:
         silent = [Client(*await asyncio.open_connection("127.0.0.1", server.port)) for _ in range(8)]
         for each in silent:
@@ -56,7 +56,7 @@ async def test_a_client_that_never_ends_the_handshake_takes_a_place_for_a_while(
         client.writer.close()
 
 
-async def test_who_makes_tls_answer_and_reads_nothing_is_cut_off(tmp_path: Path) -> None:
+async def test_a_client_that_never_reads_tls_replies_is_disconnected(tmp_path: Path) -> None:
     class Full(asyncio.Transport):
         aborted = False
 

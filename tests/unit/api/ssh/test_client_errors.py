@@ -1,4 +1,4 @@
-"""A request that is malformed or exceeds a limit is the client's error, over HTTP and SSH, and the client reads why."""
+"""A malformed or oversized request is a client error over both HTTP and SSH, and the client sees the reason."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""Every address of the page, for every kind of viewer, in every state of the session."""
+"""Every URL of the web UI, for every kind of viewer and every session state."""
 
 import asyncio
 import re
@@ -31,21 +31,21 @@ OPEN = {
     "/refs": 200,
     "/archive/main.tar.gz": 200,
 }
-"""What a stranger gets of a public repository."""
+"""The pages of a public repository that an anonymous visitor may see."""
 SIGNED_IN = {
     "/pushes": 200,
     "/log?page=2": 404,
     "/find/main:?q=the": 200,
     "/blame/main:README.md": 200,
 }
-"""What a reader gets beyond that."""
+"""The additional pages that a signed-in reader may see."""
 ADMINS = {"/settings": 200, f"/restore?ref=refs/heads/topic&to={'1' * 40}": 200}
 
 OF_A_REPOSITORY = OPEN | SIGNED_IN | ADMINS
 OF_THE_SITE = ("/", "/?q=e", "/acme", "/-/sign-in", "/-/new", "/-/trash", "/-/account", "/-/cluster", "/-/push/20260101-0")
 
 ROLES = {
-    # viewer: (what of the public repository, what of the private one)
+    # viewer: (allowed pages of the public repository, allowed pages of the private one)
     "stranger": (OPEN, {}),
     "eve": (OPEN | SIGNED_IN, {}),
     "reader": (OPEN | SIGNED_IN, OPEN | SIGNED_IN),
@@ -107,12 +107,12 @@ def test_the_table_has_every_address() -> None:
     assert [each.pattern.pattern for each in addresses.ADDRESSES if each.method == "GET" and each not in met] == []
 
 
-async def test_each_viewer_gets_what_the_table_says_also_of_pages_that_are_kept(world: World) -> None:
-    for role in reversed(ROLES):  # those who may come first, and fill the cache
+async def test_each_viewer_gets_what_the_table_allows_even_from_the_cache(world: World) -> None:
+    for role in reversed(ROLES):  # privileged viewers go first and fill the cache
         await check(world.viewers[role], role)
 
 
-async def test_a_session_that_has_ended_or_lost_its_token_is_a_strangers(world: World) -> None:
+async def test_an_expired_or_revoked_session_is_treated_as_anonymous(world: World) -> None:
     here, reader = world.here, world.viewers["reader"]
     await check(reader, "reader")
     long_ago_s = here.cluster[A].clock.wall_ms() // 1000 - sessions.ACCOUNT_S - 1
@@ -135,7 +135,7 @@ async def test_a_browser_is_told_to_drop_a_session_that_has_lost_its_token(world
     assert (await reader.get("/acme/hidden")).status == 200
 
 
-async def test_a_right_that_is_lost_counts_at_once_also_for_a_browser_that_has_the_page(world: World) -> None:
+async def test_a_revoked_permission_applies_immediately_to_cached_pages(world: World) -> None:
     reader = world.viewers["reader"]
     tags = {path: (await reader.get(path)).headers["etag"] for path in ("/acme/hidden/log", "/acme/hidden/raw/main:README.md")}
     assert [(await reader.get(path, If_None_Match=tag)).status for path, tag in tags.items()] == [304, 304]
@@ -143,7 +143,7 @@ async def test_a_right_that_is_lost_counts_at_once_also_for_a_browser_that_has_t
     assert [(await reader.get(path, If_None_Match=tag)).status for path, tag in tags.items()] == [404, 404]
 
 
-async def test_a_right_that_is_lost_while_the_page_is_made_counts_too(world: World) -> None:
+async def test_a_permission_revoked_during_rendering_applies_to_that_page(world: World) -> None:
     workers = world.here.workers[A]
     make = workers.make
 
@@ -155,7 +155,7 @@ async def test_a_right_that_is_lost_while_the_page_is_made_counts_too(world: Wor
     assert (await world.viewers["reader"].get("/acme/hidden")).status == 404
 
 
-async def test_a_name_that_is_used_again_shows_nothing_of_before(world: World) -> None:
+async def test_a_reused_name_shows_nothing_of_the_deleted_repository(world: World) -> None:
     here, boss = world.here, world.viewers["boss"]
     commit = re.search(r"/commit/(\w{40})", (await boss.get("/acme/hidden")).body.decode())[1]  # type: ignore[index]
     paths = [f"/acme/hidden/{page}/{commit}:README.md" for page in ("files", "raw", "raw")]
@@ -167,7 +167,7 @@ async def test_a_name_that_is_used_again_shows_nothing_of_before(world: World) -
         assert (answer.status, SECRET.encode() in answer.body) == (404, False)
 
 
-async def test_a_download_takes_a_token_and_a_page_does_not(world: World) -> None:
+async def test_a_download_accepts_a_token_and_a_page_does_not(world: World) -> None:
     app, bearer = world.here.apps[A], {"Authorization": f"Bearer {world.viewers['reader'].token}"}
     assert (await ask(app, "GET", "/acme/hidden/raw/main:README.md", headers=bearer)).body == SECRET.encode()
     assert (await ask(app, "GET", "/acme/public/raw/main:README.md", headers={"Authorization": "Bearer x"})).status == 401
@@ -175,7 +175,7 @@ async def test_a_download_takes_a_token_and_a_page_does_not(world: World) -> Non
     assert (await ask(app, "GET", "/acme/public")).json["type"] == "/problems/no-such-path", "no browser: as before"
 
 
-async def test_a_node_that_is_cut_off_says_so_and_then_shows_only_operators_anything(tmp_path: Path) -> None:
+async def test_a_partitioned_node_warns_and_later_serves_only_operators(tmp_path: Path) -> None:
     async with site(tmp_path, (A, B, C), access_max_age_s=6.0) as here:
         viewers = (await populate(here)).viewers
         assert "majority" not in await viewers["reader"].reads("/acme/hidden")

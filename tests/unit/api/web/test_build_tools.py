@@ -1,4 +1,4 @@
-"""Addresses and credentials as CI jobs and build tools send them."""
+"""URLs and credentials in the forms that CI jobs and build tools send."""
 
 import io
 import tarfile

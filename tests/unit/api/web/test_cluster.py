@@ -1,4 +1,4 @@
-"""The cluster, the pushes of a repository, and one push: what they say, and to whom."""
+"""What the cluster page, the push list and the push page show, and to whom."""
 
 import re
 from collections.abc import AsyncIterator
@@ -31,12 +31,12 @@ async def here(tmp_path: Path) -> AsyncIterator[Site]:
 
 
 async def listed(visitor: Visitor, path: str = "/-/cluster") -> list[str]:
-    """The addresses of its pushes."""
+    """Returns the URLs of the pushes listed on a page."""
     return re.findall(r'href="(/-/push/[^"]+)"', (await visitor.get(path)).body.decode())
 
 
 async def refuse(here: Site, ref: str) -> str:
-    """A push from a commit that the ref is not at."""
+    """Makes a push that is rejected for its stale old value, and returns its URL."""
     pack = git("pack-objects", "--quiet", "--stdout", cwd=here.client(str(WEB)), stdin=b"")
     tip = git("rev-parse", "main", cwd=here.client(str(WEB))).decode().strip()
     outcome = await here.service.push(WEB, [Command(ref, Oid("1" * 40), Oid(tip))], stream(pack), by=OPERATOR)
@@ -59,7 +59,7 @@ async def test_each_role_sees_its_part_of_the_cluster(here: Site) -> None:
         assert (words in everything, words in own) == (True, False), words
 
 
-async def test_a_push_that_one_may_not_see_is_like_none(here: Site) -> None:
+async def test_a_hidden_push_looks_like_a_nonexistent_one(here: Site) -> None:
     ada, bob = await here.account("ada"), await here.account("bob")
     await here.create("ada/Web", {"a": "1"})
     await refuse(here, "refs/heads/topic")
@@ -72,7 +72,7 @@ async def test_a_push_that_one_may_not_see_is_like_none(here: Site) -> None:
     assert [(await here.stranger().get(address)).status for address in (addresses[0], ABSENT)] == [401, 401]
 
 
-async def test_a_right_that_ends_takes_the_lines_with_it(here: Site) -> None:
+async def test_revoking_a_grant_removes_its_pushes_from_the_list(here: Site) -> None:
     await here.account("ada")
     bob = await here.account("bob")
     await here.create("ada/Web", {"a": "1"}, grants={"bob": "read"})
@@ -83,7 +83,7 @@ async def test_a_right_that_ends_takes_the_lines_with_it(here: Site) -> None:
     assert await listed(bob) == []
 
 
-async def test_pushes_before_a_deletion_are_for_cluster_admins(here: Site) -> None:
+async def test_only_cluster_admins_see_pushes_from_before_a_deletion(here: Site) -> None:
     ada, root = await here.account("ada"), await here.account("root", admin=True)
     await here.create("ada/Web", {"a": "1"})
     refused = await refuse(here, "refs/heads/topic")
@@ -113,7 +113,7 @@ async def test_older_pushes_are_on_further_pages(here: Site, monkeypatch: pytest
     assert "Older" not in last
 
 
-async def test_every_node_tells_the_story_of_a_push_and_checks_it(tmp_path: Path) -> None:
+async def test_every_node_shows_and_verifies_the_details_of_a_push(tmp_path: Path) -> None:
     async with site(tmp_path, (A, B, C)) as here:
         ada = await here.account("ada")
         await here.create("ada/Web", {"a": "1"})
@@ -130,7 +130,7 @@ async def test_every_node_tells_the_story_of_a_push_and_checks_it(tmp_path: Path
         assert "signature of node-1 is wrong" in await here.service.overview.flaw(replace(entry, certificate=forged))
 
 
-async def test_the_address_of_an_unknown_tells_the_outcome_without_a_record(here: Site) -> None:
+async def test_the_url_of_an_unknown_outcome_resolves_without_a_record(here: Site) -> None:
     ada = await here.account("ada")
     await here.create("ada/Web", {"a": "1"})
     assert "✗ not committed" in await ada.reads(f"{ABSENT}?repo=ada/web&base=1")
@@ -170,7 +170,7 @@ async def test_admins_see_all_webhooks_without_the_path_of_their_address(tmp_pat
         assert "Webhooks" not in await ada.reads("/-/cluster")
 
 
-async def test_many_viewers_look_less_often(here: Site) -> None:
+async def test_the_refresh_interval_grows_with_the_number_of_viewers(here: Site) -> None:
     assert [here.service.overview.pause_s() for _ in range(50)][19::10] == [2, 3, 4, 5]
 
 

@@ -1,4 +1,4 @@
-"""A page whose middle was compressed for another viewer is one gzip stream."""
+"""A page that reuses a body compressed for another viewer is still a single gzip stream."""
 
 import gzip
 import random
@@ -10,7 +10,7 @@ from api.web.compression import KEPT_BYTES, gzipped
 
 
 @pytest.mark.parametrize("size", [0, 100, KEPT_BYTES.start, KEPT_BYTES.stop])
-def test_each_viewer_gets_his_own_frame(size: int) -> None:
+def test_each_viewer_gets_their_own_header_and_footer(size: int) -> None:
     middle = random.randbytes(size // 2).hex().encode()
     for before, after in ((b"<ada>" + middle[:50], b"</ada>"), (b"<bob>", middle[-50:]), (b"", b"")):
         answer, first_member = gzipped(before, middle, after), zlib.decompressobj(wbits=31)

@@ -1,4 +1,4 @@
-"""What the pages of a repository show, also of a hostile one."""
+"""What the pages of a repository show, including for hostile content."""
 
 import asyncio
 import io
@@ -81,7 +81,7 @@ async def test_a_revision_is_a_branch_a_tag_or_an_id_and_never_an_option(here: S
             assert (await you.get(f"/{WEB}/{page}/{place}")).status == 404, (page, place)
 
 
-async def test_addresses_that_people_know_lead_to_the_right_place(here: Site, you: Visitor) -> None:
+async def test_familiar_urls_redirect_to_the_right_page(here: Site, you: Visitor) -> None:
     await here.create(WEB)
     await here.commit(WEB, {"src/a": "1"}, branch="feature/x")
     assert "src/" in await you.reads(f"/{WEB}"), "the default branch was never pushed"
@@ -128,7 +128,7 @@ import os
 """
 
 
-async def test_a_readme_can_do_nothing_and_calls_nobody(here: Site, you: Visitor) -> None:
+async def test_a_readme_runs_no_script_and_loads_nothing_external(here: Site, you: Visitor) -> None:
     await here.create(WEB, {"docs/README.md": "\n" * 8000 + HOSTILE, "docs/img/logo.png": PNG, "x.md": "# Top"})
     prose = (await html(you, "/files/main:docs")).partition("<article")[2].rpartition("</article>")[0]
     assert not re.search(
@@ -226,7 +226,7 @@ async def test_a_raw_file_is_an_image_text_or_a_download_and_never_a_page(here: 
 
 
 async def test_a_file_that_pygments_never_finishes_is_plain_text_and_pushes_go_on(here: Site, you: Visitor) -> None:
-    await here.create(WEB, {"slow.html": "<!--" * 100_000})  # each one is followed to the end
+    await here.create(WEB, {"slow.html": "<!--" * 100_000})  # the lexer scans to the end of the file for each one
     page, longest_s = asyncio.ensure_future(you.reads(f"/{WEB}/files/main:slow.html")), 0.0
     await here.commit(WEB, {"b": "1"})
     while not page.done():
@@ -297,7 +297,7 @@ async def test_find_lists_names_and_then_lines_and_blame_names_each_lines_commit
     assert re.search("German.*eins Work.*read", await you.reads(f"/{WEB}/blame/main:pkt/a.py"))
 
 
-async def test_a_damaged_copy_is_repaired_and_no_wrong_page_is_kept(tmp_path: Path) -> None:
+async def test_a_damaged_replica_is_repaired_and_no_wrong_page_is_cached(tmp_path: Path) -> None:
     async with site(tmp_path, ("node-1", "node-2", "node-3"), access="open") as here:  # type: ignore[arg-type]
         you = here.stranger()
         await here.create(WEB, {"a": "the text\n"})
@@ -320,7 +320,7 @@ async def test_a_reader_who_hangs_up_leaves_the_queue(here: Site, you: Visitor) 
     assert "a Work" in await you.reads(f"/{WEB}")
 
 
-async def test_among_many_refs_one_is_found_by_a_part_of_its_name(here: Site, you: Visitor) -> None:
+async def test_refs_can_be_searched_by_part_of_their_name(here: Site, you: Visitor) -> None:
     first = await here.create(WEB, {"a": "1"})
     assert 'name="q" type="search" value=""' not in (await html(you, "/refs")).partition("<main")[2]
     names = [*(f"heads/topic/{number}" for number in range(101)), "heads/a/Fix/b", "heads/hotfix", "tags/fixed"]

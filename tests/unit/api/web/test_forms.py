@@ -1,4 +1,4 @@
-"""Every form that changes something: from elsewhere, twice at once, beside somebody else's change, and with a stolen cookie."""
+"""Every form that changes state: sent cross-origin, sent twice, racing with another change, and with a stolen cookie."""
 
 import asyncio
 import re
@@ -48,7 +48,7 @@ class Form:
     path: str
     fields: dict[str, str]
     done: Callable[[Any], bool]
-    """Of the records. ``all_done`` looks at the branches."""
+    """Checks the form's effect on the access records. ``all_done`` also checks the branches."""
     twice: tuple[int, int] = (303, 303)
 
 
@@ -101,7 +101,7 @@ async def all_done(world: World) -> None:
     assert (await world.register("ada/shop")).head == "refs/heads/trunk"
 
 
-async def test_no_form_is_taken_from_elsewhere_or_from_who_may_not(world: World) -> None:
+async def test_forms_are_refused_from_other_origins_and_unauthorized_users(world: World) -> None:
     bob, reader = await world.site.account("bob"), await world.site.account("ada", may="write", token="weak")
     before = await world.versions()
     for name, form in FORMS.items():
@@ -118,7 +118,7 @@ async def test_no_form_is_taken_from_elsewhere_or_from_who_may_not(world: World)
 
 
 @pytest.mark.parametrize("second", [A, B])
-async def test_a_form_that_is_sent_twice_at_once_is_done_once(three: World, second: Any) -> None:
+async def test_a_form_sent_twice_concurrently_is_applied_once(three: World, second: Any) -> None:
     visitors = three.ada, Visitor(three.site.apps[second], three.ada.cookie)
     before = await three.versions()
     for name, form in FORMS.items():
@@ -129,7 +129,7 @@ async def test_a_form_that_is_sent_twice_at_once_is_done_once(three: World, seco
     assert (after["ada/shop"], after[str(REGISTER)] - before[str(REGISTER)]) == (1, len(FORMS) - 1)
 
 
-async def test_a_form_keeps_what_somebody_else_changes_in_the_same_record(three: World) -> None:
+async def test_a_form_preserves_concurrent_changes_to_the_same_record(three: World) -> None:
     other = three.site.cluster[B].service
     for name, form in FORMS.items():
         patch = {"ada/web": {"protect": {f"refs/heads/{name}": {}}}}
@@ -144,7 +144,7 @@ async def test_a_form_keeps_what_somebody_else_changes_in_the_same_record(three:
     assert FORMS.keys() <= three.records.user("ada").tokens.keys()
 
 
-async def test_a_stolen_cookie_opens_nothing(world: World) -> None:
+async def test_a_stolen_cookie_cannot_widen_access(world: World) -> None:
     thief, weak = await world.site.account("eve"), await world.site.account("ada", may="read", token="weak")
     before = await world.versions()
     loosen = Form(SETTINGS, {"do": "protect", "pattern": "HEAD", "force": "write"}, bool)
@@ -158,7 +158,7 @@ async def test_a_stolen_cookie_opens_nothing(world: World) -> None:
     assert await world.versions() == before
 
 
-async def test_what_cannot_be_undone_is_asked_first(world: World) -> None:
+async def test_irreversible_actions_ask_for_confirmation(world: World) -> None:
     before = await world.versions()
     for name, said in (("revoke", "Revoke old?"), ("hook", "Remove the webhook ci?")):
         assert said in words(await world.ada.post(FORMS[name].path, FORMS[name].fields))
@@ -210,7 +210,7 @@ async def test_an_old_form_does_not_claim_a_repository_that_was_deleted(world: W
     assert (answer.status, "it was deleted" in words(answer), KEY.encode() in answer.body) == (409, True, False)
 
 
-async def test_an_unknown_outcome_is_called_that_and_the_form_can_be_sent_again(tmp_path: Path) -> None:
+async def test_an_unknown_outcome_is_reported_and_the_form_can_be_resubmitted(tmp_path: Path) -> None:
     async with site(tmp_path, (A, B, C), prepare_timeout_s=2.0) as here:
         ada, network = await here.account("ada"), here.cluster.network
         usual, lost = network.rule, []
@@ -234,7 +234,7 @@ async def test_an_unknown_outcome_is_called_that_and_the_form_can_be_sent_again(
         assert (await here.service.read(RepositoryName.parse("ada/shop"), Consistency.LINEARIZABLE)).position.version == 1
 
 
-async def test_settings_say_who_may_do_what_and_how_a_hook_is_doing(world: World) -> None:
+async def test_settings_show_permissions_and_webhook_status(world: World) -> None:
     await world.site.edit({"bob": {"kind": "user"}, "qa": {"kind": "group", "members": {"bob": "read"}}})
     await world.site.edit({"ada/web": {"grants": {"qa": "write"}}})
     world.site.cluster.receiver.status = lambda posted: 502
@@ -247,7 +247,7 @@ async def test_settings_say_who_may_do_what_and_how_a_hook_is_doing(world: World
     assert b"secret-path" not in (await world.ada.get(SETTINGS)).body
 
 
-async def test_an_operator_and_a_repositorys_token_are_told_what_they_are(world: World) -> None:
+async def test_the_account_page_explains_operator_and_repository_tokens(world: World) -> None:
     def word() -> str:
         now_s = world.site.cluster[A].clock.wall_ms() // 1000
         return operators.secret("gitquorum", A, now_s, world.site.cluster.signers[A].sign, operators.PAGE)
@@ -266,7 +266,7 @@ async def test_an_operator_and_a_repositorys_token_are_told_what_they_are(world:
     assert (await operator.post(SETTINGS, {**fields, "token": f"http://{HOST}/-/sign-in#{word()}"})).status == 303
 
 
-async def test_an_open_cluster_offers_what_it_has(tmp_path: Path) -> None:
+async def test_an_open_cluster_offers_only_the_settings_it_supports(tmp_path: Path) -> None:
     async with site(tmp_path, access="open") as here:
         visitor = here.stranger()
         assert "no accounts or tokens" in await visitor.reads("/-/account")

@@ -1,4 +1,4 @@
-"""What a push may bring and git cannot show is no fault of the node: nobody is woken. Nor does a search tell by its time."""
+"""Pushed content that git cannot display is not logged as a node error, and search timing does not leak private names."""
 
 import asyncio
 from collections.abc import AsyncIterator, Callable
@@ -16,7 +16,7 @@ from tests.kit.site import site
 WEB = "acme/web"
 
 
-async def test_what_git_cannot_show_is_no_error_of_the_node(tmp_path: Path) -> None:
+async def test_content_that_git_cannot_display_is_not_a_node_error(tmp_path: Path) -> None:
     async with site(tmp_path, access="open") as here:
         you, first = here.stranger(), await here.create(WEB, {"a": "1"})
         await here.commit(WEB, {"README.md": f"<div>&#{'9' * 5000};</div>"}, branch="digits", onto=first)
@@ -54,10 +54,8 @@ async def test_what_git_cannot_show_is_no_error_of_the_node(tmp_path: Path) -> N
         assert [each for each in logged if each["log_level"] == "error"] == []
 
 
-async def test_no_word_of_a_search_is_compared_with_a_name_that_the_viewer_may_not_read(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """Else a word that is repeated a thousand times takes longer if a private name has it."""
+async def test_search_terms_are_never_compared_with_private_names(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Otherwise a term repeated a thousand times would take longer if a private name contained it."""
     compared: list[str] = []
     readable = repositories._readable
 
@@ -77,7 +75,7 @@ async def test_no_word_of_a_search_is_compared_with_a_name_that_the_viewer_may_n
     assert compared == [WEB]
 
 
-async def test_a_patch_of_a_tree_that_repeats_itself_is_not_begun(tmp_path: Path) -> None:
+async def test_a_patch_of_a_tree_bomb_is_refused(tmp_path: Path) -> None:
     async with site(tmp_path, access="open") as here:
         first, client = await here.create(WEB, {"a": "1"}), here.client(WEB)
         tree = git("rev-parse", f"{first}^{{tree}}", cwd=client).decode().strip()
@@ -91,8 +89,8 @@ async def test_a_patch_of_a_tree_that_repeats_itself_is_not_begun(tmp_path: Path
         assert (await here.stranger().get(f"/{WEB}/commit/bomb.patch")).status == 422
 
 
-async def test_a_download_that_does_not_begin_is_given_up(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Only a write shows that a client has hung up."""
+async def test_a_download_that_does_not_start_times_out(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """A client's disconnect is only detected on a write."""
 
     async def silent(*_: object, **__: object) -> AsyncIterator[bytes]:
         await asyncio.sleep(3)

@@ -7,7 +7,7 @@ from tests.kit.site import site, words
 from tests.kit.ssh import public_line
 
 
-async def test_a_key_is_added_with_the_token_again_listed_and_removed(tmp_path: Path) -> None:
+async def test_a_key_is_added_after_confirming_the_token_then_listed_and_removed(tmp_path: Path) -> None:
     async with site(tmp_path, ssh_port=3021) as made:
         ada = await made.account("ada")
         await made.create("ada/web", {"README": "hello"})

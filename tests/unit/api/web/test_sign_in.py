@@ -1,4 +1,4 @@
-"""Signing in, the cookie, and where forms may come from."""
+"""Sign-in, the session cookie, and origin checks on forms."""
 
 from collections.abc import AsyncIterator
 from pathlib import Path
@@ -64,13 +64,13 @@ async def test_signing_out_removes_the_cookie(here: Site) -> None:
 @pytest.mark.parametrize(
     "origin", [None, "null", "http://127.0.0.1:3002", "http://evil.example", f"http://{HOST}.evil.example"]
 )
-async def test_a_form_from_elsewhere_is_refused(here: Site, origin: str | None) -> None:
+async def test_a_form_from_another_origin_is_refused(here: Site, origin: str | None) -> None:
     visitor = here.stranger()
     assert (await visitor.post("/-/sign-in", {"token": word(here)}, origin)).status == 403
     assert not visitor.cookie
 
 
-async def test_only_an_address_of_this_server_is_returned_to(here: Site) -> None:
+async def test_sign_in_redirects_only_to_this_server(here: Site) -> None:
     back = {"/a/b?q=1": "/a/b?q=1"} | dict.fromkeys(("//evil", "/\\evil", "/\t/evil", "https://evil", "", "/-/sign-out"), "/")
     for given, wanted in back.items():
         assert (await here.stranger().post("/-/sign-in", {"token": word(here), "next": given})).headers["location"] == wanted
@@ -78,12 +78,12 @@ async def test_only_an_address_of_this_server_is_returned_to(here: Site) -> None
     assert b'value="/"' in (await here.stranger().get("/-/sign-in", Referer="http://evil.example/a/b")).body
 
 
-async def test_a_wrong_token_is_told_so_and_never_shown(here: Site) -> None:
+async def test_a_wrong_token_is_rejected_and_never_echoed(here: Site) -> None:
     answer = await here.stranger().post("/-/sign-in", {"token": "gqt_wrong"})
     assert (answer.status, b"unknown or was revoked" in answer.body, b"gqt_wrong" in answer.body) == (422, True, False)
 
 
-async def test_an_operators_word_is_good_for_a_minute_and_for_the_page_only(here: Site) -> None:
+async def test_an_operator_secret_is_valid_for_a_minute_and_only_for_the_web_ui(here: Site) -> None:
     for secret, status in (
         (word(here, age_s=50), 303),
         (word(here, age_s=70), 422),
@@ -94,7 +94,7 @@ async def test_an_operators_word_is_good_for_a_minute_and_for_the_page_only(here
     assert (await ask(here.apps[A], "GET", "/access", headers={"Authorization": f"Bearer {word(here)}"})).status == 401
 
 
-async def test_a_cookie_that_has_ended_or_was_changed_names_nobody(here: Site) -> None:
+async def test_an_expired_or_altered_cookie_is_anonymous(here: Site) -> None:
     signer = here.cluster.signers[A]
     for by, lasts_s in ((Credential("a" * 64), 30 * 86400), (Credential(operator=A), 3600)):
         cookie = sessions.begin(by, "gitquorum", A, 1000, signer.sign)

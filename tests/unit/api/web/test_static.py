@@ -1,4 +1,4 @@
-"""The stylesheet and the script: their contrasts, their length, and what a first visit costs."""
+"""The stylesheet and the script: color contrast, length, and the size of a first visit."""
 
 import re
 from itertools import product
@@ -15,7 +15,7 @@ GROUNDS = ("paper", "raised", "added", "removed", "marked")
 
 
 def luminance(colour: str) -> float:
-    """As WCAG defines it."""
+    """Returns the relative luminance as defined by WCAG."""
     parts = (byte / 255 for byte in bytes.fromhex(colour))
     red, green, blue = (part / 12.92 if part <= 0.04045 else ((part + 0.055) / 1.055) ** 2.4 for part in parts)
     return 0.2126 * red + 0.7152 * green + 0.0722 * blue
@@ -26,12 +26,12 @@ def contrast(one: str, other: str) -> float:
     return (light + 0.05) / (dark + 0.05)
 
 
-def test_contrast_is_reckoned_as_wcag_does() -> None:
+def test_contrast_is_computed_as_in_wcag() -> None:
     assert (round(contrast("000000", "ffffff"), 2), round(contrast("ffffff", "767676"), 2)) == (21, 4.54)
 
 
 @pytest.mark.parametrize("scheme", [0, 1], ids=["light", "dark"])
-def test_every_text_has_five_to_one_on_every_ground_and_fields_three(scheme: int) -> None:
+def test_contrast_is_at_least_five_for_text_and_three_for_fields(scheme: int) -> None:
     colours = dict(re.findall(r"--(\w+): #(\w{6});", re.findall(r":root \{(.*?)\}", STYLE, re.DOTALL)[scheme]))
     assert set(colours) == {*TEXTS, *GROUNDS, "came", "went", "line", "field"}
     least = {**dict.fromkeys(product(TEXTS, GROUNDS), 5), ("ink", "came"): 5, ("ink", "went"): 5, ("field", "paper"): 3}
@@ -39,17 +39,17 @@ def test_every_text_has_five_to_one_on_every_ground_and_fields_three(scheme: int
     assert not {pair: ratio for pair, ratio in found.items() if ratio < least[pair]}
 
 
-def test_no_rule_has_a_colour_of_its_own() -> None:
+def test_no_rule_hard_codes_a_color() -> None:
     assert not re.findall(r"(?:#[0-9a-f]{3,8}\b|rgba?\(|hsla?\()[^{}]*\}", re.sub(r"--\w+: #\w{6};", "", STYLE))
 
 
 @pytest.mark.parametrize(("name", "most"), [("page.css", 500), ("page.js", 300)])
-def test_they_stay_short(name: str, most: int) -> None:
+def test_the_stylesheet_and_the_script_stay_short(name: str, most: int) -> None:
     assert len((FOLDER / name).read_text().splitlines()) <= most
 
 
 async def test_a_first_visit_is_three_requests_and_the_icon_in_40_kb(tmp_path: Path) -> None:
-    """Of a front page with this project's README."""
+    """Measured on a front page with this project's README."""
     async with site(tmp_path) as here:
         ada = await here.account("ada")
         readme = re.sub(r"!\[.*?\]\(.*?\)|<img.*?>", "", (FOLDER.parents[2] / "README.md").read_text())

@@ -1,4 +1,4 @@
-"""``gitquorum user``, ``group``, ``token``, ``repo grant`` …, ``access``: against the product's own rules for edits."""
+"""``gitquorum user``, ``group``, ``token``, ``repo grant`` and ``access``, checked by the product's own rules for edits."""
 
 import json
 from collections.abc import Iterator
@@ -26,7 +26,7 @@ Capture = pytest.CaptureFixture[str]
 
 
 def printed(capsys: Capture) -> list[str]:
-    """The lines on stdout, without the blanks that fill a table."""
+    """Returns the lines on stdout, without trailing table padding."""
     return [line.rstrip() for line in capsys.readouterr().out.splitlines()]
 
 
@@ -65,7 +65,7 @@ def refused(code: Exit, match: str) -> Iterator[None]:
 # ---------------------------------------------------------------- people
 
 
-def test_a_new_account_gets_a_token_and_its_person_is_told_what_git_asks_for(node: AccessNode, capsys: Capture) -> None:
+def test_a_new_account_gets_a_token_and_its_git_credentials_are_printed(node: AccessNode, capsys: Capture) -> None:
     users.add(node.url, "dave", Output(), admin=False)
     said = capsys.readouterr().out
     assert said.splitlines() == [
@@ -77,14 +77,14 @@ def test_a_new_account_gets_a_token_and_its_person_is_told_what_git_asks_for(nod
     assert not node.record("dave").get("admin")
 
 
-def test_an_admin_is_one_at_once_and_takes_over_what_has_his_name(node: AccessNode, capsys: Capture) -> None:
+def test_a_new_admin_takes_over_the_repositories_under_their_name(node: AccessNode, capsys: Capture) -> None:
     added = users.add(node.url, "carol", Output(), admin=True)
     assert node.record("carol")["admin"]
     assert added["repositories"] == ["carol/old"]
     assert "these repositories are carol's now: carol/old" in capsys.readouterr().out
 
 
-def test_nobody_is_added_twice_and_nothing_about_him_changes(node: AccessNode) -> None:
+def test_adding_an_existing_user_fails_and_changes_nothing(node: AccessNode) -> None:
     before = node.record("bob")
     with refused(Exit.FAILED, "bob exists already; for another token: gitquorum token create NAME --user bob"):
         users.add(node.url, "bob", Recorder(), admin=True)
@@ -92,13 +92,13 @@ def test_nobody_is_added_twice_and_nothing_about_him_changes(node: AccessNode) -
 
 
 @pytest.mark.parametrize(("name", "match"), [("Bob", "in lower case: bob"), ("a/b", "letters, digits"), ("x.", "in a dot")])
-def test_an_impossible_name_is_refused_before_anything_is_asked(node: AccessNode, name: str, match: str) -> None:
+def test_an_invalid_name_is_refused_before_any_request(node: AccessNode, name: str, match: str) -> None:
     with refused(Exit.USAGE, match):
         users.add(node.url, name, Recorder(), admin=False)
     assert not node.asked
 
 
-def test_whoever_is_locked_out_leaves_tokens_that_he_may_know(node: AccessNode, capsys: Capture) -> None:
+def test_disabling_a_user_lists_the_tokens_they_may_know(node: AccessNode, capsys: Capture) -> None:
     users.disable(node.url, "bob", Output())
     assert node.record("bob")["disabled"]
     said = capsys.readouterr().out
@@ -110,7 +110,7 @@ def test_whoever_is_locked_out_leaves_tokens_that_he_may_know(node: AccessNode, 
     assert "disabled" not in node.record("bob")
 
 
-def test_whatever_somebody_has_made_is_named_when_they_go(node: AccessNode, capsys: Capture) -> None:
+def test_credentials_that_a_user_created_are_listed_when_their_access_ends(node: AccessNode, capsys: Capture) -> None:
     job = {"issuer": "github", "sub": "repo:bob/evil", "by": "bob/read"}
     change(node.url, {"alice/project": {"jobs": {"mine": job}}}, "", look="")
     tokens.revoke(node.url, Holder("bob"), "read", Output())
@@ -122,7 +122,7 @@ def test_whatever_somebody_has_made_is_named_when_they_go(node: AccessNode, caps
     assert [line.strip() for line in printed(capsys) if line.startswith("  gitquorum")] == commands
 
 
-def test_a_new_secret_is_shown_though_the_node_falls_silent(
+def test_a_new_secret_is_shown_even_if_the_node_stops_responding(
     node: AccessNode, capsys: Capture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def silent(url: str, owner: str) -> list[str]:
@@ -133,7 +133,7 @@ def test_a_new_secret_is_shown_though_the_node_falls_silent(
     assert "Password: gqt_" in capsys.readouterr().out
 
 
-def test_a_removed_name_is_asked_about_first_and_never_comes_back(node: AccessNode) -> None:
+def test_removal_asks_for_confirmation_and_the_name_is_never_reused(node: AccessNode) -> None:
     with refused(Exit.FAILED, "bob was not removed"):
         users.remove(node.url, "bob", Recorder(), lambda question: False)
     assert node.record("bob")["kind"] == "user"
@@ -150,7 +150,7 @@ def test_the_list_has_states_tokens_and_groups_of_all_pages(node: AccessNode, ca
     assert rows == [["account", "state", "tokens", "groups"], ["ada", "admin", "3", "–"], ["bob", "locked", "out", "3", "acme"]]
 
 
-def test_an_admin_can_be_made_and_unmade(node: AccessNode) -> None:
+def test_admin_status_can_be_granted_and_revoked(node: AccessNode) -> None:
     users.edit(node.url, "bob", Recorder(), admin=True)
     assert node.record("bob")["admin"]
     users.edit(node.url, "bob", Recorder(), admin=False)
@@ -185,7 +185,7 @@ def test_a_group_has_members_with_roles(node: AccessNode, capsys: Capture) -> No
         groups.add(node.url, "team", Recorder())
 
 
-def test_only_what_exists_and_is_of_that_kind_is_removed(node: AccessNode) -> None:
+def test_removal_requires_an_existing_name_of_the_right_kind(node: AccessNode) -> None:
     before = node.snapshot.records
     for remove, name, said in (
         (groups.remove, "bob", "bob is a user, not a group"),
@@ -211,7 +211,7 @@ def test_only_the_secret_is_on_stdout_so_a_script_can_keep_it(node: AccessNode, 
     assert node.record("alice/project")["tokens"]["nightly"]["may"] == "read"
 
 
-def test_without_a_name_it_is_about_this_user_though_the_command_acts_as_operator(node: AccessNode, capsys: Capture) -> None:
+def test_tokens_default_to_the_current_user_even_when_acting_as_operator(node: AccessNode, capsys: Capture) -> None:
     holder = whose(node.url, None, None)
     assert holder.name == "ada"
     tokens.create(node.url, holder, "laptop", Output(), may="write", days=90)
@@ -219,7 +219,7 @@ def test_without_a_name_it_is_about_this_user_though_the_command_acts_as_operato
     assert node.asked[-1].headers["Authorization"] == "Bearer gqo_operator"
 
 
-def test_whoever_has_no_token_of_his_own_has_to_name_somebody(node: AccessNode) -> None:
+def test_a_caller_without_a_token_must_name_the_holder(node: AccessNode) -> None:
     class Operator(Secrets):
         def own(self, url: str) -> str:
             return ""
@@ -241,7 +241,7 @@ def test_a_taken_name_is_replaced_only_on_request_and_with_the_same_rights(node:
         tokens.rotate(node.url, bob, "x", Recorder(), days=None)
 
 
-def test_whoever_may_not_see_tokens_is_not_told_that_there_are_none(node: AccessNode, capsys: Capture) -> None:
+def test_a_caller_who_may_not_see_tokens_gets_an_error_not_an_empty_list(node: AccessNode, capsys: Capture) -> None:
     tokens.show_list(node.url, Holder("carol/old"), Output())
     assert printed(capsys) == ["carol/old has no tokens"]
     node.answer("GET /access?limit=1000", 200, {"records": {}, "next": None})
@@ -252,7 +252,7 @@ def test_whoever_may_not_see_tokens_is_not_told_that_there_are_none(node: Access
         tokens.show_list(node.url, Holder("alice/project"), Recorder())
 
 
-def test_a_revoked_token_takes_the_one_along_that_it_has_replaced(node: AccessNode) -> None:
+def test_revoking_a_token_also_revokes_the_one_it_replaced(node: AccessNode) -> None:
     bob = Holder("bob")
     tokens.rotate(node.url, bob, "read", Recorder(as_json=True), days=None)
     tokens.revoke(node.url, bob, "read", Recorder())
@@ -263,7 +263,7 @@ def test_a_revoked_token_takes_the_one_along_that_it_has_replaced(node: AccessNo
     assert "tokens" not in node.record("bob")
 
 
-def test_a_token_whose_outcome_is_unknown_is_never_called_made(node: AccessNode) -> None:
+def test_a_token_with_an_unknown_outcome_is_never_reported_as_created(node: AccessNode) -> None:
     node.answer("POST /tokens", 202, {"transaction_id": "tx-1"})
     with refused(Exit.UNKNOWN, "outcome unknown: .*gitquorum token rotate laptop --user bob"):
         tokens.create(node.url, Holder("bob"), "laptop", Recorder(), may="write", days=None)
@@ -278,7 +278,7 @@ def test_a_revocation_that_was_aborted_says_that_the_token_still_works(node: Acc
         tokens.revoke(node.url, Holder("bob"), "read", Recorder())
 
 
-def test_everybodys_tokens_end_and_ones_own_last(node: AccessNode, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_revoking_all_tokens_revokes_those_of_the_caller_last(node: AccessNode, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(records, "CHANGED_MAX", 1)
     monkeypatch.setattr(Secrets, "secret", Secrets.own)
     tokens.revoke_everybodys(node.url, Recorder(), lambda question: True)
@@ -288,7 +288,7 @@ def test_everybodys_tokens_end_and_ones_own_last(node: AccessNode, monkeypatch: 
 
 
 def test_a_token_that_is_made_while_all_are_revoked_is_named(node: AccessNode, monkeypatch: pytest.MonkeyPatch) -> None:
-    """[only holders that had no token before were looked at]"""
+    """Holders that already had a token must be checked too."""
 
     def made_meanwhile(url: str, portion: dict[str, Any], failed: str, *, look: str) -> None:
         records.change(url, portion, failed, look=look)
@@ -309,7 +309,7 @@ def test_a_weak_token_is_not_told_that_its_account_does_not_exist(node: AccessNo
 # ---------------------------------------------------------------- repositories
 
 
-def test_a_grant_is_silent_and_its_reason_is_shown(node: AccessNode, capsys: Capture) -> None:
+def test_a_grant_prints_nothing_and_show_lists_its_reason(node: AccessNode, capsys: Capture) -> None:
     settings.grant(node.url, "Alice/Project", "bob", "admin", Output())
     assert capsys.readouterr().out == ""
     settings.show(node.url, "alice/project", Output())
@@ -323,7 +323,7 @@ def test_a_grant_is_silent_and_its_reason_is_shown(node: AccessNode, capsys: Cap
     assert "grants" not in node.record("alice/project")
 
 
-def test_only_what_is_named_is_edited_and_the_default_branch_first(node: AccessNode) -> None:
+def test_edit_changes_only_the_given_settings_and_the_default_branch_first(node: AccessNode) -> None:
     node.answer("PATCH /repos/alice/project", 200, {"version": 3})
     settings.edit(node.url, "alice/project", Recorder(), {"public": True, "about": None, "archived": None}, "develop")
     patches = [(each.path, json.loads(each.body)) for each in node.asked]
@@ -347,7 +347,7 @@ def test_a_branch_is_protected_by_a_short_name(node: AccessNode, capsys: Capture
     assert set(node.record(name)["protect"]) == {"refs/heads/main"}
 
 
-def test_a_job_is_let_in_by_what_its_issuer_says_and_its_claims_are_replaced(node: AccessNode, capsys: Capture) -> None:
+def test_a_job_is_admitted_by_issuer_and_subject_and_its_claims_are_replaced(node: AccessNode, capsys: Capture) -> None:
     name, job = "alice/project", {"issuer": "github", "subject": "repo:octo/web"}
     jobs.admit(node.url, name, "deploy", Recorder(), **job, claims=["repository_id=456", "event_name=push"], may="write")
     jobs.admit(node.url, name, "deploy", Recorder(), **job, claims=["repository_id=457"], may="read")
@@ -361,7 +361,7 @@ def test_a_job_is_let_in_by_what_its_issuer_says_and_its_claims_are_replaced(nod
     assert "jobs" not in node.record(name)
 
 
-def test_a_withdrawal_that_takes_less_than_it_seems_to_says_so(node: AccessNode) -> None:
+def test_a_withdrawal_that_has_less_effect_than_expected_says_so(node: AccessNode) -> None:
     output = Recorder()
     settings.grant(node.url, "carol/old", "bbo", "none", output)
     groups.set_member(node.url, "acme", "bbo", "none", output)
@@ -393,7 +393,7 @@ def test_a_rule_that_still_refuses_is_named(node: AccessNode, pattern: str, off:
     assert [line.partition(";")[0] for line in output.said] == said
 
 
-# ---------------------------------------------------------------- who did it
+# ---------------------------------------------------------------- the access log
 
 
 def test_the_log_says_in_words_what_changed(node: AccessNode, capsys: Capture) -> None:
@@ -433,10 +433,10 @@ def test_the_log_says_in_words_what_changed(node: AccessNode, capsys: Capture) -
     ]
 
 
-# ---------------------------------------------------------------- a file
+# ---------------------------------------------------------------- export and import
 
 
-def test_what_was_exported_comes_back_by_an_import(node: AccessNode, capsys: Capture, tmp_path: Path) -> None:
+def test_an_import_restores_what_was_exported(node: AccessNode, capsys: Capture, tmp_path: Path) -> None:
     transfer.export(node.url)
     file = tmp_path / "access.json"
     file.write_text(capsys.readouterr().out)
@@ -454,10 +454,10 @@ def test_what_was_exported_comes_back_by_an_import(node: AccessNode, capsys: Cap
     assert node.record("eve") == {"kind": "removed"}
 
 
-def test_an_older_file_locks_out_whom_it_says_and_leaves_out_what_is_gone(
+def test_an_older_file_disables_users_and_skips_what_no_longer_exists(
     node: AccessNode, capsys: Capture, tmp_path: Path
 ) -> None:
-    """As after the restore of a backup. [one repository that did not exist any more kept everybody in]"""
+    """This happens after restoring a backup. One missing repository must not keep users from being disabled."""
     wanted = {
         **WORLD,
         "bob": {**user("bob"), "disabled": True},
@@ -490,7 +490,7 @@ def test_a_file_with_a_mistake_changes_nothing(node: AccessNode, tmp_path: Path,
     assert node.record("bob")["disabled"]
 
 
-def test_the_first_step_of_a_large_import_only_takes_away(node: AccessNode, tmp_path: Path) -> None:
+def test_the_first_step_of_a_large_import_only_removes_rights(node: AccessNode, tmp_path: Path) -> None:
     bob = {"disabled": True, "admin": True, "tokens": {"write": {"may": "read", "ends": "2027-01-01"}}}
     project = {"archived": True, "protect": {"refs/heads/x": {}}, "grants": {"ada": "read"}}
     change(node.url, {"bob": bob, "alice/project": project}, "", look="")
@@ -509,7 +509,7 @@ def test_a_file_without_records_removes_nobody(node: AccessNode, tmp_path: Path,
     assert not node.asked
 
 
-def test_who_does_not_see_everything_can_neither_export_nor_import(node: AccessNode) -> None:
+def test_export_requires_access_to_all_records(node: AccessNode) -> None:
     node.answer("GET /whoami", 200, {"name": "bob/laptop", "account": "bob", "cluster_admin": False})
     with refused(Exit.FAILED, "bob/laptop does not see all records"):
         transfer.export(node.url)
@@ -537,5 +537,5 @@ DOCUMENTS = st.dictionaries(st.sampled_from("abc"), VALUES, max_size=3)
 
 @hypothesis.settings(deadline=None, suppress_health_check=[hypothesis.HealthCheck.too_slow])
 @given(DOCUMENTS, DOCUMENTS)
-def test_a_difference_makes_the_one_of_the_other(before: Any, after: Any) -> None:
+def test_merging_a_difference_yields_the_target_document(before: Any, after: Any) -> None:
     assert merged(before, transfer.difference(before, after)) == after

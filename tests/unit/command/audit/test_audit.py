@@ -1,4 +1,4 @@
-"""``gitquorum audit``: three nodes sign, and somebody edits one journal."""
+"""``gitquorum audit`` on a history signed by three nodes, including after one journal was tampered with."""
 
 import asyncio
 import csv
@@ -38,7 +38,7 @@ OPERATOR = Credential(operator=A)
 
 @dataclass
 class Recorded:
-    """What a cluster has signed, and the records in its packs."""
+    """The signed history of a cluster, and the access records in its packs."""
 
     entries: list[HistoryEntry] = field(default_factory=list)
     blobs: Mapping[Oid, bytes] = field(default_factory=dict)
@@ -90,7 +90,7 @@ def edit(disk: Path, statement: str, *values: object) -> None:
 
 
 def run(recorded: Recorded, disk: Path, writer: Writer, **wanted: Any) -> int:
-    """How many entries are not believed."""
+    """Runs the audit and returns the number of entries that fail verification."""
     with copied(disk) as db:
         encryption = {"node": A, "encrypted": True}
         return write(db, Proofs(recorded.config), lambda oids: recorded.blobs, AuditFilter(**wanted), writer, encryption)
@@ -151,7 +151,7 @@ PUSH = "repository = 'alice/project' AND version = 2"
         (f"DELETE FROM history WHERE {PUSH}", "1 of its 2 changes are missing"),
     ],
 )
-def test_an_edited_journal_is_named_and_not_believed(
+def test_an_edited_journal_is_reported_as_unproven(
     recorded: Recorded, disk: Path, capsys: Capture, statement: str, words: str
 ) -> None:
     edit(disk, statement)
@@ -203,8 +203,8 @@ def test_a_change_without_a_certificate_is_proven_by_the_next_one(recorded: Reco
     assert run(recorded, disk, Text()) == 1
 
 
-def test_voters_that_are_no_members_prove_nothing_unless_they_are_named(recorded: Recorded, disk: Path) -> None:
-    """A machine's owner could let his node decide alone."""
+def test_voters_outside_the_member_list_prove_nothing_unless_named(recorded: Recorded, disk: Path) -> None:
+    """Otherwise the owner of a machine could let their node decide alone."""
     fewer = recorded.config.model_copy(update={"members": recorded.config.members[:2]})
     with copied(disk) as db:
         assert all("--members" in each.flaw for each in Proofs(fewer).changes(db))
@@ -212,7 +212,7 @@ def test_voters_that_are_no_members_prove_nothing_unless_they_are_named(recorded
         assert not any(each.flaw for each in more.changes(db))
 
 
-def test_a_table_for_people_and_one_for_programs(recorded: Recorded, disk: Path, capsys: Capture) -> None:
+def test_the_audit_prints_as_text_and_as_csv(recorded: Recorded, disk: Path, capsys: Capture) -> None:
     run(recorded, disk, Csv())
     rows = list(csv.DictReader(io.StringIO(capsys.readouterr().out)))
     assert (rows[-1]["who"], rows[-1]["what"]) == ("carol/write", MAIN)
@@ -223,13 +223,13 @@ def test_a_table_for_people_and_one_for_programs(recorded: Recorded, disk: Path,
     assert said.endswith("disk of node-1: encrypted\n")
 
 
-def test_a_record_that_is_missing_here_is_said(recorded: Recorded, disk: Path, capsys: Capture) -> None:
+def test_a_record_missing_on_this_node_is_reported(recorded: Recorded, disk: Path, capsys: Capture) -> None:
     without = Recorded(recorded.entries, {}, recorded.config)
     assert run(without, disk, Text()) == 3
     assert "missing on this node" in capsys.readouterr().out
 
 
-def test_the_command_reads_the_disk_of_the_node_whose_folder_it_is(
+def test_the_command_reads_the_disk_of_the_node_in_the_given_folder(
     recorded: Recorded, disk: Path, tmp_path_factory: pytest.TempPathFactory, capsys: Capture
 ) -> None:
     folder = tmp_path_factory.mktemp("etc")

@@ -43,7 +43,7 @@ def recorded():
     return made
 
 
-def test_history_is_proven_across_handovers_and_what_is_elsewhere_is_named(recorded, tmp_path, capsys):
+def test_history_is_proven_across_handovers_and_repositories_stored_elsewhere_are_listed(recorded, tmp_path, capsys):
     asyncio.run(keep(recorded.entries, tmp_path))
     assert run(recorded, tmp_path, Json()) == 0
     printed = capsys.readouterr()

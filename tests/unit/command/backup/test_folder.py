@@ -1,4 +1,4 @@
-"""The folder of backups, without a cluster: what it refuses, what an accident leaves, and what a forger cannot do."""
+"""The backup folder, without a cluster: what it refuses, what a failure leaves behind, and how forgery is detected."""
 
 import errno
 import os
@@ -45,7 +45,7 @@ def add(folder: Folder, made: Snapshot) -> Saved:
     return saved
 
 
-def test_no_back_up_is_made_within_the_data_of_a_node(tmp_path: Path) -> None:
+def test_a_backup_inside_the_data_folder_of_a_node_is_refused(tmp_path: Path) -> None:
     (tmp_path / ".journal").mkdir()
     (tmp_path / ".journal" / "journal.sqlite").touch()
     with pytest.raises(CommandError, match="is a node's data"), writing(tmp_path / "back" / "up"):
@@ -72,7 +72,7 @@ def test_a_backup_excludes_every_other_command(tmp_path: Path) -> None:
         pass
 
 
-def test_a_full_disk_at_any_sync_leaves_only_what_is_whole(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_full_disk_at_any_sync_leaves_only_complete_files(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     left = [0]
 
     def fsync(descriptor: int) -> None:
@@ -92,7 +92,7 @@ def test_a_full_disk_at_any_sync_leaves_only_what_is_whole(tmp_path: Path, monke
     assert visible == [[]] * 6 + [[1]]
 
 
-def test_bytes_that_were_not_expected_get_no_name(tmp_path: Path) -> None:
+def test_content_with_an_unexpected_checksum_is_not_stored(tmp_path: Path) -> None:
     with writing(tmp_path) as folder:
         folder.put([b"half a pa"], "pack", "0" * 64)
         assert not list(folder.files())
@@ -130,7 +130,7 @@ def test_nothing_is_removed_while_a_kept_backup_is_damaged(tmp_path: Path) -> No
         assert (prune(folder, 2), set(folder.files())) == ([1], set(kept))
 
 
-def test_links_in_the_folder_lead_to_no_other_file(tmp_path: Path) -> None:
+def test_symbolic_links_in_the_folder_do_not_damage_other_files(tmp_path: Path) -> None:
     others = [tmp_path / "other" / name for name in ("thesis", f"{'0' * 64}.pack")]
     others[0].parent.mkdir()
     for each in others:

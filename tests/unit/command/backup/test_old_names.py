@@ -32,7 +32,7 @@ def test_an_access_record_is_refused_with_the_reason(node):
     node.do("PATCH", "/access", {"inc./web": {"public": True}})
 
 
-def test_they_are_restored(node, tmp_path):
+def test_repositories_with_old_names_are_restored(node, tmp_path):
     def refs():
         return [node.do("GET", f"/repos/{name}/refs")["refs"] for name in NAMES]
 
@@ -44,7 +44,7 @@ def test_they_are_restored(node, tmp_path):
     assert refs() == before
 
 
-def test_only_a_restore_by_a_cluster_admin_creates_one(node):
+def test_only_a_restore_by_a_cluster_admin_creates_an_old_name(node):
     assert request(node.url, "POST", "/repos", body={"repo_id": "ada/new."}).status == 422
     token = node.do("POST", "/tokens", {"for": "ada", "name": "t", "may": "all"})["token"]
     ada = Operated(node.server)

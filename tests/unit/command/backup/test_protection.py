@@ -39,7 +39,7 @@ def records(node):
     return node.do("GET", "/access")["records"]
 
 
-def test_only_restores_protection_and_lists_the_grants(node):
+def test_a_partial_restore_restores_protection_and_lists_omitted_grants(node):
     node.do("DELETE", f"/repos/{WEB}")
     result = restore(node.url, node.backup, Recorder(), only=[WEB])
     assert records(node)[WEB] == KEPT
@@ -65,7 +65,7 @@ def test_an_interrupted_restore_is_protected_and_the_next_run_finishes_it(node, 
     assert records(node)[WEB] == KEPT
 
 
-def test_on_another_cluster_a_rule_does_not_pass_to_a_namesake(node, tmp_path):
+def test_on_another_cluster_a_rule_does_not_apply_to_a_user_of_the_same_name(node, tmp_path):
     with operated(tmp_path) as other:
         other.do("PATCH", "/access", {"ada": {"kind": "user"}, "eve": {"kind": "user"}})
         left_out = "\n".join(restore(other.url, node.backup, Recorder())["left_out"])

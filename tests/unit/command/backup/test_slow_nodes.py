@@ -1,4 +1,4 @@
-"""What a backup and a restore do about a node that lacks something."""
+"""How backup and restore handle a node that lacks objects, a certificate or a readable pack."""
 
 from dataclasses import replace
 from pathlib import Path
@@ -17,7 +17,7 @@ from tests.kit.command_cluster import Recorder
 from tests.unit.command.backup.test_folder import NODE, snapshot
 
 
-def test_refs_wait_for_the_objects_that_an_earlier_push_has_brought(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_refs_wait_for_the_objects_of_an_earlier_push(monkeypatch: pytest.MonkeyPatch) -> None:
     missing = CommandError("refs/tags/v1: missing necessary objects")
     monkeypatch.setattr(ref_batches, "PAUSE_S", 0)
     monkeypatch.setattr(ref_batches, "push", Mock(side_effect=[missing, missing, None, missing]))
@@ -26,7 +26,7 @@ def test_refs_wait_for_the_objects_that_an_earlier_push_has_brought(monkeypatch:
         list(ref_batches.written("", "acme/web", {"refs/tags/v1": "1" * 40}, Path("too-small.pack"), Recorder()))
 
 
-async def test_a_node_without_the_last_certificate_takes_it_from_a_peer() -> None:
+async def test_a_node_without_the_last_certificate_fetches_it_from_a_peer() -> None:
     made = snapshot()
     register = replace(made.register, voters=VoterSet.of([NODE, NodeId("node-2"), NodeId("node-3")]))
     context: Any = Mock()

@@ -1,4 +1,4 @@
-"""``gitquorum drill``: what it refuses, what it undoes, and how it reads what it sees. Fakes stand for nodes and faults."""
+"""``gitquorum drill`` with fake nodes and faults: what it refuses, what it undoes, and how it interprets results."""
 
 import os
 import signal
@@ -54,7 +54,7 @@ def report(line: bytes, remark: bytes = b"") -> bytes:
         (b"zzzz", Fate.UNKNOWN),
     ],
 )
-def test_a_report_says_what_became_of_a_push_and_half_a_report_says_nothing(body: bytes, fate: Fate) -> None:
+def test_a_report_gives_the_outcome_of_a_push_and_a_truncated_one_is_unknown(body: bytes, fate: Fate) -> None:
     assert meaning(body)[0] is fate
 
 
@@ -66,7 +66,7 @@ def test_a_commit_comes_with_a_pack_that_holds_it() -> None:
 
 
 @pytest.mark.parametrize("sent", [False, True])
-def test_a_push_that_was_never_sent_is_no_doubt_and_one_that_was_is(sent: bool) -> None:
+def test_a_push_is_in_doubt_only_if_it_was_sent(sent: bool) -> None:
     with socket.create_server(("127.0.0.1", 0)) as listener:
         port = listener.getsockname()[1]
 
@@ -85,7 +85,7 @@ def test_a_push_that_was_never_sent_is_no_doubt_and_one_that_was_is(sent: bool) 
 
 
 class Scripted:
-    """A client whose pushes end as it is told."""
+    """A client whose pushes have scripted outcomes."""
 
     def __init__(self, node: str, fates: list[Fate]) -> None:
         self.node = node
@@ -101,7 +101,7 @@ class Scripted:
         return None
 
 
-def test_a_lane_builds_on_acknowledged_pushes_and_leaves_a_branch_it_does_not_know() -> None:
+def test_a_lane_builds_on_acknowledged_pushes_and_changes_branch_after_an_unknown_outcome() -> None:
     client = Scripted("n", [Fate.ACKNOWLEDGED, Fate.REFUSED, Fate.UNKNOWN, Fate.ACKNOWLEDGED])
     told: list[Pushed] = []
     lane = Lane([client], "b", told=told.append)  # type: ignore[list-item]
@@ -127,7 +127,7 @@ class Scene:
 
 
 class Told:
-    """A fault that remembers."""
+    """A fake fault that records when it begins and ends."""
 
     def __init__(self, scene: Scene, kind: str = "kill", fails: bool = False) -> None:
         self.kind = kind
@@ -214,7 +214,7 @@ def test_a_node_that_does_not_come_back_or_differs_fails_the_round(scene: Scene,
     assert any(problem in each for each in seen.problems), seen.problems
 
 
-def test_doubts_that_nobody_settles_fail_the_round(scene: Scene) -> None:
+def test_pushes_left_in_doubt_fail_the_round(scene: Scene) -> None:
     scene.equal = False
 
     class Doubtful(Told):
@@ -228,7 +228,7 @@ def test_doubts_that_nobody_settles_fail_the_round(scene: Scene) -> None:
 
 
 @pytest.mark.parametrize("error", [CommandError("it does not work"), KeyboardInterrupt()])
-def test_a_fault_ends_whatever_happens(scene: Scene, monkeypatch: pytest.MonkeyPatch, error: BaseException) -> None:
+def test_a_fault_is_undone_after_any_exception(scene: Scene, monkeypatch: pytest.MonkeyPatch, error: BaseException) -> None:
     if isinstance(error, CommandError):
         with pytest.raises(CommandError, match="does not work"):
             go(scene, Told(scene, fails=True))
@@ -243,7 +243,7 @@ def test_a_fault_ends_whatever_happens(scene: Scene, monkeypatch: pytest.MonkeyP
     assert scene.log == ["begin", "end"]
 
 
-def test_no_fault_is_made_when_pushes_do_not_even_work_before_it(scene: Scene) -> None:
+def test_no_fault_is_injected_if_pushes_already_fail(scene: Scene) -> None:
     scene.fates = {"node-2": Fate.REFUSED, "node-3": Fate.REFUSED}
     with pytest.raises(CommandError, match="before the fault"):
         go(scene)
@@ -254,7 +254,7 @@ def test_no_fault_is_made_when_pushes_do_not_even_work_before_it(scene: Scene) -
 
 
 class Ledger:
-    """Histories and transactions as the watchers tell them."""
+    """Fakes the histories and transaction outcomes that the watchers report."""
 
     def __init__(self, monkeypatch: pytest.MonkeyPatch) -> None:
         self.version = 5
@@ -298,7 +298,7 @@ def test_a_dead_nodes_push_is_settled_when_no_later_version_can_have_it(monkeypa
         assert doubts.all()[0].outcome == expected
 
 
-def test_at_the_end_what_is_in_no_history_is_nowhere_only_if_all_replicas_are_equal(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_push_in_no_history_counts_as_never_committed_only_if_all_replicas_are_equal(monkeypatch: pytest.MonkeyPatch) -> None:
     Ledger(monkeypatch)
     for equal, expected in ((True, "never committed"), (False, "")):
         doubts = Doubts(OTHERS, "a/b")
@@ -314,13 +314,13 @@ def test_at_the_end_what_is_in_no_history_is_nowhere_only_if_all_replicas_are_eq
     ("arguments", "word"),
     [((None, "kill,bomb", 5), "bomb"), ((0, None, 5), "--rounds"), ((101, None, 5), "--rounds"), ((1, None, 51), "--hold")],
 )
-def test_a_plan_that_makes_no_sense_is_refused(arguments: tuple[Any, ...], word: str) -> None:
+def test_an_invalid_plan_is_refused(arguments: tuple[Any, ...], word: str) -> None:
     with pytest.raises(CommandError, match=word) as refused:
         drill.Plan.of(*arguments, DrillLimits())
     assert refused.value.code == Exit.USAGE
 
 
-def test_what_is_not_there_or_given_by_url_is_not_hit() -> None:
+def test_no_fault_is_injected_into_a_remote_or_unreachable_node() -> None:
     target = Target("node-1", "http://127.0.0.1:1")
     assert "given by URL" in why_not("kill", target)
     assert "given by URL" in why_not("pause", target)
@@ -347,7 +347,7 @@ AWAY = [{"node_id": "node-2", "state": "suspected"}, HERE[1]]
         (200, {"peers": HERE[:1]}, "has 1 peers"),
     ],
 )
-def test_a_cluster_that_is_not_well_is_left_alone(ready: int, health: dict[str, Any], word: str) -> None:
+def test_an_unhealthy_cluster_is_left_alone(ready: int, health: dict[str, Any], word: str) -> None:
     with node(ready, health) as url:
         targets = [Target(f"node-{number}", url) for number in (1, 2, 3)]
         asked: list[str] = []
@@ -362,7 +362,7 @@ def test_a_cluster_that_is_not_well_is_left_alone(ready: int, health: dict[str, 
         assert not asked
 
 
-def test_two_nodes_are_too_few_and_a_no_is_a_no(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_drill_needs_three_nodes_and_a_confirmation(monkeypatch: pytest.MonkeyPatch) -> None:
     with pytest.raises(CommandError, match="three nodes"):
         drill.drill(Home(Path("/nonexistent/drill")), OTHERS, drill.Plan(), Recorder(), lambda question: True)
     monkeypatch.setattr(drill, "_check_well", lambda targets, timeout_s: None)
@@ -404,7 +404,7 @@ def test_interrupts_wait_while_something_is_undone() -> None:
 
 
 def test_ctrl_c_while_a_fault_is_undone_waits_until_it_is(monkeypatch: pytest.MonkeyPatch) -> None:
-    """The whole drill, not only the context: a second Ctrl-C broke off the start of the node that had been killed."""
+    """Runs the whole drill: a second Ctrl-C must not interrupt the restart of the killed node."""
     undone: list[str] = []
 
     def interrupted(
@@ -430,7 +430,7 @@ def node(ready: int, health: dict[str, Any]) -> "Serving":
 
 
 class Serving:
-    """A context: the URL of something that answers /readyz and /health as it is told."""
+    """A context manager that serves fixed /readyz and /health responses and returns its URL."""
 
     def __init__(self, ready: int, health: dict[str, Any]) -> None:
         import json

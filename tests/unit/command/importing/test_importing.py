@@ -1,4 +1,4 @@
-"""``gitquorum repo import``: from stock git's repositories into a real node, alone in its cluster."""
+"""``gitquorum repo import`` from stock git repositories into a real single-node cluster."""
 
 import subprocess
 from collections.abc import Iterator
@@ -31,7 +31,7 @@ def address(node: Server) -> str:
 
 
 def source_of(node: Server, name: str) -> Path:
-    """Two branches, two tags, notes, and a ref that only the old server knows. ``develop`` is the default branch."""
+    """Creates a source with two branches, two tags, notes and a pull request ref. The default branch is ``develop``."""
     path = node.work(name)
     node.git("branch", "-m", "develop", cwd=path)
     node.git("branch", "topic", "HEAD~1", cwd=path)
@@ -56,7 +56,7 @@ def test_branches_tags_notes_and_default_branch_come_in_one_change(node: Server)
     assert node.git("branch", "--show-current", cwd=node.folder / "copy").out.strip() == "develop"
 
 
-def test_more_refs_than_a_node_takes_at_once_come_in_several_changes(node: Server, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_refs_above_the_request_limit_are_imported_in_several_changes(node: Server, monkeypatch: pytest.MonkeyPatch) -> None:
     path = source_of(node, "many")
     monkeypatch.setattr(ref_batches, "UPDATES_PER_REQUEST_MAX", 2)
     import_(address(node), str(path), "team/many", Recorder())
@@ -75,13 +75,13 @@ def test_the_default_branch_stays_though_another_one_sorts_before_it(node: Serve
     assert get(address(node), "/repos/team/sorted").body["head"] == "refs/heads/develop"
 
 
-def test_notes_come_whatever_the_user_calls_remotes(node: Server, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_notes_are_imported_regardless_of_the_default_remote_name(node: Server, monkeypatch: pytest.MonkeyPatch) -> None:
     path = source_of(node, "upstream")
     monkeypatch.setenv("GIT_CONFIG_PARAMETERS", "'clone.defaultRemoteName'='upstream'")
     assert import_(address(node), str(path), "team/upstream", Recorder())["notes"] == 1
 
 
-def test_what_fails_between_two_changes_leaves_nothing(node: Server, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_failure_between_two_changes_leaves_no_repository(node: Server, monkeypatch: pytest.MonkeyPatch) -> None:
     path = source_of(node, "between")
     pushes = []
 
@@ -99,7 +99,7 @@ def test_what_fails_between_two_changes_leaves_nothing(node: Server, monkeypatch
     assert get(address(node), "/repos/team/between").status == 404
 
 
-def test_a_folder_can_be_named_from_where_the_user_is(node: Server, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_source_can_be_a_relative_path(node: Server, monkeypatch: pytest.MonkeyPatch) -> None:
     source_of(node, "near")
     monkeypatch.chdir(node.folder)
     import_(address(node), "./near", "team/near", Recorder())
@@ -126,7 +126,7 @@ def test_without_a_source_nothing_is_created(node: Server) -> None:
     assert get(address(node), "/repos/team/nothing").status == 404
 
 
-def test_what_fails_half_way_leaves_nothing(node: Server, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_failed_download_leaves_no_repository(node: Server, monkeypatch: pytest.MonkeyPatch) -> None:
     path = source_of(node, "half")
 
     def cut(source: str, *_: Any) -> None:
@@ -166,7 +166,7 @@ def test_what_somebody_else_pushed_meanwhile_is_not_deleted(node: Server, monkey
     assert set(node.refs("team/raced")) == {"refs/heads/develop"}
 
 
-def test_an_unknown_outcome_is_waited_for_and_what_was_aborted_is_tried_in_halves(
+def test_an_unknown_outcome_is_awaited_and_an_aborted_batch_is_retried_in_halves(
     node: Server, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     path = source_of(node, "patient")
@@ -218,11 +218,11 @@ def test_a_push_that_waited_too_long_is_tried_again(monkeypatch: pytest.MonkeyPa
 
 
 def latest(node: Server, name: str) -> str:
-    """The transaction of its last change."""
+    """Returns the transaction ID of the repository's last change."""
     return str(get(address(node), f"/repos/{name}/history").body["changes"][-1]["requests"][0]["transaction_id"])
 
 
-def test_a_report_that_breaks_off_is_an_unknown_outcome(node: Server) -> None:
+def test_a_truncated_report_is_an_unknown_outcome(node: Server) -> None:
     path = source_of(node, "broken")
     with answering(Answers()) as server:
         server.answer("POST /repos", 201, {"version": 1})

@@ -1,4 +1,4 @@
-"""Which broker is taken, and how nodes are told; Docker is a script that writes down how it was called."""
+"""How the broker is chosen and written to the nodes' configuration. Docker is faked by a script that records its calls."""
 
 import socket
 import tarfile
@@ -64,7 +64,7 @@ def rabbitmq_at(monkeypatch: pytest.MonkeyPatch, start: Endpoints | RabbitmqRefu
     monkeypatch.setattr(brokers, "server_script", lambda: Path("/usr/lib/rabbitmq/bin/rabbitmq-server"))
 
 
-def test_rabbitmq_of_the_machine_comes_first(home: Home, cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_locally_installed_rabbitmq_is_preferred(home: Home, cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
     rabbitmq_at(monkeypatch, Endpoints(5001, 5002, 1))
     chosen = brokers.choose(home, cluster, "auto", Recorder())
     assert (chosen.broker.kind, chosen.broker.amqp_port) == ("local", 5001)
@@ -75,7 +75,7 @@ def test_rabbitmq_of_the_machine_comes_first(home: Home, cluster: Cluster, monke
         assert Config.from_file(node.config).amqp_url == f"amqp://{node.id}:{words[node.id]}@127.0.0.1:5001/gitquorum"
 
 
-def test_a_broker_that_does_not_start_is_passed_over_and_said(
+def test_a_broker_that_does_not_start_is_skipped_with_a_message(
     home: Home, cluster: Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     rabbitmq_at(monkeypatch, RabbitmqRefused("rabbitmq-server was not ready within 60 s"))
@@ -105,7 +105,7 @@ def test_a_cluster_starts_without_the_broker_that_it_has_used_before(home, clust
     assert sum("messages go over HTTP" in line for line in output.said) == 2
 
 
-def test_nothing_at_all_means_the_direct_transport(home: Home, cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_without_any_broker_the_direct_transport_is_used(home: Home, cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(brokers, "server_script", lambda: None)
     no_docker(monkeypatch)
     assert brokers.choose(home, cluster, "auto", Recorder()).broker == BrokerChoice("direct", "auto")
@@ -159,13 +159,13 @@ def test_a_url_without_a_broker_behind_it_is_unavailable(home: Home, cluster: Cl
         "amqp://host:x/",
     ],
 )
-def test_what_is_no_broker_is_a_usage_error(wanted: str) -> None:
+def test_an_invalid_broker_argument_is_a_usage_error(wanted: str) -> None:
     with pytest.raises(CommandError) as refused:
         brokers.check_wanted(wanted)
     assert refused.value.code is Exit.USAGE
 
 
-def test_a_port_that_is_no_broker_is_not_taken_for_one() -> None:
+def test_a_port_that_does_not_speak_amqp_is_not_mistaken_for_a_broker() -> None:
     with socket.create_server(("127.0.0.1", 0)) as listener:
         assert not sockets.speaks_amqp("127.0.0.1", listener.getsockname()[1], timeout_s=0.2)
 
@@ -180,7 +180,7 @@ def fake_docker(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, script: str) ->
     return calls
 
 
-def test_a_docker_command_without_an_engine_is_no_engine(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_docker_without_a_running_engine_counts_as_unavailable(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     fake_docker(tmp_path, monkeypatch, "echo 'Cannot connect to the Docker daemon' >&2; exit 1")
     assert not docker.engine()
 
@@ -221,7 +221,7 @@ def test_a_container_that_never_serves_is_removed_and_its_log_is_shown(
     assert calls.read_text().splitlines()[-1].startswith("rm ")
 
 
-def test_dockers_own_words_reach_the_user(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_docker_error_messages_reach_the_user(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     fake_docker(tmp_path, monkeypatch, "echo 'no such image: rabbitmq:9' >&2; exit 125")
     with pytest.raises(CommandError, match="no such image: rabbitmq:9"):
         docker.Container(tmp_path / "broker").start()

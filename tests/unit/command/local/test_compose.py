@@ -1,4 +1,4 @@
-"""``gitquorum init --compose``: what it makes fits together, nothing is overwritten, and only the right users can read it."""
+"""``gitquorum init --compose`` writes consistent files, overwrites nothing, and lets only the right users read them."""
 
 import json
 import os
@@ -76,7 +76,7 @@ def test_the_nodes_run_as_whoever_may_read_the_keys_and_never_as_root(
     assert (own <= set(given) and set(given.values()) == {reader}) if caller == 0 else not given
 
 
-def test_a_second_time_changes_nothing_and_says_so(project: Path) -> None:
+def test_a_second_run_changes_nothing_and_says_so(project: Path) -> None:
     made(project)
     before, output = everything(project), Recorder()
     assert init_compose(project, ComposeOptions(), output) == {"made": []}
@@ -84,7 +84,7 @@ def test_a_second_time_changes_nothing_and_says_so(project: Path) -> None:
     assert output.said[0].startswith("nothing is missing")
 
 
-def test_what_was_asked_for_and_is_otherwise_there_is_said(project: Path) -> None:
+def test_options_that_conflict_with_existing_files_are_reported(project: Path) -> None:
     made(project, images={"RABBITMQ_IMAGE": "mine"})
     before, output = everything(project), Recorder()
     options = ComposeOptions(base_port=3002, management_port=9999, name="other", images={"RABBITMQ_IMAGE": "theirs"})
@@ -104,10 +104,10 @@ def test_what_was_asked_for_and_is_otherwise_there_is_said(project: Path) -> Non
     "name",
     ["", "passwords.json", "lock", "broker", "broker/erlang.cookie", "node-2", "node-2/key.pem", "node-2/node.toml", "../.env"],
 )
-def test_a_symbolic_link_is_refused_and_what_it_leads_to_stays(
+def test_a_symbolic_link_is_refused_and_its_target_is_untouched(
     project: Path, tmp_path_factory: pytest.TempPathFactory, name: str
 ) -> None:
-    """Root would overwrite it or give it away."""
+    """Root would otherwise overwrite the target or change its owner."""
     made(project)
     path = project / FOLDER / name
     elsewhere = tmp_path_factory.mktemp("elsewhere") / "moved"
@@ -119,7 +119,7 @@ def test_a_symbolic_link_is_refused_and_what_it_leads_to_stays(
     assert {each: (each.lstat().st_uid, each.lstat().st_mtime_ns) for each in before} == before
 
 
-def test_a_symbolic_link_that_leads_nowhere_is_refused_too(project: Path) -> None:
+def test_a_dangling_symbolic_link_is_refused_too(project: Path) -> None:
     (project / FOLDER).mkdir()
     (project / FOLDER / "passwords.json.new").symlink_to("/nowhere")
     with pytest.raises(CommandError, match=r"passwords\.json\.new is a symbolic link"):
@@ -131,8 +131,8 @@ def test_a_symbolic_link_that_leads_nowhere_is_refused_too(project: Path) -> Non
     ["GITQUORUM_UID=", "GITQUORUM_UID=me", "GITQUORUM_UID=-1", "GITQUORUM_SECRETS=", "GITQUORUM_SECRETS=/nowhere"],
 )
 @pytest.mark.parametrize("second", [False, True])
-def test_a_line_that_nobody_can_use_is_named(project: Path, line: str, second: bool) -> None:
-    """Compose would say: run gitquorum init --compose; which says that all is there."""
+def test_an_invalid_line_in_env_is_reported(project: Path, line: str, second: bool) -> None:
+    """Otherwise Compose would advise running ``gitquorum init --compose``, which would report that nothing is missing."""
     if second:
         made(project)
     (project / ".env").write_text(f"{line}\n")
@@ -144,12 +144,12 @@ def test_a_line_that_nobody_can_use_is_named(project: Path, line: str, second: b
     made(project)
 
 
-def test_another_way_to_name_the_folder_of_secrets_is_as_good(project: Path) -> None:
+def test_an_equivalent_path_to_the_secrets_folder_is_accepted(project: Path) -> None:
     (project / ".env").write_text(f"GITQUORUM_SECRETS='{project}/{FOLDER}/'\n")
     made(project)
 
 
-def test_what_root_made_is_named_in_one_line_to_an_ordinary_user(project: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_permission_error_names_the_owner_in_one_line(project: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     def refuse(path: Path, *_: object, **__: object) -> None:
         raise PermissionError(13, "Permission denied", str(path))
 
@@ -168,7 +168,7 @@ def test_what_root_made_is_named_in_one_line_to_an_ordinary_user(project: Path, 
 @pytest.mark.parametrize(
     "name", ["node-2/node.toml", "broker/rabbitmq.conf", "broker/definitions.json", "broker/erlang.cookie"]
 )
-def test_what_was_made_from_the_sources_is_made_again(project: Path, name: str) -> None:
+def test_a_missing_derived_file_is_regenerated(project: Path, name: str) -> None:
     made(project)
     before = everything(project)
     (project / FOLDER / name).unlink()
@@ -178,7 +178,7 @@ def test_what_was_made_from_the_sources_is_made_again(project: Path, name: str) 
 
 
 @pytest.mark.parametrize("name", ["node-2/key.pem", "passwords.json"])
-def test_a_lost_source_is_not_replaced_beside_what_was_made_from_it(project: Path, name: str) -> None:
+def test_a_lost_secret_is_not_regenerated_while_files_derived_from_it_exist(project: Path, name: str) -> None:
     made(project)
     (project / FOLDER / name).unlink()
     before = everything(project)
@@ -187,7 +187,7 @@ def test_a_lost_source_is_not_replaced_beside_what_was_made_from_it(project: Pat
     assert everything(project) == before
 
 
-def test_an_env_that_was_there_keeps_every_line_and_gets_what_it_lacks(project: Path) -> None:
+def test_an_existing_env_keeps_every_line_and_gains_the_missing_ones(project: Path) -> None:
     own = "# mine\nGITQUORUM_PORT_2=9002\nexport OTHER='x y'\nRABBITMQ_IMAGE=mine"
     (project / ".env").write_text(own)
     made(project, images={"RABBITMQ_IMAGE": "theirs", "BASE_IMAGE": "local/python"})
@@ -221,7 +221,7 @@ def test_one_broker_does_not_become_three_unnoticed(project: Path) -> None:
     assert everything(project) == before
 
 
-def test_profiles_that_somebody_chose_are_not_changed(project: Path) -> None:
+def test_profiles_chosen_by_the_user_are_not_changed(project: Path) -> None:
     (project / ".env").write_text("COMPOSE_PROFILES=mine\n")
     with pytest.raises(CommandError, match="add broker-cluster to it"):
         made(project, broker_cluster=True)
@@ -231,7 +231,7 @@ def test_profiles_that_somebody_chose_are_not_changed(project: Path) -> None:
 @pytest.mark.parametrize(
     "bad", [{"nodes": 5}, {"base_port": 0}, {"management_port": 70_000}, {"management_port": 3002}, {"name": "a b"}]
 )
-def test_what_does_not_fit_is_a_usage_error(project: Path, bad: dict[str, object]) -> None:
+def test_invalid_options_are_a_usage_error(project: Path, bad: dict[str, object]) -> None:
     with pytest.raises(CommandError) as refused:
         made(project, **bad)
     assert refused.value.code is Exit.USAGE
@@ -241,7 +241,7 @@ def test_what_does_not_fit_is_a_usage_error(project: Path, bad: dict[str, object
 def test_the_command_says_what_comes_next(
     project: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """In the folder that one is in, wherever a local cluster is."""
+    """The command works in the current folder, regardless of where a local cluster is."""
     monkeypatch.chdir(project)
     monkeypatch.setenv("GITQUORUM_HOME", "/nowhere/.gitquorum")
     assert command.main(["init", "--compose", "--json"]) == Exit.OK

@@ -1,4 +1,4 @@
-"""``gitquorum init``: what it makes is a valid configuration for every node, and nothing is overwritten unasked."""
+"""``gitquorum init`` writes a valid configuration for every node, and overwrites nothing unless forced."""
 
 import stat
 from pathlib import Path
@@ -65,7 +65,7 @@ def test_impossible_numbers_are_usage_errors(home: Home, bad: dict[str, int]) ->
     assert not home.folder.exists()
 
 
-def test_the_broker_changes_two_lines_and_keeps_what_a_person_wrote(home: Home) -> None:
+def test_setting_the_broker_changes_two_lines_and_keeps_manual_edits(home: Home) -> None:
     path = init(home).nodes[0].config
     path.write_text(path.read_text().replace("[[members]]", "prepare_timeout_s = 7.5  # slow disks\n\n[[members]]", 1))
     direct = path.read_text()
@@ -85,7 +85,7 @@ def test_the_transport_is_added_where_it_was_removed(home: Home) -> None:
     assert Config.from_file(path).amqp_url == "amqp://a:b@127.0.0.1/v"
 
 
-def test_a_damaged_cluster_file_is_one_clear_line(home: Home) -> None:
+def test_a_damaged_cluster_file_gives_a_clear_error(home: Home) -> None:
     init(home)
     home.file.write_text('{"format": 1}')
     with pytest.raises(CommandError, match=r"cluster\.json is damaged"):

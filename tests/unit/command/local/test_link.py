@@ -1,4 +1,4 @@
-"""The options of ``up --regions``, the files that they lead to, and the link's real process. No node runs here."""
+"""The options of ``up --regions``, the files that they produce, and the real link process. No node is started."""
 
 import socket
 from contextlib import closing
@@ -77,7 +77,7 @@ def test_every_address_in_another_region_leads_through_the_link(home):
     assert "@127.0.0.1:5672/" in first.amqp_url
 
 
-def test_the_process_carries_cuts_and_restores_until_down(home):
+def test_the_link_process_forwards_traffic_and_handles_cuts_until_down(home):
     cluster, output = home.load(), Recorder()
     far = (regions.link_host(cluster, "eu"), cluster.nodes[0].port)
     assert link.start(home, cluster)

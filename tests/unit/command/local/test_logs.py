@@ -1,4 +1,4 @@
-"""``gitquorum logs``."""
+"""``gitquorum logs``: merging, filtering, escaping and following the logs of nodes."""
 
 import json
 from contextlib import closing
@@ -50,7 +50,7 @@ def test_lines_of_all_nodes_and_their_older_files_are_merged_by_time(cluster: Cl
     assert [json.loads(line)["event"] for line in logs(cluster, capsys, "--node", "1", "-n", "1", "--json")] == ["third"]
 
 
-def test_a_transaction_is_found_with_all_its_tries(cluster: Cluster, capsys: Captured) -> None:
+def test_a_transaction_is_found_with_all_its_attempts(cluster: Cluster, capsys: Captured) -> None:
     for node, txn in zip(cluster.nodes, ("2026-ab", "2026-cd", "2026-ab.2"), strict=True):
         write(node.log, 1, "voted", transaction=txn)
     assert [line.split()[2] for line in logs(cluster, capsys, "--tx", "2026-ab.2")] == ["node-1", "node-3"]
@@ -58,13 +58,13 @@ def test_a_transaction_is_found_with_all_its_tries(cluster: Cluster, capsys: Cap
     assert "gitquorum tx show 2026-ef" in capsys.readouterr().err
 
 
-def test_words_of_a_client_cannot_command_the_terminal(cluster: Cluster, capsys: Captured) -> None:
+def test_client_input_cannot_inject_terminal_escapes(cluster: Cluster, capsys: Captured) -> None:
     write(cluster.nodes[0].log, 1, "request", reason="\x1b[2J\nforged", what="a \x9b\u202e \ud800")
     (line,) = logs(cluster, capsys)
     assert line.isprintable()
 
 
-def test_following_loses_no_line_to_a_rotation_or_to_half_a_write(cluster: Cluster) -> None:
+def test_following_loses_no_line_to_a_rotation_or_a_partial_write(cluster: Cluster) -> None:
     node = cluster.nodes[0]
     with closing(NodeLog(node, "")) as log:
         assert not list(log.whole())

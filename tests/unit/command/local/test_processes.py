@@ -1,4 +1,4 @@
-"""No stranger is ever signalled; logs and environments of nodes."""
+"""Node processes: their logs and environment, and that no unrelated process is ever signalled."""
 
 import json
 import os
@@ -26,14 +26,14 @@ def remember(node: NodePlace, pid: int, created_at: float) -> None:
 
 
 def test_a_reused_pid_is_not_taken_for_the_node(node: NodePlace) -> None:
-    """This very test process: right pid, right start time, but a command line without the node's configuration."""
+    """Uses the test process itself: its pid and start time match, but its command line lacks the node's configuration."""
     remember(node, os.getpid(), psutil.Process().create_time())
     assert processes.running(node) is None
     assert processes.kill(node) is None
     assert processes.stop([node], 0.1) == {"node-1": "was not running"}
 
 
-def test_the_right_command_line_with_another_start_time_is_a_stranger(node: NodePlace) -> None:
+def test_a_process_with_the_right_command_line_but_another_start_time_is_not_the_node(node: NodePlace) -> None:
     with subprocess.Popen([sys.executable, "-c", "import time; time.sleep(60)", str(node.config)]) as other:
         try:
             right = psutil.Process(other.pid).create_time()
@@ -61,7 +61,7 @@ def test_a_zombie_counts_as_gone(node: NodePlace) -> None:
     assert processes.wait_gone([child], 0) == []
 
 
-def test_a_node_gets_the_environment_without_what_belongs_to_one_node() -> None:
+def test_a_node_inherits_the_environment_without_per_node_settings() -> None:
     environ = {"PATH": "/bin", "GITQUORUM_PORT": "1", "GITQUORUM_DATA_DIR": "/x", "GITQUORUM_PREPARE_TIMEOUT_S": "5"}
     assert processes.node_environment(environ) == {"PATH": "/bin", "GITQUORUM_PREPARE_TIMEOUT_S": "5"}
 

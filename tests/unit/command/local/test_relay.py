@@ -1,4 +1,4 @@
-"""The proxy behind the link between regions. Times are asserted from below only."""
+"""The proxy that simulates the link between regions. Only lower bounds on times are asserted."""
 
 import asyncio
 import os
@@ -14,7 +14,7 @@ SILENCE_S = 0.2
 
 
 class Line:
-    """A relay in front of a server that sends back what it gets."""
+    """A relay in front of an echo server."""
 
     def __init__(self):
         self.there, self.back = Direction(), Direction()
@@ -120,7 +120,7 @@ async def test_a_sender_has_to_wait_when_the_window_is_full(line):
     assert writer.transport.get_write_buffer_size() > 4 * relay.WINDOW_BYTES
 
 
-async def test_a_client_learns_that_nothing_listens_behind_the_line(line):
+async def test_a_client_is_disconnected_if_the_target_is_not_listening(line):
     line.server.close()
     reader, _ = await line.connect()
     assert await reader.read() == b""

@@ -73,7 +73,7 @@ def test_up_with_a_port_in_use_names_the_holder_and_makes_nothing(home: Home, op
     assert not home.exists
 
 
-def test_up_says_the_last_words_of_a_node_that_ends(home: Home, options: UpOptions) -> None:
+def test_up_shows_the_last_log_line_of_a_node_that_exits(home: Home, options: UpOptions) -> None:
     up(home, options, Recorder())
     node = home.load().node("node-3")
     processes.kill(node)
@@ -91,7 +91,7 @@ def test_up_that_never_gets_ready_is_unavailable_and_says_why(home: Home, option
     assert refused.value.code is Exit.UNAVAILABLE
 
 
-def test_up_refuses_another_number_of_nodes_or_broker_than_runs(home: Home, options: UpOptions) -> None:
+def test_up_refuses_options_that_differ_from_the_running_cluster(home: Home, options: UpOptions) -> None:
     up(home, options, Recorder())
     for other in (UpOptions(nodes=2), UpOptions(base_port=4001), UpOptions(broker="local")):
         with pytest.raises(CommandError) as refused:
@@ -125,7 +125,7 @@ def test_down_kills_a_node_that_ignores_sigterm(home: Home, options: UpOptions, 
     assert how == {"node-1": "stopped", "node-2": "killed: it did not stop in time", "node-3": "stopped"}
 
 
-def test_down_purge_removes_only_what_is_the_clusters(home: Home, options: UpOptions) -> None:
+def test_down_purge_removes_only_the_files_of_the_cluster(home: Home, options: UpOptions) -> None:
     up(home, options, Recorder())
     (home.folder / "notes.txt").write_text("mine")
     down(home, Recorder(), purge=True)
@@ -157,7 +157,7 @@ def test_an_unknown_node_is_not_found(home: Home, options: UpOptions) -> None:
     assert refused.value.code is Exit.NOT_FOUND
 
 
-def test_status_tells_a_dead_node_from_one_that_cannot_write(home: Home, options: UpOptions) -> None:
+def test_status_distinguishes_a_dead_node_from_one_that_cannot_write(home: Home, options: UpOptions) -> None:
     up(home, options, Recorder())
     cluster = home.load()
     processes.kill(cluster.node("node-2"))

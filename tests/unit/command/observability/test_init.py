@@ -1,4 +1,4 @@
-"""``gitquorum init --observability`` and what ``doctor`` says of it."""
+"""``gitquorum init --observability`` and the matching check of ``doctor``."""
 
 import json
 from pathlib import Path
@@ -51,7 +51,7 @@ def test_alerts_reach_nobody_until_the_command_that_doctor_names_is_run(shell: S
     assert [each["state"] for each in shell.doctor()] == ["ok"]
 
 
-def test_it_is_added_to_a_project_that_exists(shell: Shell) -> None:
+def test_observability_can_be_added_to_an_existing_project(shell: Shell) -> None:
     shell("init", "--compose", "--cluster", "berlin")
     assert not FILES.exists()
     shell(*COMPOSE)
