@@ -1,4 +1,4 @@
-"""Scrub and repair (R3) over simulated time: what is damaged is found, set aside, made again from the peers, and taken back."""
+"""Scrub and repair in simulated time: a damaged replica is found, set aside, rebuilt from peers and readmitted (R3)."""
 
 import asyncio
 from collections.abc import Sequence
@@ -28,7 +28,7 @@ TWO_DIGESTS = SetAside(Cause.HISTORY, "version 2 has two digests")
 
 
 @simulated
-async def test_a_look_at_what_is_whole_finds_nothing() -> None:
+async def test_scrub_reports_nothing_for_an_intact_repository() -> None:
     async with Cluster(**FAST) as cluster:
         await pushed(cluster)
         state = await look(cluster, B)
@@ -53,7 +53,7 @@ async def test_a_ref_that_was_changed_on_disk_is_written_again_from_the_journal(
 async def test_a_changed_pack_is_fetched_by_checksum_never_from_a_damaged_holder() -> None:
     async with Cluster(**FAST) as cluster:
         await pushed(cluster)
-        for node in (A, B):  # C alone has it right
+        for node in (A, B):  # only C keeps intact packs
             packs = cluster[node].store.repositories[str(NAME)].packs
             for sha256, pack in packs.items():
                 packs[sha256] = replace(pack, pack=pack.pack[:-1] + b"?")
@@ -89,7 +89,7 @@ async def test_what_cannot_be_repaired_stays_set_aside_and_is_repaired_when_a_pe
 
 @simulated
 async def test_a_damaged_replica_comes_back_if_its_repository_was_deleted_meanwhile() -> None:
-    """[it waited for packs that were gone everywhere, and did not learn the deletion because it was set aside]"""
+    """A set-aside replica must learn of the deletion, or it would wait for packs that no node has any more."""
     async with Cluster(**FAST) as cluster:
         await pushed(cluster)
         cluster[B].store.repositories[str(NAME)].packs.clear()
@@ -110,7 +110,7 @@ async def test_a_damaged_replica_comes_back_if_its_repository_was_deleted_meanwh
 
 
 @simulated
-async def test_a_set_aside_replica_neither_votes_nor_serves_and_catches_up_when_taken_back() -> None:
+async def test_a_set_aside_replica_neither_votes_nor_serves_and_catches_up_when_readmitted() -> None:
     async with Cluster(**FAST) as cluster:
         await pushed(cluster)
         replica = await cluster[B].replica()
@@ -124,7 +124,7 @@ async def test_a_set_aside_replica_neither_votes_nor_serves_and_catches_up_when_
         assert shown == {A: "current", B: "set aside", C: "current"}
         await cluster[A].crash()
         with pytest.raises(ReadUnavailable):
-            await cluster.read(C)  # B's answer counts for nothing
+            await cluster.read(C)  # B's answer does not count
         await cluster[A].start()
         state = await look(cluster, B, 20)
         assert state.repaired == 1
@@ -132,7 +132,7 @@ async def test_a_set_aside_replica_neither_votes_nor_serves_and_catches_up_when_
 
 
 @simulated
-async def test_a_repair_that_a_crash_broke_off_is_taken_up_at_the_next_start() -> None:
+async def test_a_repair_interrupted_by_a_crash_resumes_at_the_next_start() -> None:
     async with Cluster(**FAST) as cluster:
         await pushed(cluster)
         await cluster[B].journal.set_aside(KEY, SetAside(Cause.DAMAGED, "found before the crash"))
@@ -145,8 +145,8 @@ async def test_a_repair_that_a_crash_broke_off_is_taken_up_at_the_next_start() -
 
 
 @simulated
-async def test_what_replay_could_not_apply_is_repaired_although_nobody_asks_for_it() -> None:
-    """[set aside by replay for a damaged row, and not in memory: the look waited for what was "being applied" all the time]"""
+async def test_a_change_that_replay_could_not_apply_is_repaired_without_any_request() -> None:
+    """Replay set the replica aside and it is not in memory. The scrub must not wait for the change to be applied."""
     async with Cluster(**FAST) as cluster:
         await pushed(cluster)
         runtime, journal = cluster[B].runtime, cluster[B].journal
@@ -156,7 +156,7 @@ async def test_what_replay_could_not_apply_is_repaired_although_nobody_asks_for_
         rows(journal)[KEY].aside = SetAside(Cause.DAMAGED, "replay met a row")
         cluster[B].store.repositories[str(NAME)].refs[MAIN] = Oid("f" * 40)
         for node in (A, C):
-            await cluster[node].crash()  # nobody asks for it
+            await cluster[node].crash()  # so that no peer causes the replica to be loaded
         state = await look(cluster, B, 60)
         assert (state.found, state.repaired) == (1, 1), state
         assert cluster[B].store.repositories[str(NAME)].refs[MAIN] == oid(2)
@@ -180,14 +180,14 @@ async def test_an_alarm_about_history_is_not_cleared_by_a_repair() -> None:
 async def test_a_repair_does_not_clear_an_alarm_that_comes_in_its_last_moment(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """[it was cleared together with the reason that the repair knew of]"""
+    """The repair may clear only the reason that it was started for."""
     async with Cluster(**FAST) as cluster:
         await pushed(cluster)
         journal = cluster[B].journal
         plain = journal.flush
 
         async def flush() -> None:
-            """The last await before the replica is taken back."""
+            """Raises an alarm at the last await before the replica is readmitted."""
             await plain()
             if rows(journal)[KEY].aside and cluster[B].up and (replica := registry(cluster[B].runtime).peek(KEY)):
                 replica.alarm("version 2 has two digests", set_aside=True)
@@ -207,7 +207,7 @@ async def test_a_repair_does_not_clear_an_alarm_that_comes_in_its_last_moment(
     "part",
     [DamagedPart.HISTORY, DamagedPart.CERTIFICATE, DamagedPart.VALUE, DamagedPart.REFS, DamagedPart.INDEX],
 )
-def test_a_row_that_somebody_met_is_repaired_within_seconds(part: DamagedPart) -> None:
+def test_a_damaged_row_is_repaired_within_seconds_of_being_read(part: DamagedPart) -> None:
     @simulated
     async def run() -> None:
         async with Cluster(**FAST) as cluster:
@@ -225,7 +225,7 @@ def test_a_row_that_somebody_met_is_repaired_within_seconds(part: DamagedPart) -
 
 
 @simulated
-async def test_an_acceptor_record_that_is_lost_is_not_repaired_but_amnesia() -> None:
+async def test_a_lost_acceptor_record_needs_a_rejoin_instead_of_a_repair() -> None:
     async with Cluster(**FAST) as cluster:
         await pushed(cluster)
         damage = JournalDamaged(KEY, DamagedPart.RECORD, "a test says so")
@@ -248,8 +248,8 @@ async def test_a_node_that_rejoined_over_a_lost_record_no_longer_says_it_is_dama
 
 
 @simulated
-async def test_a_damaged_file_is_written_anew_before_the_node_learns_and_it_rejoins_once() -> None:
-    """[it rejoined into the damaged file, was a member, and rejoined again at every pass, until it was started again]"""
+async def test_a_damaged_journal_is_rebuilt_before_the_node_rejoins_once() -> None:
+    """A node that rejoined into the damaged file would rejoin again on every pass until it was restarted."""
     async with Cluster(**FAST) as cluster:
         await pushed(cluster)
         box = cluster[B]
@@ -273,8 +273,8 @@ async def test_a_damaged_file_is_written_anew_before_the_node_learns_and_it_rejo
 
 
 @simulated
-async def test_a_file_whose_list_of_repositories_cannot_be_read_is_looked_at_all_the_same() -> None:
-    """[each pass broke off at its first question, so nobody looked at the file before a vote met that page]"""
+async def test_the_journal_is_checked_even_if_its_repository_list_is_unreadable() -> None:
+    """Otherwise every pass would fail at its first query, and the damage would stay until a vote hit it."""
     async with Cluster(**FAST) as cluster:
         await pushed(cluster)
         integrity = cluster[B].journal.integrity
@@ -293,8 +293,8 @@ async def test_a_file_whose_list_of_repositories_cannot_be_read_is_looked_at_all
 
 
 @simulated
-async def test_a_file_damaged_while_its_node_rejoins_is_looked_at_again_afterwards() -> None:
-    """[a repair of the file that was tried again looked at a repository without a name, and found that whole]"""
+async def test_a_journal_damaged_during_a_rejoin_is_checked_again_afterwards() -> None:
+    """The retry must check the journal file, not a nameless repository that would appear intact."""
     async with Cluster(**FAST) as cluster:
         await pushed(cluster)
         box = cluster[B]
@@ -314,8 +314,8 @@ async def test_a_file_damaged_while_its_node_rejoins_is_looked_at_again_afterwar
 
 
 @simulated
-async def test_no_repair_beside_a_rejoining() -> None:
-    """[an operator's word ran beside it, on rows that were being learned again]"""
+async def test_no_repair_runs_during_a_rejoin() -> None:
+    """An operator's repair would otherwise work on rows that are being restored."""
     async with Cluster(**FAST) as cluster:
         await pushed(cluster)
         runtime = cluster[B].runtime
@@ -331,7 +331,7 @@ async def test_no_repair_beside_a_rejoining() -> None:
 
 
 @simulated
-async def test_a_pass_ends_where_its_node_begins_to_rejoin() -> None:
+async def test_a_pass_ends_when_its_node_begins_to_rejoin() -> None:
     async with Cluster(**FAST) as cluster:
         await pushed(cluster)
         await cluster.create(A, RepositoryName("zoe", "last"))
@@ -351,7 +351,7 @@ async def test_a_pass_ends_where_its_node_begins_to_rejoin() -> None:
 
 
 @simulated
-async def test_a_dry_run_says_what_a_repair_would_come_to() -> None:
+async def test_a_dry_run_reports_what_a_repair_would_do() -> None:
     async with Cluster(**FAST) as cluster:
         await pushed(cluster)
         box = cluster[B]
@@ -372,7 +372,7 @@ async def test_a_dry_run_says_what_a_repair_would_come_to() -> None:
 
 
 @simulated
-async def test_a_fault_of_ours_in_one_repository_keeps_no_other_from_being_looked_at() -> None:
+async def test_a_bug_in_one_repository_does_not_stop_the_scrub_of_others() -> None:
     async with Cluster(**FAST) as cluster:
         await pushed(cluster)
         await cluster.create(A, RepositoryName("zoe", "last"))
@@ -393,7 +393,7 @@ async def test_a_fault_of_ours_in_one_repository_keeps_no_other_from_being_looke
 
 @simulated
 async def test_a_replica_stopped_by_an_internal_error_is_named_at_restart_and_repaired() -> None:
-    """It stayed out for good: no repair took it, and after a restart nothing named it."""
+    """Otherwise the replica would stay set aside for good, and be missing from the health report after a restart."""
     async with Cluster(**FAST) as cluster:
         await pushed(cluster)
         handle = (await cluster[B].replica()).voter.handle
@@ -411,7 +411,7 @@ async def test_a_replica_stopped_by_an_internal_error_is_named_at_restart_and_re
         await cluster.settle(30)
         runtime = cluster[B].runtime
         assert "alarm on alice/project: internal error" in runtime.service.state().problem
-        assert str((await cluster[B].replica()).aside).startswith("internal error")  # no scrub takes it back by itself
+        assert str((await cluster[B].replica()).aside).startswith("internal error")  # a scrub does not readmit it automatically
         assert "it would be taken back, as its journal has it" in (await runtime.integrity.examine(KEY)).would
         assert (await runtime.integrity.repair(KEY)).problem == ""
         assert runtime.service.state().problem == ""
@@ -422,8 +422,8 @@ async def test_a_replica_stopped_by_an_internal_error_is_named_at_restart_and_re
 
 
 @pytest.mark.parametrize("fault", [StorageError("git took too long"), ValueError("a fault of ours")])
-def test_a_set_aside_replica_is_looked_at_again_soon_after_a_failed_look(fault: Exception) -> None:
-    """[one failed look kept it out until the next pass over everything, six hours]"""
+def test_a_set_aside_replica_is_rechecked_soon_after_a_failed_check(fault: Exception) -> None:
+    """Otherwise one failed check would keep it set aside until the next full pass, six hours later."""
 
     @simulated
     async def run() -> None:
@@ -449,8 +449,8 @@ def test_a_set_aside_replica_is_looked_at_again_soon_after_a_failed_look(fault: 
 
 
 @simulated
-async def test_what_is_too_much_for_git_is_read_again_ever_more_rarely() -> None:
-    """[completely, every ten minutes, for ever]"""
+async def test_a_repository_that_git_cannot_check_is_retried_with_growing_delays() -> None:
+    """Otherwise it would be read in full every ten minutes, for ever."""
     async with Cluster(**FAST) as cluster:
         await pushed(cluster)
         box = cluster[B]
@@ -466,8 +466,8 @@ async def test_what_is_too_much_for_git_is_read_again_ever_more_rarely() -> None
 
 
 @simulated
-async def test_what_a_rejoining_sets_aside_is_repaired_however_quick_it_was() -> None:
-    """[the scrub noticed a rejoining only if it looked, once a second, while that was under way]"""
+async def test_a_replica_set_aside_by_a_short_rejoin_is_still_repaired() -> None:
+    """The scrub polls once a second, and must also notice a rejoin that begins and ends between two polls."""
     async with Cluster(**FAST) as cluster:
         await cluster.create()
         await cluster.settle(3)
@@ -488,8 +488,8 @@ async def test_what_a_rejoining_sets_aside_is_repaired_however_quick_it_was() ->
 
 
 @simulated
-async def test_one_repository_that_somebody_asked_for_is_read_without_a_pace() -> None:
-    """[3 GB took six minutes, while somebody waited]"""
+async def test_a_requested_check_of_one_repository_is_not_throttled() -> None:
+    """Throttling would make an operator wait six minutes for 3 GB."""
     async with Cluster(scrub_bytes_per_s=1024.0) as cluster:
         await cluster.create()
         assert (await cluster.push(A, 1, content=b"L" * 8_000_000)).kind is OutcomeKind.COMMITTED
@@ -504,8 +504,8 @@ async def test_one_repository_that_somebody_asked_for_is_read_without_a_pace() -
 
 
 @simulated
-async def test_damage_met_during_a_pass_and_an_operators_request_wait_for_seconds_only() -> None:
-    """[both waited for the end of the pass: hours, with large repositories]"""
+async def test_new_damage_and_operator_requests_wait_only_seconds_during_a_pass() -> None:
+    """Waiting for the end of the pass could take hours with large repositories."""
     other, third = RepositoryName("zoe", "other"), RepositoryName("zoe", "third")
     async with Cluster(scrub_bytes_per_s=1024.0) as cluster:
         for name in (NAME, other, third):
@@ -528,7 +528,7 @@ async def test_damage_met_during_a_pass_and_an_operators_request_wait_for_second
 
 
 @simulated
-async def test_nobody_looks_at_one_repository_twice_at_once() -> None:
+async def test_a_repository_is_never_checked_twice_concurrently() -> None:
     async with Cluster(**FAST) as cluster:
         await pushed(cluster)
         box = cluster[B]
@@ -555,8 +555,8 @@ async def test_nobody_looks_at_one_repository_twice_at_once() -> None:
 
 @pytest.mark.slow
 @simulated
-async def test_a_pass_over_everything_that_broke_off_is_tried_again_with_patience() -> None:
-    """[damage without a name begins a pass over everything; where that broke off, it began again every second]"""
+async def test_a_failed_full_pass_is_retried_with_backoff() -> None:
+    """Damage that names no repository starts a full pass. If that fails, it must not restart every second."""
     async with Cluster(**FAST) as cluster:
         await pushed(cluster)
         integrity, asked = cluster[B].journal.integrity, list[str]()
@@ -576,8 +576,8 @@ async def test_a_pass_over_everything_that_broke_off_is_tried_again_with_patienc
 
 
 @simulated
-async def test_a_repair_ends_where_its_node_begins_to_rejoin_and_is_taken_up_when_it_has() -> None:
-    """[it went on beside the learning of the same repository: wrote its refs, and took back what that had set aside]"""
+async def test_a_rejoin_interrupts_a_repair_which_then_resumes_afterwards() -> None:
+    """A concurrent repair would write the refs of a repository being restored, and readmit what the rejoin set aside."""
     async with Cluster(**FAST) as cluster:
         await pushed(cluster)
         box = cluster[B]

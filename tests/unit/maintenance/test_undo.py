@@ -1,4 +1,4 @@
-"""A restore either keeps all of its objects from a sweep, or is refused."""
+"""Restoring a ref either protects all of its objects from a sweep or is refused."""
 
 import pytest
 
@@ -22,7 +22,7 @@ from tests.unit.maintenance.test_garbage_collection import (
 
 
 async def test_a_branch_that_is_restored_during_a_sweep_keeps_its_objects(tmp_path, monkeypatch):
-    monkeypatch.setattr(GarbageCollector, "sweep", GarbageCollector.sweep)  # undoes held_up
+    monkeypatch.setattr(GarbageCollector, "sweep", GarbageCollector.sweep)  # restores the method that held_up replaces
     reached, resume = held_up(GarbageCollector, "sweep")
     async with Cluster((A,), disks=tmp_path, **SOON) as cluster:
         main, gone = await with_garbage(cluster)

@@ -31,7 +31,7 @@ def volume(box):
 
 
 async def restart(box, mounted=None, key=None):
-    """Without ``mounted``, the data directory is empty."""
+    """Restarts a node with the data directory ``mounted``, or with an empty one."""
     if box.up:
         await box.crash()
     box.wipe()
@@ -60,7 +60,7 @@ async def stopped(cluster):
 
 
 async def grown(cluster):
-    """Grows one node to three. Returns the founder's data directory and key folder from before."""
+    """Grows the cluster from one node to three. Returns the founder's earlier data directory and key folder."""
     await pushed(cluster)
     old, key = (await stopped(cluster))[A], copy.copy(cluster[A].key)
     await cluster[A].start()
@@ -207,13 +207,13 @@ async def test_a_founder_whose_whole_machine_is_restored_is_fenced_by_a_voucher_
 
 @pytest.mark.parametrize("missed", [0, 300])
 @simulated
-async def test_a_founder_that_has_served_alone_keeps_what_it_accepted_aside_and_rejoins(missed):
+async def test_a_founder_that_served_alone_sets_its_own_changes_aside_and_rejoins(missed):
     async with Cluster((A,), replicas=3) as cluster:
         old, key = await grown(cluster)
         cluster.network.cut = {frozenset((A, B)), frozenset((A, C))}
         await restart(cluster[A], old, key)
         await cluster.settle(3)
-        for value in range(missed):  # so many that it needs a snapshot
+        for value in range(missed):  # with 300, the founder needs a snapshot
             await cluster.push(B, value + 1, value, ref="refs/heads/busy")
         for value in range(11, 20):
             assert (await cluster.push(A, value, value - 1 if value > 11 else 1)).kind is OutcomeKind.COMMITTED
@@ -254,7 +254,7 @@ async def test_a_founder_that_has_founded_again_and_the_grown_cluster_both_repor
 
 
 @simulated
-async def test_a_voucher_counts_only_with_the_signature_of_the_node_that_is_shown_it():
+async def test_a_voucher_is_valid_only_on_the_node_that_signed_it():
     async with Cluster((A,), replicas=3) as cluster:
         await grown(cluster)
         voucher, check = context(cluster[C].runtime).peers.identity.vouchers[A], cluster[A].runtime.serving.on_voucher

@@ -1,4 +1,4 @@
-"""Invitations, and the file that keeps the list of nodes."""
+"""Invitations, and the file that stores the node list."""
 
 import pytest
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
@@ -45,7 +45,7 @@ async def test_an_invitation_gives_the_shared_keys_to_one_machine(tmp_path):
 
 @pytest.mark.parametrize("flaw", ["expired", "revoked", "replaced", "altered", "too old"])
 @simulated
-async def test_a_request_that_is_not_valid_lists_no_node(flaw):
+async def test_an_invalid_join_request_adds_no_node(flaw):
     async with Cluster((A,), access="tokens") as cluster:
         nodes, (invitation, request) = cluster[A].service.nodes, await invited(cluster[A])
         match flaw:
@@ -72,7 +72,7 @@ async def test_another_machine_needs_tls():
 
 
 @simulated
-async def test_a_single_node_does_not_grow_if_it_could_forget_that():
+async def test_a_single_node_does_not_grow_if_it_could_forget_having_grown():
     async with Cluster((A,), access="tokens") as cluster:
         cluster[A].runtime.nodes.outlasts_data = False
         for grow in (cluster.add_node, lambda: invited(cluster[A])):

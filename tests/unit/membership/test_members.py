@@ -41,7 +41,7 @@ async def test_data_that_an_earlier_release_wrote_under_two_lists_opens_with_eit
     assert (await start(tmp_path, members)).sequence == 2
 
 
-async def test_a_damaged_row_is_no_contradiction(tmp_path):
+async def test_a_damaged_row_is_not_mistaken_for_an_edited_list(tmp_path):
     await start(tmp_path, MEMBERS, CREATED)
     with closing(sqlite3.connect(tmp_path / ".journal/journal.sqlite")) as db, db:
         db.execute("UPDATE registers SET voters = replace(voters, 'node-3', 'node-7')")
@@ -50,7 +50,7 @@ async def test_a_damaged_row_is_no_contradiction(tmp_path):
 
 @simulated
 async def test_added_nodes_do_not_join_peers_that_run_with_an_edited_list():
-    """Earlier releases start with such a list, as the in-memory journal does."""
+    """Earlier releases start with an edited list, and so does the in-memory journal."""
     cluster = Cluster(FIVE.nodes)
     five, cluster.members = cluster.members, cluster.members[:3]
     for node in (A, B, C):

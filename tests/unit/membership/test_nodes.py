@@ -1,4 +1,4 @@
-"""Nodes are added, changed and removed, on simulated time."""
+"""Adding, changing and removing nodes, in simulated time."""
 
 import asyncio
 
@@ -94,7 +94,7 @@ async def test_bad_input_changes_nothing():
 
 @pytest.mark.parametrize(("start", "reason"), [(at_level_1, "finalize"), (lambda: Cluster(quorum="2"), "numeric quorum")])
 @simulated
-async def test_some_clusters_keep_their_members(start, reason):
+async def test_placement_cannot_change_at_level_1_or_with_a_numeric_quorum(start, reason):
     async with start() as cluster:
         with pytest.raises(NodeChangeRefused, match=reason):
             await cluster[A].service.nodes.set_placement(BY, PlacementUpdate(replicas=3))
@@ -114,7 +114,7 @@ async def test_a_node_stays_joining_until_all_running_nodes_reach_it():
 
 
 @simulated
-async def test_of_two_simultaneous_drains_that_leave_too_few_one_is_refused():
+async def test_one_of_two_simultaneous_drains_is_refused_if_too_few_nodes_would_remain():
     async with Cluster((A, B, C, D), **QUIET) as cluster:
         ends = await asyncio.gather(cluster.drain(C, A), cluster.drain(D, B), return_exceptions=True)
         assert {type(end) for end in ends} == {type(None), NodeChangeRefused}
@@ -123,7 +123,7 @@ async def test_of_two_simultaneous_drains_that_leave_too_few_one_is_refused():
 
 
 @simulated
-async def test_only_one_silent_node_at_a_time_is_gone_and_it_may_return():
+async def test_only_one_silent_node_at_a_time_is_marked_gone_and_it_may_return():
     async with Cluster((A, B, C, D, E), replace_after_s=10, **QUIET) as cluster:
         await fill(cluster)
         cluster.network.cut.add(frozenset((A, D)))
@@ -148,7 +148,7 @@ async def test_only_one_silent_node_at_a_time_is_gone_and_it_may_return():
 
 
 @simulated
-async def test_a_node_whose_copies_have_nowhere_to_go_is_not_marked():
+async def test_a_node_is_not_marked_gone_if_its_replicas_have_nowhere_to_go():
     async with Cluster(replace_after_s=5, **QUIET) as cluster:
         await fill(cluster)
         await cluster[C].crash()

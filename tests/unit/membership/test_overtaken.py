@@ -1,4 +1,4 @@
-"""What was begun before a node rejoined, or by an attempt to rejoin that was given up, and ends afterwards."""
+"""Operations that begin before a rejoin, or in an abandoned attempt to rejoin, and end afterwards."""
 
 import asyncio
 from dataclasses import replace
@@ -25,8 +25,8 @@ WRONG = Request(TxnId("wrong"), "nobody", B, 1)
 
 
 @simulated
-async def test_an_abandoned_attempt_ends_its_restoring_before_the_next_one_asks() -> None:
-    """[a slow rescue of the first attempt went on, and dropped the rows that the second one had learned and counted]"""
+async def test_an_abandoned_attempt_stops_restoring_before_the_next_one_begins() -> None:
+    """Otherwise a slow rescue from the first attempt would drop rows that the second attempt has restored and counted."""
     async with Cluster() as cluster:
         await cluster.create(A)
         await cluster.create(A, OTHER)
@@ -45,8 +45,8 @@ async def test_an_abandoned_attempt_ends_its_restoring_before_the_next_one_asks(
         async def restored(self: Restoring) -> str:
             if self._repository == OTHER.key:
                 if box.journal.epochs.member_record.tried == 2:
-                    return "not now"  # so often that the first attempt is given up
-                await asyncio.sleep(15)  # the second one goes on for a while
+                    return "not now"  # fails until the first attempt is abandoned
+                await asyncio.sleep(15)  # keeps the second attempt running
             return await restore(self)
 
         runtime.membership.lose("a test says so")
@@ -63,8 +63,8 @@ async def test_an_abandoned_attempt_ends_its_restoring_before_the_next_one_asks(
 
 
 @simulated
-async def test_what_is_kept_aside_has_the_pushes_that_only_the_journal_had() -> None:
-    """[the rescue took the folder as it was, and then the journal forgot the packs that were not placed yet]"""
+async def test_a_rescued_copy_includes_pushes_that_only_the_journal_had() -> None:
+    """Packs that exist only in the journal must be written to the repository before it is rescued."""
     async with Cluster() as cluster:
         await cluster.create(A)
         await cluster.settle(2)
@@ -86,8 +86,8 @@ async def test_what_is_kept_aside_has_the_pushes_that_only_the_journal_had() -> 
 
 
 @simulated
-async def test_an_operators_word_writes_the_mark_again_after_the_attempt_that_it_ends() -> None:
-    """[it may have been clearing the mark: the write is made all the same, and a crash later started a member]"""
+async def test_an_operator_override_rewrites_the_rejoin_mark_after_cancelling_the_attempt() -> None:
+    """The cancelled attempt may still clear the mark. After a crash, the node would then wrongly start as a member."""
     async with Cluster() as cluster:
         await cluster.create(A)
         await cluster.settle(2)
@@ -114,7 +114,7 @@ async def test_an_operators_word_writes_the_mark_again_after_the_attempt_that_it
 
 
 @simulated
-async def test_where_that_mark_cannot_be_written_the_node_goes_on_by_itself() -> None:
+async def test_the_rejoin_continues_if_an_override_cannot_write_the_mark() -> None:
     async with Cluster() as cluster:
         await cluster.create(A)
         await cluster.settle(2)
@@ -131,8 +131,8 @@ async def test_where_that_mark_cannot_be_written_the_node_goes_on_by_itself() ->
 
 
 @simulated
-async def test_an_operators_word_is_refused_until_the_node_is_ready_to_learn() -> None:
-    """[a damaged journal was being written again, and the node learned into it]"""
+async def test_an_operator_override_is_refused_until_the_node_is_ready_to_restore() -> None:
+    """Otherwise the node would restore data into a damaged journal that is still being rebuilt."""
     async with Cluster() as cluster:
         await cluster.create(A)
         await cluster.settle(2)
@@ -156,7 +156,7 @@ async def test_an_operators_word_is_refused_until_the_node_is_ready_to_learn() -
 
 @simulated
 async def test_a_replica_that_was_read_before_a_rejoin_is_read_again_after_it() -> None:
-    """[a reader of the journal was slow: a whole rejoin later its node's check let the old data pass]"""
+    """A slow journal read may span a whole rejoin, and its stale result must be discarded."""
     async with Cluster() as cluster:
         await cluster.create(A)
         await cluster.settle(2)

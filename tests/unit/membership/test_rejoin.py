@@ -1,4 +1,4 @@
-"""Nodes that lose their journal, all of it or its end, or have a double (R4): noticed, fenced, learned again, no operator."""
+"""A node that loses all or part of its journal, or has a duplicate, is detected, fenced and restored automatically (R4)."""
 
 import asyncio
 from collections.abc import Awaitable, Callable
@@ -87,8 +87,8 @@ async def test_a_wiped_node_learns_everything_again_and_votes() -> None:
 
 
 @simulated
-async def test_files_that_go_during_a_rejoin_are_fetched_again_at_once(monkeypatch: pytest.MonkeyPatch) -> None:
-    """R4.4: ``rm -rf`` has taken the journal, and comes to the repository when it is learned already."""
+async def test_files_deleted_during_a_rejoin_are_fetched_again_immediately(monkeypatch: pytest.MonkeyPatch) -> None:
+    """``rm -rf`` deletes the journal first, and reaches the repository after it has been restored (R4.4)."""
     async with Cluster() as cluster:
         await cluster.create(A)
         await pushed(cluster, 3)
@@ -134,14 +134,14 @@ async def test_while_it_rejoins_a_node_answers_nothing() -> None:
         cluster.network.log.clear()
         await cluster.settle(5)
         sent = {type(message).__name__ for sender, _, message in cluster.network.log if sender == B}
-        assert sent <= {"Ping", "Pong", "Enrol", "Summaries"}, sent  # it asks, it does not answer
+        assert sent <= {"Ping", "Pong", "Enrol", "Summaries"}, sent  # requests and heartbeats only
         await cluster[C].start()
         await until(lambda: standing(cluster, B) == "member", 20.0)
 
 
 @simulated
 async def test_no_push_replaces_an_acknowledged_one_with_one_holder_down_and_one_wiped() -> None:
-    """[node-1 and node-2 acknowledge, node-1 is down, node-2 is back with an empty disk; node-3 never heard of it]"""
+    """node-1 and node-2 acknowledge a push that node-3 misses. Then node-1 goes down, and node-2 returns with an empty disk."""
     async with Cluster() as cluster:
         await cluster.create(A)
         cluster.network.rule = lambda sender, to, message: None if C in (sender, to) and _protocol(message) else 0.001
@@ -180,7 +180,7 @@ async def test_an_old_copy_of_a_disk_is_noticed_by_what_peers_have_seen() -> Non
         await cluster[B].crash()
         cluster[B].journal, cluster[B].store = old
         await cluster[B].start()
-        assert standing(cluster, B) == "rejoining"  # told before it has said anything
+        assert standing(cluster, B) == "rejoining"  # fenced before it has answered any request
         await until(lambda: standing(cluster, B) == "member", 20.0)
         assert cluster[B].journal.identity.incarnation == 2
         await cluster.settle(3)
@@ -188,9 +188,10 @@ async def test_an_old_copy_of_a_disk_is_noticed_by_what_peers_have_seen() -> Non
 
 
 @simulated
-async def test_a_disk_set_back_behind_its_last_prepare_is_noticed_without_a_heartbeat() -> None:
-    """[B counts A's vote and its own, answers its client, dies; its disk is set back to before; A's and C's heartbeats knew
-    nothing of B's vote yet. Found by the simulation: two changes were decided for one version.]"""
+async def test_a_disk_rolled_back_past_its_last_prepare_is_detected_without_a_heartbeat() -> None:
+    """B may count A's vote and its own, answer its client and crash before any heartbeat reflects its vote. If the rollback
+    went undetected, two changes could be decided for one version.
+    """
     async with Cluster() as cluster:
         await cluster.create(A)
         await pushed(cluster, 2)
@@ -216,7 +217,7 @@ D, E = NodeId("node-4"), NodeId("node-5")
 
 
 async def _pushed_to_b_c_e_whereupon_b_is_set_back_and_c_wiped(cluster: Cluster) -> None:
-    """node-1 and node-4 have heard of node-2 since; node-5 is down; nobody tells node-2, which is cut off from heartbeats."""
+    """node-1 and node-4 have seen node-2's later epoch, but node-2 gets no heartbeats that would fence it. node-5 is down."""
     await cluster.create(A)
     await pushed(cluster, 1)
     await cluster.settle(2)
@@ -239,8 +240,8 @@ async def _pushed_to_b_c_e_whereupon_b_is_set_back_and_c_wiped(cluster: Cluster)
 
 
 @simulated
-async def test_a_wiped_node_does_not_learn_from_a_disk_that_was_set_back_unnoticed() -> None:
-    """[only node-2, node-3 and node-5 had the push; node-1 and node-4 refuse node-2, node-3 had forgotten what it had seen]"""
+async def test_a_wiped_node_does_not_restore_from_an_undetected_rolled_back_disk() -> None:
+    """Only nodes 2, 3 and 5 had the push. Nodes 1 and 4 refuse node-2, but node-3 has forgotten the epochs it had seen."""
     async with Cluster((A, B, C, D, E)) as cluster:
         await _pushed_to_b_c_e_whereupon_b_is_set_back_and_c_wiped(cluster)
         await cluster.settle(10)
@@ -259,7 +260,7 @@ async def test_a_wiped_node_does_not_learn_from_a_disk_that_was_set_back_unnotic
 async def test_a_rejoined_node_and_its_disk_know_what_the_sources_had_seen_of_others() -> None:
     async with Cluster((A, B, C, D, E)) as cluster:
         await _pushed_to_b_c_e_whereupon_b_is_set_back_and_c_wiped(cluster)
-        await cluster[B].crash()  # only to come back when node-3 is a member
+        await cluster[B].crash()  # stays down while node-3 rejoins
         await cluster[E].start()
         await until(lambda: standing(cluster, C) == "member", 60.0)
         behind = cluster[B].journal.epochs.epoch
@@ -269,7 +270,7 @@ async def test_a_rejoined_node_and_its_disk_know_what_the_sources_had_seen_of_ot
 
 
 @simulated
-async def test_a_source_names_its_own_life_and_what_it_has_seen_of_all_but_the_asker() -> None:
+async def test_a_source_reports_its_own_epoch_and_those_of_all_peers_but_the_requester() -> None:
     async with Cluster() as cluster:
         await cluster.create(A)
         await cluster.settle(2)
@@ -287,7 +288,7 @@ async def test_a_source_names_its_own_life_and_what_it_has_seen_of_all_but_the_a
 
 
 @simulated
-async def test_a_request_of_a_disk_set_back_changes_nothing() -> None:
+async def test_a_request_from_a_rolled_back_disk_changes_nothing() -> None:
     async with Cluster() as cluster:
         await cluster.create(A)
         await pushed(cluster, 2)
@@ -306,7 +307,7 @@ async def test_a_request_of_a_disk_set_back_changes_nothing() -> None:
 
 
 @simulated
-async def test_an_old_copy_is_noticed_even_after_everybody_started_again() -> None:
+async def test_an_old_copy_is_detected_even_after_all_nodes_restart() -> None:
     async with Cluster() as cluster:
         await cluster.create(A)
         await pushed(cluster, 2)
@@ -315,7 +316,7 @@ async def test_an_old_copy_is_noticed_even_after_everybody_started_again() -> No
         old = cluster[B].copy_disk()
         await cluster[B].start()
         await pushed(cluster, 3, first=3)
-        await cluster.settle(8)  # what was seen is on the disks
+        await cluster.settle(8)  # the epochs seen are now durable
         for node in (A, B, C):
             await cluster[node].crash()
         cluster[B].journal, cluster[B].store = old
@@ -340,7 +341,7 @@ async def test_of_two_processes_with_one_identity_exactly_one_survives() -> None
         clone[B].journal.epochs.epoch = type(clone[B].journal.epochs.epoch)(1, "journal-of-node-2", 2, "the clone", 9)
         await cluster[B].start()
         await cluster.settle(1)
-        await clone[B].start()  # from here on both ask; peers reach the second one
+        await clone[B].start()  # now both send requests; peers reach only the clone
         await cluster.settle(60)
         ends = sorted((standing(cluster, B), standing(clone, B)))
         assert ends == ["member", "stopped"], ends
@@ -397,7 +398,7 @@ async def test_with_a_majority_wiped_nothing_is_written_until_an_operator_decide
 
 
 @simulated
-async def test_a_journal_whose_records_are_damaged_is_learned_again_while_the_node_runs() -> None:
+async def test_a_journal_with_damaged_records_is_restored_while_the_node_runs() -> None:
     async with Cluster() as cluster:
         await cluster.create(A)
         await pushed(cluster, 3)
@@ -411,8 +412,8 @@ async def test_a_journal_whose_records_are_damaged_is_learned_again_while_the_no
 
 
 @pytest.mark.parametrize("broken", ["keep_attempt", "clear_rejoining", "place_all", "restore"])
-def test_a_fault_of_ours_in_a_step_of_rejoining_begins_it_anew(broken: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    """[no wake is asked for while a number is kept or the mark cleared: the node stayed out until it was started again]"""
+def test_a_bug_in_any_step_restarts_the_rejoin(broken: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    """No timer runs while an incarnation is stored or the mark is cleared, so a failure there must not stall the rejoin."""
 
     @simulated
     async def rejoins() -> None:
@@ -442,8 +443,8 @@ def test_a_fault_of_ours_in_a_step_of_rejoining_begins_it_anew(broken: str, monk
 
 
 @pytest.mark.parametrize("ahead", [True, False])
-def test_a_source_whose_replica_is_set_aside_keeps_nobody_out(ahead: bool) -> None:
-    """[node-1 has a history that nobody else has, is set aside for it and gives none; node-2 waited for it for ever]"""
+def test_a_source_with_a_set_aside_replica_does_not_block_a_rejoin(ahead: bool) -> None:
+    """node-1 is set aside for a divergent history and serves none of it. node-2 must not wait for that history."""
 
     @simulated
     async def rejoins() -> None:
@@ -472,8 +473,8 @@ def test_a_source_whose_replica_is_set_aside_keeps_nobody_out(ahead: bool) -> No
 
 
 @simulated
-async def test_what_a_set_aside_source_has_accepted_is_taken_over_all_the_same() -> None:
-    """[node-1 and node-2 accepted a push and node-1 heard no more: it may be decided, whatever is wrong with its history]"""
+async def test_a_change_accepted_by_a_set_aside_source_is_still_restored() -> None:
+    """A push that node-1 and node-2 accepted may be decided, whatever is wrong with node-1's history."""
     async with Cluster() as cluster:
         await cluster.create(A)
         await pushed(cluster, 1)
@@ -493,7 +494,7 @@ async def test_what_a_set_aside_source_has_accepted_is_taken_over_all_the_same()
 
 
 @simulated
-async def test_enrolment_is_refused_by_who_is_no_member() -> None:
+async def test_a_node_that_is_not_a_member_refuses_enrolment() -> None:
     async with Cluster() as cluster:
         cluster[B].runtime.rejoin("its journal is damaged")
         with pytest.raises(NotAMember):
@@ -501,14 +502,15 @@ async def test_enrolment_is_refused_by_who_is_no_member() -> None:
 
 
 @simulated
-async def test_a_node_whose_double_took_an_incarnation_and_left_rejoins_by_itself() -> None:
-    """[a second process with node-2's identity and an empty disk is enrolled, and stopped before it has learned anything:
-    node-1 and node-3 count no answer of the healthy node-2 any more]"""
+async def test_a_node_rejoins_after_a_duplicate_took_an_incarnation_and_stopped() -> None:
+    """A second process enrolls with node-2's identity and an empty disk, and stops before it has restored anything. From then
+    on, node-1 and node-3 ignore the answers of the healthy node-2.
+    """
     async with Cluster() as cluster:
         await cluster.create(A)
         await pushed(cluster, 2)
         await cluster.settle(2)
-        for node in (A, C):  # what the double asked for before it was stopped
+        for node in (A, C):  # what the duplicate requested before it stopped
             await cluster[node].runtime.serving.on_question(B, Enrol(2, "a double with an empty disk"))
         await until(lambda: cluster[B].journal.identity.incarnation > 2, 20.0)
         await until(lambda: standing(cluster, B) == "member", 20.0)
@@ -519,8 +521,8 @@ async def test_a_node_whose_double_took_an_incarnation_and_left_rejoins_by_itsel
 
 
 @simulated
-async def test_a_push_that_waited_for_its_turn_while_its_node_began_to_rejoin_is_answered() -> None:
-    """[its replica was closed meanwhile: no machine would ever have answered, nor given its turn back]"""
+async def test_a_push_that_is_queued_when_a_rejoin_begins_is_answered() -> None:
+    """Its replica is closed by then, so no state machine would answer it or release its slot."""
     async with Cluster(writes_max=1, repository_writes_max=1) as cluster:
         await cluster.create(A)
         await pushed(cluster, 1)
@@ -537,12 +539,12 @@ async def test_a_push_that_waited_for_its_turn_while_its_node_began_to_rejoin_is
         assert "rejoining" in refused.reason
         await until(lambda: standing(cluster, B) == "member", 20.0)
         await cluster.settle(3)
-        await pushed(cluster, 1, node=B, first=await cluster.main(B) + 1)  # the turns are free again
+        await pushed(cluster, 1, node=B, first=await cluster.main(B) + 1)  # the slots are free again
 
 
 @simulated
-async def test_two_words_of_an_operator_at_once_begin_one_attempt() -> None:
-    """[two machines of one node: the slower one would go on under a member, and take a newer incarnation from it]"""
+async def test_two_concurrent_operator_overrides_start_one_attempt() -> None:
+    """With two attempts, the slower one would continue after the node is a member, and supersede its incarnation."""
     async with Cluster() as cluster:
         for node in (B, C):
             await cluster[node].crash()
@@ -558,8 +560,8 @@ async def test_two_words_of_an_operator_at_once_begin_one_attempt() -> None:
 
 
 @simulated
-async def test_who_is_told_twice_and_has_no_double_is_not_said_to_have_one_for_certain() -> None:
-    """[a second incarnation was granted after the node had rejoined: nobody else uses its identity any more]"""
+async def test_a_node_fenced_twice_reports_a_duplicate_as_only_one_possible_cause() -> None:
+    """A second incarnation is granted after the rejoin, but no other process uses the node's identity any more."""
     async with Cluster() as cluster:
         await cluster.create(A)
         await cluster.settle(2)
@@ -578,7 +580,7 @@ async def test_who_is_told_twice_and_has_no_double_is_not_said_to_have_one_for_c
 
 
 @simulated
-async def test_what_an_operator_accepts_may_lack_objects_and_keeps_no_node_out() -> None:
+async def test_a_rejoin_with_accepted_loss_completes_even_if_objects_are_missing() -> None:
     async with Cluster() as cluster:
         await cluster.create()
         assert (await cluster.push(A, 1, content=b"L" * 200_000)).kind is COMMITTED
@@ -599,8 +601,8 @@ async def test_what_an_operator_accepts_may_lack_objects_and_keeps_no_node_out()
 
 
 @simulated
-async def test_a_node_that_lost_its_journal_only_fetches_nothing_that_its_disk_holds() -> None:
-    """[the last deletion was applied again to what was created after it, and everything travelled]"""
+async def test_a_node_that_lost_only_its_journal_fetches_nothing_that_its_disk_holds() -> None:
+    """Reapplying the last deletion would remove the recreated repository and force a full download."""
     async with Cluster() as cluster:
         await cluster.create()
         await cluster.delete(A)
@@ -628,7 +630,7 @@ async def test_a_node_whose_journal_is_gone_answers_nothing_more_and_says_so() -
         await pushed(cluster, 1)
         runtime, journal = cluster[B].runtime, cluster[B].journal
         journal.gone, journal.failure = "it was removed", StorageError("it was removed")
-        with pytest.raises(NotAMember, match="it was removed"):  # at once, whoever has noticed it by now
+        with pytest.raises(NotAMember, match="it was removed"):  # immediately, whichever component notices first
             await cluster.read(B, consistency=Consistency.LOCAL)
         async with asyncio.timeout(1.0):
             await runtime.parted.wait()
@@ -640,12 +642,12 @@ async def test_a_node_whose_journal_is_gone_answers_nothing_more_and_says_so() -
         (seen,) = [peer for peer in cluster[A].service.state().peers if peer.node == B]
         assert seen.state == "suspected"
         assert (await cluster.push(A, 2, 1)).kind is COMMITTED
-        journal.failure = None  # it can be closed
+        journal.failure = None  # so that the journal can be closed
 
 
 @simulated
 async def test_a_node_that_has_stopped_for_good_does_not_begin_anew_without_its_journal() -> None:
-    """Its double may be the one that was kept, and its data directory removed for that."""
+    """The operator may have kept its duplicate and removed this node's data directory on purpose."""
     async with Cluster() as cluster:
         runtime, journal = cluster[B].runtime, cluster[B].journal
         runtime.membership._rejoined = True

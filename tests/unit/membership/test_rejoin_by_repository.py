@@ -1,4 +1,4 @@
-"""In a cluster with lists, a node that has lost its disk returns one repository at a time (P6, P14)."""
+"""In a cluster that lists its repositories, a node that has lost its disk restores them one at a time (P6, P14)."""
 
 from itertools import count
 
@@ -17,7 +17,7 @@ COMMITTED = OutcomeKind.COMMITTED
 
 
 async def created_on(cluster, *voters):
-    """A repository with these voters and one push."""
+    """Creates a repository with these voters and one push, and returns its name."""
     await until(lambda: all(box.runtime.nodes.listed for box in cluster.boxes.values()), every_s=0.1)
     names = (RepositoryName("alice", f"r{n}") for n in count())
     name = next(each for each in names if set(cluster[A].runtime.nodes.place(each.key)) == set(voters))

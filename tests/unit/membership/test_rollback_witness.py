@@ -1,4 +1,4 @@
-"""R4: a node with a rolled-back disk is exposed even if it cannot reach the peers that know better."""
+"""A node with a rolled-back disk is detected even if it cannot reach the peers that saw its later epoch (R4)."""
 
 from node.membership.membership import Membership
 from node.protocol.ids import NodeId

@@ -13,7 +13,7 @@ NEW = {"replicas": 3, "trash_days": 7}
 
 
 async def continue_from_a(cluster):
-    """B loses its disk, C stays off, and an operator accepts the loss of whatever A lacks."""
+    """Wipes B and stops C, then has an operator accept the loss of anything that A lacks."""
     await cluster[B].crash()
     await cluster[C].crash()
     cluster.network.rule = lambda *_: 0.001
@@ -113,7 +113,7 @@ async def test_a_trash_that_is_configured_but_not_enabled_yet_is_not_bypassed(mo
 
 @pytest.mark.parametrize("nodes", [(A,), (A, B)])
 @simulated
-async def test_an_operator_readmits_a_node_whose_peers_are_no_majority(nodes):
+async def test_an_operator_readmits_a_node_whose_peers_are_not_a_majority(nodes):
     async with Cluster(nodes, **NEW) as cluster:
         committed(await Client(cluster).create("acme/web"))
         cluster[A].runtime.membership.lose("a record is damaged")

@@ -1,4 +1,4 @@
-"""What a wrong configuration says, and that it never ends in a traceback."""
+"""Invalid configuration produces a clear message, never a traceback."""
 
 import subprocess
 import sys
@@ -35,7 +35,7 @@ def test_paths_are_relative_to_the_file_and_fault_points_have_names(tmp_path: Pa
     assert config.fault_points == (FaultPoint.AFTER_ACCEPT,)
 
 
-def test_a_retired_key_that_is_still_in_use_is_told(tmp_path: Path) -> None:
+def test_a_retired_key_that_is_still_in_use_is_refused(tmp_path: Path) -> None:
     path = write(tmp_path)
     *_, key = path.read_text().splitlines()
     path.write_text(path.read_text() + key.replace("public_keys", "retired_keys"))
@@ -44,7 +44,7 @@ def test_a_retired_key_that_is_still_in_use_is_told(tmp_path: Path) -> None:
 
 
 def test_the_url_of_an_issuer_stays_as_it_was_written(tmp_path: Path) -> None:
-    """JWTs have exactly that, some with a slash at the end."""
+    """A JWT names its issuer exactly, sometimes with a trailing slash."""
     assert Config.from_file(write(tmp_path, f"issuers = [{CORP}]")).issuers[0].url == "https://login.example.org/"
 
 
@@ -67,7 +67,7 @@ def test_the_url_of_an_issuer_stays_as_it_was_written(tmp_path: Path) -> None:
         ("suspect_after_s = 0.1", "suspect_after_s must be longer than heartbeat_s"),
     ],
 )
-def test_a_wrong_setting_is_told_in_one_plain_line(tmp_path: Path, line: str, said: str) -> None:
+def test_a_wrong_setting_is_reported_in_one_plain_line(tmp_path: Path, line: str, said: str) -> None:
     with pytest.raises(ValidationError) as refused:
         Config.from_file(write(tmp_path, line))
     told = plain(refused.value)
@@ -90,7 +90,7 @@ OUTSIDE = "connects this machine with others without TLS: use tls_certificate, h
         ('members = [{id = "node-1", url = "http://git1.example.org", public_keys = ["k"]}]', "http://git1.example.org"),
     ],
 )
-def test_what_leaves_the_machine_needs_tls_or_the_owners_word(tmp_path: Path, line: str, what: str) -> None:
+def test_remote_connections_need_tls_or_the_plaintext_setting(tmp_path: Path, line: str, what: str) -> None:
     path = write(tmp_path, line, 'access = "tokens"')
     if "members" in line:
         path.write_text(path.read_text().partition("[[members]]")[0])
@@ -119,7 +119,7 @@ def test_an_open_node_is_for_one_machine_only(tmp_path: Path, line: str, what: s
     assert Config.from_file(path).access == "tokens"
 
 
-def test_over_tls_everything_may_leave_the_machine(tmp_path: Path) -> None:
+def test_remote_connections_are_allowed_over_tls(tmp_path: Path) -> None:
     lines = ('host = "0.0.0.0"', 'tls_certificate = "cert.pem"', 'tls_key = "tls.pem"', 'access = "tokens"')
     path = write(tmp_path, *lines, 'transport = "amqp"', 'amqp_url = "amqps://a:p@broker/v"')
     path.write_text(path.read_text().replace("http://127.0.0.1", "https://git.example.org"))

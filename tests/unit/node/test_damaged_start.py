@@ -1,4 +1,4 @@
-"""A start over damaged rows: no repository is removed because of them, and one that cannot be replayed keeps no other back."""
+"""Starting with damaged rows removes no repository, and one that cannot be replayed does not block the others."""
 
 import asyncio
 import sqlite3
@@ -25,7 +25,7 @@ def subject(tmp_path: Path, epoch: str) -> Subject:
 
 
 async def lived(tmp_path: Path) -> Path:
-    """A node that took a push and stopped; its repository."""
+    """Starts a node, pushes once and stops it. Returns the repository's path."""
     node = subject(tmp_path, "first")
     await node.start()
     assert await node.create()
@@ -36,7 +36,7 @@ async def lived(tmp_path: Path) -> Path:
 
 
 def change(tmp_path: Path, *statements: str) -> None:
-    """As a disk does it, or a crash: behind the journal's back."""
+    """Edits the journal's database directly, to simulate a disk fault or a crash."""
     with closing(sqlite3.connect(tmp_path / "data" / FOLDER_NAME / FILE_NAME)) as db:
         for statement in statements:
             db.execute(statement)
@@ -67,7 +67,7 @@ DAMAGES: list[tuple[str, tuple[str, ...]]] = [
 
 
 @pytest.mark.parametrize(("what", "statements"), DAMAGES, ids=[what for what, _ in DAMAGES])
-async def test_a_damaged_row_keeps_no_node_from_starting(tmp_path: Path, what: str, statements: tuple[Any, ...]) -> None:
+async def test_a_damaged_row_does_not_prevent_startup(tmp_path: Path, what: str, statements: tuple[Any, ...]) -> None:
     folder = await lived(tmp_path)
     change(tmp_path, *statements)
     node = subject(tmp_path, "second")
@@ -79,7 +79,7 @@ async def test_a_damaged_row_keeps_no_node_from_starting(tmp_path: Path, what: s
         await node.stop()
 
 
-async def test_what_a_lost_journal_does_not_name_is_kept_where_an_operator_accepts_a_loss(tmp_path: Path) -> None:
+async def test_a_repository_unknown_to_a_new_journal_is_rescued_when_a_loss_is_accepted(tmp_path: Path) -> None:
     folder = await lived(tmp_path)
     tip = git("-C", folder, "rev-parse", MAIN).strip()
     (tmp_path / "data" / FOLDER_NAME / FILE_NAME).write_bytes(b"no journal any more")
@@ -100,8 +100,8 @@ async def test_what_a_lost_journal_does_not_name_is_kept_where_an_operator_accep
 
 
 @pytest.mark.parametrize("torn", ["emptied", "zeroed", "gone"])
-async def test_f4_a_pack_that_was_placed_before_its_commit_is_whole_after_a_power_cut(tmp_path: Path, torn: str) -> None:
-    """F4. [CI's power cuts found an empty index, which stayed until the doubt was settled]"""
+async def test_f4_a_pack_written_before_its_commit_is_intact_after_a_power_cut(tmp_path: Path, torn: str) -> None:
+    """A power cut can leave an empty index, which must be repaired before the change in doubt is settled (F4)."""
     script = next(script for script in all_scripts() if script.name == "commit-small")
     script.make(tmp_path / "packs")
 
@@ -134,7 +134,7 @@ async def test_f4_a_pack_that_was_placed_before_its_commit_is_whole_after_a_powe
 
 
 async def test_a_deletion_is_synced_before_the_journal_says_so(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """[after a power cut the old folder could be back, as that of a repository that was created again]"""
+    """Otherwise a power cut could bring the old folder back as that of a recreated repository."""
     folder, synced = await lived(tmp_path), list[str]()
     node = subject(tmp_path, "second")
     await node.start()

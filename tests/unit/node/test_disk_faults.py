@@ -79,7 +79,7 @@ async def test_a_failed_node_votes_again_when_it_is_started_again_and_has_replay
 
 
 @simulated
-async def test_a_sync_that_met_a_full_disk_gets_everything_anew_before_it_is_tried_again() -> None:
+async def test_after_a_full_disk_everything_is_rewritten_before_the_sync_is_retried() -> None:
     async with Cluster() as cluster:
         await cluster.create(A)
         await cluster.settle(3)
@@ -108,7 +108,7 @@ async def test_a_sync_that_met_a_full_disk_gets_everything_anew_before_it_is_tri
 
 
 @simulated
-async def test_a_fault_of_ours_in_a_sync_is_not_the_last_of_them() -> None:
+async def test_a_bug_in_one_sync_does_not_stop_later_syncs() -> None:
     async with Cluster() as cluster:
         await cluster.create(A)
         await cluster.settle(3)
@@ -154,8 +154,8 @@ async def test_below_the_watermark_deletions_go_on_and_creations_do_not() -> Non
         await cluster.delete(A)
 
 
-async def test_the_failure_detector_ends_when_it_is_told_to_even_while_somebody_doubts() -> None:
-    """Python 3.11's ``wait_for`` forgot the cancellation, and the node never stopped."""
+async def test_the_failure_detector_can_be_cancelled_while_a_probe_is_pending() -> None:
+    """Python 3.11's ``wait_for`` can swallow the cancellation, which would keep the node from stopping."""
     peer, journal = NodeId("node-2"), MemoryJournal(A)
     heartbeats = Heartbeats(
         FakePeers(Network(), A),
@@ -171,7 +171,7 @@ async def test_the_failure_detector_ends_when_it_is_told_to_even_while_somebody_
     running = asyncio.create_task(heartbeats.run())
     await asyncio.sleep(0.01)
     heartbeats.doubt(peer)
-    await asyncio.sleep(0)  # the event is set and its waiter woken, nobody has looked at it yet
+    await asyncio.sleep(0)  # the event is set, but its waiter has not run yet
     running.cancel()
     done, _ = await asyncio.wait([running], timeout=5)
     assert done == {running}
@@ -188,7 +188,7 @@ async def objects(tmp_path: Path) -> AsyncIterator[DiskObjects]:
 
 
 class FailingSync:
-    """fsync fails once, and then succeeds as if nothing had been."""
+    """Makes one fsync fail. Later calls succeed, as if nothing had happened."""
 
     def __init__(self, monkeypatch: pytest.MonkeyPatch, at: int) -> None:
         self.at = at
@@ -221,7 +221,7 @@ async def test_a_large_push_whose_fsync_fails_is_refused_and_nothing_of_it_stays
 
 
 @pytest.mark.parametrize("at", [1, 2, 3])
-async def test_a_fetched_pack_whose_fsync_fails_is_fetched_anew_not_believed(
+async def test_a_fetched_pack_whose_fsync_fails_is_fetched_again(
     objects: DiskObjects, monkeypatch: pytest.MonkeyPatch, tmp_path: Path, at: int
 ) -> None:
     path = tmp_path / "source.pack"
@@ -243,7 +243,7 @@ async def test_a_fetched_pack_whose_fsync_fails_is_fetched_anew_not_believed(
     assert asked == [(False, 0), (True, 0)] * 2, "all of it came again"
 
 
-async def test_replay_writes_into_new_files_whatever_can_be_read_back(objects: DiskObjects) -> None:
+async def test_replay_rewrites_files_even_if_they_can_be_read_back(objects: DiskObjects) -> None:
     """After a failed fsync the page cache still shows what the disk never got."""
     before = await created(objects)
     things = history(1)
@@ -261,9 +261,7 @@ async def test_replay_writes_into_new_files_whatever_can_be_read_back(objects: D
     assert [path.name for path, inode in inodes.items() if path.stat().st_ino == inode] == []
 
 
-def test_a_write_that_is_taken_in_part_goes_on_and_one_that_fails_leaves_no_file(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_a_partial_write_continues_and_a_failed_write_leaves_no_file(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     real = os.write
     monkeypatch.setattr(os, "write", lambda descriptor, content: real(descriptor, content[:3]))
     rewrite_all(tmp_path / "whole", tmp_path / "whole.lock", b"0123456789")
@@ -295,15 +293,15 @@ async def test_a_link_onto_itself_leaves_no_temporary_file(objects: DiskObjects)
         await objects.apply((change,), after, ())
         packs = objects.path(after.name) / "objects" / "pack"
         (index,) = packs.glob("*.idx")
-        index.unlink()  # as after a crash between the two
+        index.unlink()  # as after a crash between linking the pack and its index
         await objects.apply((change,), after, ())
         assert sorted(path.suffix for path in packs.iterdir()) == [".idx", ".pack"]
 
 
-# ---------------------------------------------------------------- what is no failure of the disk
+# ---------------------------------------------------------------- errors that are not disk failures
 
 
-async def test_an_index_over_packs_that_cannot_be_written_is_no_failed_sync(
+async def test_failing_to_write_the_multi_pack_index_does_not_fail_the_sync(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     asked = []
@@ -324,6 +322,6 @@ async def test_an_index_over_packs_that_cannot_be_written_is_no_failed_sync(
 
 
 @pytest.mark.parametrize("number", [errno.EMFILE, errno.ENFILE, errno.ENOMEM, errno.EAGAIN])
-def test_what_this_process_lacks_is_no_failure_of_the_disk(number: int) -> None:
+def test_exhausted_process_resources_are_not_a_disk_failure(number: int) -> None:
     assert not isinstance(refusal(OSError(number, os.strerror(number))), DiskFailed | DiskFull)
     assert isinstance(refusal(OSError(errno.EIO, os.strerror(errno.EIO))), DiskFailed)

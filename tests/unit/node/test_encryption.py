@@ -1,4 +1,4 @@
-"""Whether a disk is encrypted, judged by devices as Linux lists them."""
+"""Detecting disk encryption from the block devices that Linux lists."""
 
 import os
 from pathlib import Path
@@ -30,7 +30,7 @@ def own(folder: Path, devices: Path) -> Path:
     return devices / f"{os.major(number)}:{os.minor(number)}"
 
 
-def test_a_disk_below_luks_is_encrypted_also_below_lvm(tmp_path: Path, devices: Path) -> None:
+def test_a_luks_volume_counts_as_encrypted_even_under_lvm(tmp_path: Path, devices: Path) -> None:
     plain, first = device(devices / "sda1"), device(devices / "dm-0", CRYPT)
     device(own(tmp_path, devices), LVM, first)
     assert encrypted(tmp_path, devices) is True
@@ -38,7 +38,7 @@ def test_a_disk_below_luks_is_encrypted_also_below_lvm(tmp_path: Path, devices: 
     assert encrypted(tmp_path, devices) is False, "half of it is not"
 
 
-def test_a_plain_disk_is_not_and_of_others_nobody_can_tell(tmp_path: Path, devices: Path) -> None:
+def test_a_plain_disk_is_unencrypted_and_an_unlisted_device_is_unknown(tmp_path: Path, devices: Path) -> None:
     assert encrypted(tmp_path, devices) is None
     device(own(tmp_path, devices))
     assert encrypted(tmp_path, devices) is False

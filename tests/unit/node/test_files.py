@@ -1,4 +1,4 @@
-"""Files mean the same however an editor has saved them, and unusable ones are refused with the cause."""
+"""Files parse the same in any encoding and line ending, and unusable ones are refused with the cause."""
 
 import json
 

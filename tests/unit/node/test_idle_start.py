@@ -1,4 +1,4 @@
-"""A start costs the same with many idle repositories as with few. What it does not look at, the scrub finds."""
+"""Startup costs the same with many idle repositories as with few. The scrub finds what startup skips."""
 
 import asyncio
 import os
@@ -27,7 +27,7 @@ async def idle(data_dir: Path, count: int) -> None:
 
 @asynccontextmanager
 async def running(data_dir: Path) -> AsyncIterator[Subject]:
-    """It has started, and has the root that a heartbeat asks for."""
+    """Starts a node and waits until it has the root hash that heartbeats need."""
     node = Subject(data_dir, (A,), lambda kind, **facts: None, None, [], "idle")
     await node.start()
     try:
@@ -38,7 +38,7 @@ async def running(data_dir: Path) -> AsyncIterator[Subject]:
 
 
 async def work_of_a_start(data_dir: Path, patch: pytest.MonkeyPatch) -> Counter[str]:
-    """Steps of SQLite's machine, and calls that take the path of a repository or of its owner."""
+    """Counts the SQLite VM steps of a start, and its file system calls on the path of a repository or owner."""
     steps, paths, connect = list[None](), list[object](), sqlite3.connect
 
     def connected(*arguments: Any, **options: Any) -> sqlite3.Connection:
@@ -58,7 +58,7 @@ async def work_of_a_start(data_dir: Path, patch: pytest.MonkeyPatch) -> Counter[
         for name in ("open", "stat", "lstat", "listdir", "scandir"):
             patched.setattr(os, name, counted(getattr(os, name)))
         async with running(data_dir):
-            await asyncio.sleep(0.3)  # what it has begun in the background
+            await asyncio.sleep(0.3)  # include the background work
     return Counter(steps=len(steps), paths=len(paths))
 
 

@@ -1,4 +1,4 @@
-"""Whose signature counts, and for what."""
+"""Which keys are accepted for which signatures."""
 
 import pytest
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
@@ -13,8 +13,8 @@ from tests.kit.broker_samples import codec
 from tests.kit.runtime import NAME, A, B, C, Cluster, simulated
 
 
-def test_a_retired_key_signs_nothing_new() -> None:
-    """Whoever has stolen it is no longer that node, nor an operator."""
+def test_a_retired_key_is_valid_only_for_history() -> None:
+    """A thief of the retired key can act neither as that node nor as an operator."""
     own, old, new = (Ed25519PrivateKey.generate() for _ in range(3))
     ring = Keyring(A, own, {A: [public_text(own)], B: [public_text(new)]}, {B: [public_text(old)]})
     thief = Keyring(B, old, {B: [public_text(old)]})

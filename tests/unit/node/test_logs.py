@@ -1,4 +1,4 @@
-"""The log of a process: its level, its rotation, and a disk that refuses it."""
+"""The process log: levels, rotation and write failures."""
 
 import json
 import subprocess
@@ -11,7 +11,7 @@ PRELUDE = (
 
 
 def run(script: str, *, to: str = "") -> subprocess.CompletedProcess[str]:
-    """In a process of its own, because the log is the process's."""
+    """Runs the script in a separate process, because logging is configured per process."""
     command = ["sh", "-c", f'exec "$0" -c "$1" {to}', sys.executable, PRELUDE + script]
     return subprocess.run(command, capture_output=True, text=True, timeout=60, check=True)
 
@@ -34,8 +34,8 @@ logging.getLogger("pika").error("callback failed", exc_info=ValueError()); print
     assert run(script).stdout.split() == ["0.0", "True", "True"]
 
 
-def test_a_log_that_cannot_be_written_costs_lines_and_nothing_else() -> None:
-    """W4."""
+def test_an_unwritable_log_only_drops_lines() -> None:
+    """A failed log write is counted and never raises (W4)."""
     script = "logs.configure(); log.info('a'); logging.error('b'); print(logs.TALLY.dropped)"
     assert run(script, to="2>/dev/full").stdout == "2\n"
 

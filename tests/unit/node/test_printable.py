@@ -1,4 +1,4 @@
-"""Users' text stays text in terminals, spreadsheets and git's output."""
+"""User-supplied text cannot inject control sequences or formulas into terminals, spreadsheets or git's output."""
 
 import csv
 from unittest.mock import AsyncMock

@@ -1,4 +1,4 @@
-"""Nodes that were away, started again, forgot what was idle, or were told nonsense: they converge, and nothing is lost."""
+"""Nodes converge and lose nothing after outages, restarts, eviction of idle replicas and invalid messages."""
 
 import asyncio
 import copy
@@ -85,7 +85,7 @@ async def test_a_node_away_over_a_deletion_and_a_new_creation_needs_no_packs_fro
 
 
 @simulated
-async def test_a_crash_in_the_middle_of_learning_a_deleted_past_lets_the_node_start() -> None:
+async def test_a_node_starts_after_crashing_while_catching_up_on_a_deleted_repository() -> None:
     async with Cluster() as cluster:
         await cluster.create(A)
         await cluster.settle(3)
@@ -134,7 +134,7 @@ async def test_catch_up_outlasts_holders_that_fail() -> None:
 
 
 @simulated
-async def test_a_journal_that_refuses_while_catching_up_is_not_asked_in_a_busy_loop() -> None:
+async def test_catch_up_does_not_spin_when_the_journal_refuses_writes() -> None:
     async with Cluster() as cluster:
         await cluster.create(A)
         await cluster[C].crash()
@@ -152,13 +152,13 @@ async def test_a_journal_that_refuses_while_catching_up_is_not_asked_in_a_busy_l
 
 @simulated
 async def test_a_returning_node_learns_a_change_whose_certificate_died_with_its_owner() -> None:
-    """B knows it committed by V2's inference only; C learns it because B's word for the position is told along."""
+    """B only infers that it committed (V2). C learns it because B reports the position as committed."""
     async with Cluster() as cluster:
         await cluster.create(A)
         await cluster.settle(2)
         cluster.network.rule = lambda sender, to, message: None if isinstance(message, Commit) or to == C else 0.001
         assert (await cluster.push(A, 1, content=b"x")).kind is COMMITTED
-        # B infers it from the base of the next prepare, whose coordinator dies before anything comes of it.
+        # B infers it from the base of the next prepare, whose coordinator dies before that change is decided.
         cluster.network.rule = lambda sender, to, message: None if isinstance(message, Commit) or to in (C, A) else 0.001
         pushing = asyncio.create_task(cluster.push(A, 2, 1, content=b"y"))
         await asyncio.sleep(0.05)
@@ -199,7 +199,7 @@ async def test_replay_applies_an_unsynced_deletion_and_what_was_created_after_it
         await cluster.push(A, 5, content=b"new")
         await cluster.settle(1)
         await cluster[A].crash()
-        # The power cut: what was not synced is as it was before.
+        # Simulate a power cut: unsynced writes are rolled back.
         cluster[A].store.repositories = before
         cluster[A].store.failures.clear()
         await cluster[A].start()
@@ -224,7 +224,7 @@ async def test_a_failed_sync_is_tried_again_until_it_succeeds() -> None:
 
 
 @simulated
-async def test_idle_replicas_are_forgotten_and_nothing_in_doubt_is(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_idle_replicas_are_evicted_unless_they_are_in_doubt(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(registry_module, "REPLICAS_MAX", 3)
     async with Cluster() as cluster:
         for number in range(6):
@@ -250,8 +250,8 @@ async def test_idle_replicas_are_forgotten_and_nothing_in_doubt_is(monkeypatch: 
 
 
 @simulated
-async def test_a_repository_that_cannot_be_loaded_leaves_no_other_doubt_unsettled(monkeypatch: pytest.MonkeyPatch) -> None:
-    """[the first of those in doubt has a damaged row: the others were not loaded, and nobody settled them]"""
+async def test_an_unloadable_repository_does_not_keep_others_from_settling(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The first repository in doubt has a damaged row. The others must still be loaded and settled."""
     async with Cluster() as cluster:
         for number in (0, 1):
             await cluster.create(A, named(number))
@@ -280,7 +280,7 @@ async def test_a_repository_that_cannot_be_loaded_leaves_no_other_doubt_unsettle
 
 
 @simulated
-async def test_a_replica_that_somebody_reads_is_not_forgotten(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_replica_is_not_evicted_during_a_read(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(registry_module, "REPLICAS_MAX", 2)
     async with Cluster() as cluster:
         await cluster.create(A)
@@ -296,7 +296,7 @@ async def test_a_replica_that_somebody_reads_is_not_forgotten(monkeypatch: pytes
 
 
 @simulated
-async def test_a_forgotten_replica_has_no_timer_and_says_nothing() -> None:
+async def test_an_evicted_replica_has_no_timer_or_tasks() -> None:
     async with Cluster() as cluster:
         await cluster.create(A)
         await cluster.settle(5)
@@ -311,7 +311,7 @@ async def test_a_forgotten_replica_has_no_timer_and_says_nothing() -> None:
 
 
 @simulated
-async def test_a_set_aside_replica_is_never_forgotten() -> None:
+async def test_a_set_aside_replica_is_never_evicted() -> None:
     async with Cluster() as cluster:
         await cluster.create(A)
         await cluster.settle(5)
@@ -323,7 +323,7 @@ async def test_a_set_aside_replica_is_never_forgotten() -> None:
 
 
 @simulated
-async def test_a_machine_that_breaks_sets_its_replica_aside_and_answers_who_waits() -> None:
+async def test_a_state_machine_that_raises_sets_its_replica_aside_and_answers_waiters() -> None:
     async with Cluster() as cluster:
         await cluster.create(A)
         await cluster.settle(2)
@@ -342,7 +342,7 @@ async def test_a_machine_that_breaks_sets_its_replica_aside_and_answers_who_wait
 
 
 @simulated
-async def test_a_replica_that_is_set_aside_answers_at_once_who_waits() -> None:
+async def test_setting_a_replica_aside_answers_its_waiters_immediately() -> None:
     async with Cluster() as cluster:
         await cluster.create(A)
         await cluster.settle(2)
@@ -361,7 +361,7 @@ async def test_a_replica_that_is_set_aside_answers_at_once_who_waits() -> None:
 
 
 @simulated
-async def test_following_does_not_end_at_an_error() -> None:
+async def test_following_peers_continues_after_an_error() -> None:
     async with Cluster() as cluster:
         await cluster.create(A)
         await cluster[C].crash()
@@ -380,7 +380,7 @@ async def test_following_does_not_end_at_an_error() -> None:
 
 
 @simulated
-async def test_a_peer_is_suspected_after_its_silence_and_trusted_after_its_first_word() -> None:
+async def test_a_peer_is_suspected_after_silence_and_trusted_after_its_first_reply() -> None:
     async with Cluster() as cluster:
         cluster.network.cut = {frozenset((A, C))}
         await cluster.settle(2.5)
@@ -415,7 +415,7 @@ async def test_stopping_closes_the_journal_whatever_fails_before() -> None:
 
 @pytest.mark.parametrize("seed", range(8))
 @simulated
-async def test_whatever_crashes_nothing_acknowledged_is_lost_and_nothing_aborted_appears(seed: int) -> None:
+async def test_random_crashes_lose_no_acknowledged_push_and_apply_no_aborted_one(seed: int) -> None:
     chance = random.Random(seed)
     async with Cluster() as cluster:
         await cluster.create(A)
@@ -437,7 +437,7 @@ async def test_whatever_crashes_nothing_acknowledged_is_lost_and_nothing_aborted
                     continue
                 {COMMITTED: committed, OutcomeKind.ABORTED: aborted}.get(outcome.kind, set()).add(number)
                 if outcome.kind is not COMMITTED:
-                    await asyncio.sleep(0.3)  # refusals come at once: do not use up all numbers while nobody is there
+                    await asyncio.sleep(0.3)  # refusals are immediate, so do not use up all numbers during an outage
 
         async def crash() -> None:
             for _ in range(6):

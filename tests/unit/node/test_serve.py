@@ -1,4 +1,4 @@
-"""What a node's process takes before it begins."""
+"""The resources that a node's process reserves at startup."""
 
 import resource
 
@@ -7,8 +7,8 @@ from node.serve import take_descriptors
 from node.service.shared_fetches import KEPT_MAX
 
 
-def test_a_crowd_does_not_use_up_the_descriptors() -> None:
-    """A full house, each client with an answer of its own in the spool, beside those that are kept."""
+def test_the_descriptor_limit_covers_the_maximum_number_of_clients() -> None:
+    """Allows for a spooled response per connection, in addition to the cached responses."""
     crowd = 2 * Limits().connections_max + KEPT_MAX
     before = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (1024, before[1]))

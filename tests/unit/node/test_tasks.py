@@ -1,4 +1,4 @@
-"""A fault of ours in one round of a task for life ends that round, not the task; /health says so for a while."""
+"""A bug in one iteration of a background task ends only that iteration, and /health reports it for a while."""
 
 import asyncio
 from collections.abc import Iterator
@@ -26,7 +26,7 @@ def _logs() -> Iterator[None]:
 
 
 @simulated
-async def test_a_task_for_life_goes_on_and_its_traceback_is_logged_at_a_bounded_rate() -> None:
+async def test_a_background_task_continues_and_its_traceback_is_logged_at_a_bounded_rate() -> None:
     supervisor, rounds = Supervisor(LoopClock()), 0
 
     async def work() -> None:
@@ -48,7 +48,7 @@ async def test_a_task_for_life_goes_on_and_its_traceback_is_logged_at_a_bounded_
 
 @simulated
 async def test_a_replica_that_is_broken_does_not_end_the_failure_detector() -> None:
-    """Its machine raised when it was told whom to suspect, and with it went every heartbeat of the node."""
+    """A state machine that raises when it is notified of a suspected peer must not stop the node's heartbeats."""
     async with Cluster() as cluster:
         await cluster.create(A)
         await cluster.settle(2)
@@ -62,7 +62,7 @@ async def test_a_replica_that_is_broken_does_not_end_the_failure_detector() -> N
             return handle(event, now)
 
         replica.voter.handle = broken  # type: ignore[method-assign]
-        for _ in range(2):  # the first one sets the replica aside, the second one met it so
+        for _ in range(2):  # the first round sets the replica aside; the second finds it set aside
             await cluster[C].crash()
             await cluster.settle(5)
             assert cluster[A].service.state().peers[1].state == "suspected"
@@ -72,7 +72,7 @@ async def test_a_replica_that_is_broken_does_not_end_the_failure_detector() -> N
 
 
 @simulated
-async def test_a_peer_that_cannot_be_asked_for_a_fault_of_ours_is_suspected_until_it_can() -> None:
+async def test_a_peer_is_suspected_for_as_long_as_a_bug_prevents_pinging_it() -> None:
     async with Cluster() as cluster:
         await cluster.settle(2)
         asking: Any = peers(cluster[A].runtime)
@@ -96,7 +96,7 @@ async def test_a_peer_that_cannot_be_asked_for_a_fault_of_ours_is_suspected_unti
 
 
 @pytest.mark.parametrize("what", ["transport", "disk", "scrub", "seen"])
-def test_every_task_for_life_of_a_node_outlasts_a_fault(what: str) -> None:
+def test_every_background_task_of_a_node_survives_a_bug(what: str) -> None:
     simulated(_outlasts)(what)
 
 
@@ -123,7 +123,7 @@ async def _outlasts(what: str) -> None:
             await box.start()
             await cluster.settle(20)
             assert rounds > (10 if what == "disk" else 2)
-            if what != "disk":  # which /health asks for itself
+            if what != "disk":  # /health reads the broken disk property itself
                 assert "internal error in the" in box.service.state().problem
         await cluster.settle(70)
         assert box.service.state().problem == ""
@@ -131,7 +131,7 @@ async def _outlasts(what: str) -> None:
 
 
 @simulated
-async def test_a_rejoining_that_broke_off_for_a_fault_of_ours_begins_again(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_rejoin_interrupted_by_a_bug_begins_again(monkeypatch: pytest.MonkeyPatch) -> None:
     async with Cluster() as cluster:
         await cluster.create(A)
         await cluster[B].crash()

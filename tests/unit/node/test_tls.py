@@ -1,4 +1,4 @@
-"""A node's certificate: what is said of it in time, and what is refused."""
+"""A node's TLS certificate: expiry warnings, reloading and unusable files."""
 
 import ssl
 import time
@@ -17,7 +17,7 @@ from tests.kit.runtime import A, Cluster, simulated
 
 @pytest.mark.parametrize(("days", "said"), [(15.1, ""), (13.9, "expires on"), (-1, "expired on")])
 @simulated
-async def test_health_says_two_weeks_before_that_a_certificate_expires(tmp_path: Path, days: float, said: str) -> None:
+async def test_health_warns_two_weeks_before_a_certificate_expires(tmp_path: Path, days: float, said: str) -> None:
     certificate, key = certify(tmp_path, timedelta(days=days))
     async with Cluster(tls_certificate=certificate, tls_key=key) as cluster:
         problem = cluster[A].service.state().problem
@@ -64,6 +64,6 @@ def test_a_key_that_could_not_be_read_is_tried_again_after_chmod(tmp_path: Path,
     _, key = certify(tmp_path)
     with patch.object(ssl.SSLContext, "load_cert_chain", side_effect=PermissionError(13, "Permission denied")):
         assert "cannot be read" in served.problem
-    time.sleep(0.02)  # the times of files are coarse
+    time.sleep(0.02)  # file timestamps are coarse
     key.chmod(0o640)
     assert served.problem == ""

@@ -1,4 +1,4 @@
-"""Parts call each other by name. A function that one part keeps of another hides an arrow from the import contract."""
+"""Packages call each other by name. A stored function of another package hides a dependency from the import contract."""
 
 import asyncio
 import inspect
@@ -13,7 +13,7 @@ def room(module: str) -> str:
 
 
 def kept(thing: object, seen: set[int]) -> Iterator[str]:
-    """Attributes, of ``thing`` and of all that it holds, that are functions of another room."""
+    """Yields the attributes reachable from ``thing`` that hold a function of another package."""
     module = type(thing).__module__
     if id(thing) in seen or module.startswith("tests.fakes"):
         return

@@ -22,7 +22,7 @@ def gauges(w):
     return {each.name: each.value for each in w.cluster[w.leader()].runtime.readings() if each.name.startswith("outpost_")}
 
 
-async def test_a_cut_a_push_on_each_side_and_the_conflict_merged(tmp_path, capsys):
+async def test_pushes_on_both_sides_of_a_partition_conflict_and_can_be_merged(tmp_path, capsys):
     async with world(tmp_path, ("us", "eu", "eu")) as w:
         shell = Terminal(w.site.url(A), w.tokens["ada"], tmp_path, capsys)
         assert "takes pushes while its region is cut off" in (await shell.run(f"repo edit {WEB} --outpost eu")).out
@@ -69,7 +69,7 @@ async def test_a_cut_a_push_on_each_side_and_the_conflict_merged(tmp_path, capsy
         assert w.register().refs.keys() == {MAIN, "refs/heads/topic"}
 
 
-async def test_rest_says_outpost_and_wrong_requests_change_nothing(tmp_path, capsys):
+async def test_rest_reports_the_outpost_and_invalid_requests_change_nothing(tmp_path, capsys):
     async with world(tmp_path) as w:
         shell, version = Terminal(w.site.url(A), w.tokens["ada"], tmp_path, capsys), w.lists.entries.sum
         for options, said in {
@@ -122,7 +122,7 @@ async def test_ssh_leads_to_the_outpost_through_a_node_without_a_copy(tmp_path):
 
 
 @pytest.mark.slow
-async def test_a_restore_has_the_conflicts_and_the_pushes_that_were_not_home(tmp_path, capsys):
+async def test_a_restore_recovers_conflicts_and_pushes_that_had_not_reached_home(tmp_path, capsys):
     async with world(tmp_path) as w:
         await w.add_outpost()
         ada, bob = await w.clone("ada", A), await w.clone("bob", w.leader())

@@ -1,4 +1,4 @@
-"""The rules of outposts that are no pure decisions: H6 and H9 to H11, and the policies with real git."""
+"""Outposts with real git: the conflict policies, and the rules that involve I/O (H6, H9 to H11)."""
 
 import json
 import os
@@ -36,8 +36,8 @@ async def resolved(w, node=A):
     return await w.cluster[node].service.access.resolve(RepositoryName.parse(WEB), OPERATOR)
 
 
-async def test_home_applies_its_present_rights_rules_and_program(tmp_path):
-    """H6"""
+async def test_home_applies_its_current_permissions_rules_and_pre_receive_hook(tmp_path):
+    """Home checks an outpost's pushes again when they arrive, and keeps the refused ones as conflicts (H6)."""
     program = tmp_path / "pre-receive"
     program.write_text(f"#!/bin/sh\n! [ -e {tmp_path}/strict ] || ! grep -q vetoed\n")
     program.chmod(0o755)
@@ -62,7 +62,7 @@ async def test_home_applies_its_present_rights_rules_and_program(tmp_path):
 
 
 async def test_large_files_travel_both_ways_and_a_dropped_one_returns_only_with_a_pointer(tmp_path):
-    """H9"""
+    """Large files are copied first, so that no pointer lacks its file (H9)."""
 
     async def upload(node, content):
         name = sha256(content).hexdigest()
@@ -94,8 +94,8 @@ async def test_large_files_travel_both_ways_and_a_dropped_one_returns_only_with_
         assert w.register().files.keys() == {old}
 
 
-async def test_the_later_push_wins_whichever_outpost_is_home_first(tmp_path):
-    """H10"""
+async def test_the_later_push_wins_whichever_outpost_reconciles_first(tmp_path):
+    """Under last-writer-wins, the time of the push decides, not the order of arrival (H10)."""
     async with world(tmp_path, ("us", "eu", "asia")) as w:
         for region in ("eu", "asia"):
             await w.add_outpost(region, policy="last-writer-wins")
@@ -128,7 +128,7 @@ async def test_manual_holds_the_branch_until_it_is_merged_at_home(tmp_path, caps
         assert await w.equal() == {MAIN: (await bob.git("rev-parse", "HEAD")).out.strip()}
 
 
-async def test_names_in_each_others_way_tags_pages_and_a_lost_answer(tmp_path):
+async def test_reconciliation_handles_ref_name_clashes_tags_paging_and_a_lost_reply(tmp_path):
     async with world(tmp_path) as w:
         await w.add_outpost()
         ada, bob = await w.clone("ada", A), await w.clone("bob", w.leader())
@@ -163,7 +163,7 @@ async def test_names_in_each_others_way_tags_pages_and_a_lost_answer(tmp_path):
         assert (lost[0].kind, w.register("eu").head) == (OutcomeKind.COMMITTED, "refs/heads/trunk")
 
 
-async def test_a_ref_that_home_cannot_take_holds_up_no_other_in_either_direction(tmp_path):
+async def test_a_ref_that_home_refuses_delays_no_other_in_either_direction(tmp_path):
     async with world(tmp_path) as w:
         await w.add_outpost()
         ada, bob = await w.clone("ada", A), await w.clone("bob", w.leader())
@@ -212,8 +212,8 @@ async def test_what_reaches_a_repository_in_the_trash_moves_no_branch(tmp_path):
         assert w.refs() == {MAIN: w.first, kept("main", tip): tip}
 
 
-async def test_an_outpost_goes_only_when_it_takes_no_pushes_and_all_are_home(tmp_path):
-    """H11"""
+async def test_an_outpost_is_removed_only_after_it_stops_accepting_pushes_and_all_reach_home(tmp_path):
+    """Removing an outpost loses no push unless an operator accepts the loss (H11)."""
     async with world(tmp_path, ("us", "eu", "asia")) as w:
         await w.add_outpost(), await w.add_outpost("asia")
         home, name, near, key = w.site.service, await resolved(w), w.leader(), w.outpost().id

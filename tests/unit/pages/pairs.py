@@ -1,8 +1,8 @@
-"""Compares the diffs of the page with ``git diff``, on random pairs of commits.
+"""Compares the web UI's diffs with ``git diff``, on random pairs of commits.
 
     python -m tests.unit.pages.pairs FOLDER.git [--count 1000] [--seed 1]
 
-It reads the finished HTML: each line, its sign and its numbers must be git's, in git's order.
+Parses the rendered HTML: each line, its sign and its line numbers must match git's, in the same order.
 """
 
 import argparse
@@ -27,7 +27,7 @@ _SIGNS = {"ins": "+", "del": "-", "span": " "}
 
 
 def of_the_page(folder: Path, old: str, new: str, spaces: bool, file: int = 0) -> list[Line]:
-    """If the page has names only, the pages of all its files."""
+    """Returns the diff lines that the page shows. If it only lists file names, reads the page of each file."""
     job = Job("commit", str(folder), "a/b", (0, 0), new, new, ignore_spaces=spaces, file=file)
     diff = diffs.between(Git(str(folder)), job, old, new)
     if not diff.rows:
@@ -37,7 +37,7 @@ def of_the_page(folder: Path, old: str, new: str, spaces: bool, file: int = 0) -
 
 
 def of_git(folder: Path, old: str, new: str, spaces: bool) -> list[Line]:
-    """It counts the lines of each hunk, as ``patch`` does."""
+    """Returns the lines of ``git diff``, counting those of each hunk as ``patch`` does."""
     lines, found = iter(text_of(git("diff", "-M", *(["-w"] if spaces else []), old, new, cwd=folder)).split("\n")), []
     for head in lines:
         if hunk := re.match(r"@@ -(\d+)(?:,(\d+))? \+(\d+)(?:,(\d+))? @@", head):
@@ -52,7 +52,7 @@ def of_git(folder: Path, old: str, new: str, spaces: bool) -> list[Line]:
 
 
 def compare(folder: Path, count: int, seed: int) -> Counter[str]:
-    """Most pairs are near each other, as those that people look at."""
+    """Compares ``count`` random pairs of commits. Most are close together, like those that people view."""
     chance, commits, seen = random.Random(seed), git("rev-list", "--all", cwd=folder).decode().split(), Counter[str]()
     for _ in range(count):
         at = chance.randrange(len(commits))

@@ -1,4 +1,4 @@
-"""The diffs of the page are git's, also of files that look like diffs, change their kind or have strange names."""
+"""The web UI's diffs match git's, even for files that look like diffs, change type or have unusual names."""
 
 import random
 from pathlib import Path
@@ -43,6 +43,6 @@ def test_each_line_has_gits_sign_and_numbers(folder: Path) -> None:
     assert (seen["equal"], seen["lines"] > 2000) == (100, True)
 
 
-def test_the_pages_of_single_files_have_the_same(folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_single_file_pages_match_git_too(folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(diffs, "LINES_MAX", 0)
     assert compare(folder, 20, seed=2)["equal"] == 20

@@ -1,4 +1,4 @@
-"""The processes that make pages: how many, how long, and what is kept."""
+"""The worker processes that render pages: their number, their lifetime and the page cache."""
 
 import asyncio
 import os
@@ -25,7 +25,7 @@ def job(tmp_path: Path) -> Job:
 
 @pytest.fixture
 async def workers(tmp_path: Path) -> AsyncIterator[Workers]:
-    """Its git notes each call, finds nothing, and waits while the file ``hold`` exists."""
+    """Yields workers with a fake git that records each call, prints nothing, and blocks while the file ``hold`` exists."""
     (tmp_path / "git").write_text(f"#!/bin/sh\necho $$ >>{tmp_path}/calls\nwhile [ -e {tmp_path}/hold ]; do sleep 0.05; done\n")
     (tmp_path / "git").chmod(0o755)
     made = Workers({"PATH": f"{tmp_path}:/usr/bin:/bin"}, nice=1)
@@ -56,9 +56,7 @@ async def test_a_process_starts_when_needed_and_ends_when_idle(
     await until(lambda: not running(), every_s=0.05)
 
 
-async def test_pages_are_kept_within_a_bound(
-    workers: Workers, job: Job, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_the_page_cache_is_bounded(workers: Workers, job: Job, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(module, "KEPT_BYTES_MAX", 3 * module.ENTRY_BYTES)
     await asyncio.gather(*(workers.make(job, None) for _ in range(5)))
     assert len(calls(tmp_path)) == 2
@@ -67,7 +65,7 @@ async def test_pages_are_kept_within_a_bound(
     assert len(calls(tmp_path)) == 2 * 4, "1 made room for 2, and 0 was used in between"
 
 
-async def test_strangers_share_one_process_and_leave_the_other(workers: Workers, job: Job, tmp_path: Path) -> None:
+async def test_anonymous_visitors_use_only_one_of_the_two_processes(workers: Workers, job: Job, tmp_path: Path) -> None:
     (tmp_path / "hold").touch()
     crowd = asyncio.gather(*(workers.make(replace(job, version=number), None) for number in range(28)), return_exceptions=True)
     await until(lambda: len(calls(tmp_path)) == 1, every_s=0.05)
@@ -79,7 +77,7 @@ async def test_strangers_share_one_process_and_leave_the_other(workers: Workers,
     assert sum(isinstance(each, Busy) for each in await crowd) >= 11
 
 
-async def test_twenty_who_wait_leave_room_for_one_more(workers: Workers, job: Job, tmp_path: Path) -> None:
+async def test_twenty_one_concurrent_readers_are_all_served(workers: Workers, job: Job, tmp_path: Path) -> None:
     (tmp_path / "hold").touch()
     crowd = asyncio.gather(*(workers.make(replace(job, version=number), f"reader-{number}") for number in range(21)))
     await until(lambda: workers.limiter.load.waiting == 19 or crowd.done(), every_s=0.01)
@@ -111,6 +109,6 @@ async def test_a_process_that_was_killed_is_replaced(workers: Workers, job: Job)
     assert (await workers.make(replace(job, page=2), None)).status == 200
 
 
-async def test_a_bug_in_the_process_is_one_of_the_node(workers: Workers, job: Job) -> None:
+async def test_a_bug_in_a_worker_is_raised_in_the_node(workers: Workers, job: Job) -> None:
     with pytest.raises(RuntimeError, match="KeyError: 'nothing'"):
         await workers.make(replace(job, kind="nothing"), None)

@@ -1,4 +1,4 @@
-"""The circuit breaker by itself, and on whole nodes: whom a node does not wait for, and how that peer comes back."""
+"""The circuit breaker, alone and on full nodes: which peers a node stops waiting for, and how they recover."""
 
 import asyncio
 import statistics
@@ -15,7 +15,7 @@ from tests.kit.runtime import A, B, C, Cluster, simulated, until
 
 
 class Changes:
-    """Breakers of A towards B and C, and what they told."""
+    """A's breakers for B and C, and the state changes that they reported."""
 
     def __init__(self, needed: int = 2, suspected: frozenset[NodeId] = frozenset()) -> None:
         self.told: list[frozenset[NodeId]] = []
@@ -43,7 +43,7 @@ def test_failures_in_a_row_open_the_circuit_and_an_answer_between_them_does_not(
 
 
 def test_a_request_that_fails_while_others_are_answered_says_nothing_about_the_peer() -> None:
-    """A vote that waits for its history until the deadline."""
+    """An example is a vote that waits for missing history until its deadline."""
     changes = Changes()
     for at in range(3 * FAILURES_MAX):
         changes.breakers.answered(B, 0.0, at + 1.0)
@@ -78,7 +78,7 @@ def test_a_slow_peer_is_skipped_only_if_another_answers_and_a_quorum_is_left() -
 
 
 def test_a_slow_peer_is_waited_for_again_once_the_other_is_gone() -> None:
-    """It was skipped for up to eight seconds more, and every push was refused: two of three nodes were well."""
+    """Otherwise it would be skipped for up to eight more seconds, and pushes refused although two of three nodes are up."""
     suspected: set[NodeId] = set()
     both = Breakers((B, C), needed=2, suspected=lambda: frozenset(suspected), on_change=lambda: None)
     both.answered(C, 0.01, 2.0)
@@ -132,7 +132,7 @@ def test_a_trial_that_fails_doubles_the_pause_up_to_a_bound() -> None:
 
 
 def test_peers_that_are_far_away_come_back_after_an_outage() -> None:
-    """Every ping takes longer than what is slow here. Both were skipped for ever: no write, and nothing was sent to either."""
+    """Every ping exceeds the threshold for slowness. Skipping both peers for ever would block all writes."""
     changes = Changes()
     for peer in (B, C):
         for _ in range(FAILURES_MAX):
@@ -169,7 +169,7 @@ def test_a_distant_peer_is_asked_again_after_an_outage_and_awaited_when_needed()
 
 
 async def push_for(cluster: Cluster, seconds: float, numbers: "list[int]") -> list[float]:
-    """Pushes one after the other, from A; how long each took."""
+    """Pushes sequentially through A, and returns the duration of each push."""
     loop = asyncio.get_running_loop()
     took: list[float] = []
     until_at = loop.time() + seconds
@@ -186,7 +186,7 @@ async def push_for(cluster: Cluster, seconds: float, numbers: "list[int]") -> li
 @pytest.mark.parametrize("delay_s", [3.0, 0.6, None], ids=["3 s late", "0.6 s late", "frozen"])
 @simulated
 async def test_a_slow_or_frozen_peer_slows_only_the_first_pushes_and_comes_back_by_itself(delay_s: float | None) -> None:
-    """0.6 s: within the heartbeats' patience, so only the breaker can notice."""
+    """A delay of 0.6 s is within the heartbeat timeout, so only the breaker can notice it."""
     numbers: list[int] = []
     async with Cluster() as cluster:
         await cluster.create(A)
@@ -225,7 +225,7 @@ async def test_reads_do_not_wait_for_a_slow_peer() -> None:
 
 @simulated
 async def test_a_read_asks_a_slow_peer_while_the_other_is_frozen() -> None:
-    """C was slow and is well again, but not yet trusted; now B freezes, and no heartbeat has noticed."""
+    """C was slow and has recovered, but its circuit is still open. Then B freezes, before any heartbeat has noticed."""
     async with Cluster() as cluster:
         await cluster.create(A)
         await cluster.settle(1)
@@ -242,7 +242,7 @@ async def test_a_read_asks_a_slow_peer_while_the_other_is_frozen() -> None:
 
 @simulated
 async def test_a_peer_that_answers_only_pings_is_given_up_and_seldom_tried_again() -> None:
-    """The quorum's denominator stays: with the second peer gone too, nothing is committed."""
+    """The quorum does not shrink: once the second peer is down too, nothing is committed."""
     async with Cluster() as cluster:
         await cluster.create(A)
         await cluster.settle(1)

@@ -1,4 +1,4 @@
-"""One wrong clock removes nothing, and is reported."""
+"""A single wrong clock causes no data to be removed, and is reported."""
 
 import asyncio
 from pathlib import Path
@@ -20,7 +20,7 @@ DAY_MS = 86_400_000
 
 
 def set_clocks(cluster, *days):
-    """The nodes also differ by a second, so that equal timestamps are always copies."""
+    """Sets each node's clock ahead by ``days``. The clocks also differ by a second, so equal timestamps must be copies."""
     for number, (node, ahead) in enumerate(zip(cluster.nodes, days, strict=True)):
         cluster[node].clock.ahead_ms = ahead * DAY_MS + 1000 * number
 
@@ -72,7 +72,7 @@ async def test_a_sweep_removes_only_what_a_majority_finds_old(tmp_path, monkeypa
         assert bool(replica.register.files) is kept
 
 
-async def test_a_timestamp_copied_from_a_wrong_clock_is_no_second_opinion(tmp_path, monkeypatch):
+async def test_a_timestamp_copied_from_a_wrong_clock_does_not_count_as_independent(tmp_path, monkeypatch):
     async with Cluster(disks=tmp_path) as cluster:
         set_clocks(cluster, 0, 0, -30)
         await deleted_branch(cluster)

@@ -1,4 +1,4 @@
-"""An idle cluster has a slow pulse, and a normal one as soon as anything happens."""
+"""An idle cluster sends heartbeats less often, and returns to the normal rate on any activity."""
 
 import pytest
 

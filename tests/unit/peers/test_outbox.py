@@ -1,4 +1,4 @@
-"""The messages of one node, between a transport and an addressee that the test plays (rules M1 to M6)."""
+"""One node's outbox, between a fake transport and a fake message handler (M1 to M6)."""
 
 import asyncio
 from collections.abc import Sequence
@@ -27,7 +27,7 @@ ONE, TWO, THREE = (NodeId(f"node-{number}") for number in (1, 2, 3))
 
 
 class Post:
-    """``ports.Transport``: keeps what it is given, or refuses it."""
+    """Implements ``ports.Transport``: records the posted messages, or refuses them."""
 
     name = "post"
     detail = "in the test"
@@ -39,13 +39,13 @@ class Post:
         self.posted: list[tuple[NodeId, list[TaggedMessage]]] = []
 
     async def start(self, mailbox: Mailbox) -> None:
-        """The test delivers."""
+        """Does nothing: the test delivers messages itself."""
 
     async def stop(self) -> None:
         self.stopped = True
 
     async def renew_copies(self, *, empty: bool) -> None:
-        """There are none."""
+        """Does nothing: this transport keeps no copies."""
 
     def post(self, to: NodeId, batch: Sequence[TaggedMessage]) -> None:
         assert not self.stopped
@@ -58,7 +58,7 @@ class Post:
 
 
 class Reader:
-    """``outbox.MessageHandler``: fails at claims of round 13."""
+    """Implements ``outbox.MessageHandler``: records messages, and raises on claims of round 13."""
 
     def __init__(self) -> None:
         self.requests: list[tuple[NodeId, str, TransportRequest]] = []
@@ -74,7 +74,7 @@ class Reader:
 
 
 class Desk:
-    """The messages of node-1."""
+    """The outbox of node-1, with its fakes."""
 
     def __init__(self) -> None:
         self.post = Post()
@@ -87,7 +87,7 @@ class Desk:
         self.outbox = Outbox(clock, router, SeenEpochs(epochs), self.breakers, RetryBudget(clock), heartbeats)
 
     async def asked(self, *messages: TransportRequest, to: NodeId = TWO, wait_s: float = 2.0) -> list[TaggedMessage]:
-        """Send these requests, and let the turn end."""
+        """Sends these requests, lets the event loop run once, and returns what was posted."""
         before = len(self.post.sent())
         for message in messages:
             self.outbox.send(to, message, wait_s)
@@ -108,8 +108,8 @@ async def desk() -> Desk:
 
 
 @simulated
-async def test_what_one_turn_sends_to_a_peer_is_posted_together_in_its_order_and_at_its_end() -> None:
-    """M2."""
+async def test_messages_of_one_loop_iteration_are_posted_together_and_in_order() -> None:
+    """Messages to a peer are batched without delaying any of them (M2)."""
     here = await desk()
     began = asyncio.get_running_loop().time()
     messages = [claim(round_=number) for number in range(1, 101)]
@@ -125,8 +125,8 @@ async def test_what_one_turn_sends_to_a_peer_is_posted_together_in_its_order_and
 
 
 @simulated
-async def test_requests_and_replies_of_one_turn_travel_apart() -> None:
-    """They have queues of their own."""
+async def test_requests_and_replies_are_posted_separately() -> None:
+    """The broker has separate queues for requests and replies."""
     here = await desk()
     here.outbox.deliver(TWO, [TaggedMessage("a", claim("node-2"))])
     here.outbox.reply(TWO, "a", refused())
@@ -136,8 +136,8 @@ async def test_requests_and_replies_of_one_turn_travel_apart() -> None:
 
 
 @simulated
-async def test_a_peer_that_cannot_be_reached_is_told_in_the_next_turn() -> None:
-    """M4: emptying the boxes calls nobody who may want to send."""
+async def test_an_unreachable_peer_is_reported_in_the_next_loop_iteration() -> None:
+    """Flushing the outbox runs no callback that might send another message (M4)."""
     here = await desk()
     here.post.refuses = "no route"
     here.outbox.send(TWO, claim(), 2.0)
@@ -152,8 +152,8 @@ async def test_a_peer_that_cannot_be_reached_is_told_in_the_next_turn() -> None:
 
 
 @simulated
-async def test_every_letter_is_handled_alone() -> None:
-    """M3."""
+async def test_every_message_is_handled_independently() -> None:
+    """A message that fails does not affect the others in its batch (M3)."""
     here = await desk()
     bad, good = claim("node-2", 13), claim("node-2", 14)
     here.outbox.deliver(TWO, [TaggedMessage("a", bad), TaggedMessage("b", Ping()), TaggedMessage("c", good)])
@@ -174,7 +174,7 @@ async def test_a_request_that_comes_twice_is_handled_twice_and_answered_once() -
 
 
 @simulated
-async def test_the_same_id_of_two_peers_is_two_requests() -> None:
+async def test_the_same_id_from_two_peers_identifies_two_requests() -> None:
     here = await desk()
     for node in (TWO, THREE):
         here.outbox.deliver(node, [TaggedMessage("a", claim(node))])
@@ -184,8 +184,8 @@ async def test_the_same_id_of_two_peers_is_two_requests() -> None:
 
 
 @simulated
-async def test_a_reply_is_taken_once_and_only_for_its_own_request() -> None:
-    """M6."""
+async def test_a_reply_is_accepted_once_and_only_for_its_own_request() -> None:
+    """A reply must match the ID, peer and repository of a pending request (M6)."""
     here = await desk()
     first, second = await here.asked(claim(round_=1), claim(round_=2))
     elsewhere = Refused(RepoId("bob/other"), claim().ballot, claim().ballot)
@@ -242,8 +242,8 @@ async def test_a_peer_that_leaves_requests_unanswered_gets_none_any_more() -> No
 
 
 @simulated
-async def test_a_slow_vote_is_no_slow_peer() -> None:
-    """It may wait for objects or history."""
+async def test_a_slow_vote_does_not_mark_the_peer_as_slow() -> None:
+    """A vote may have to wait for objects or history."""
     here = await desk()
     for _ in range(10):
         (tagged,) = await here.asked(prepare())
@@ -253,8 +253,8 @@ async def test_a_slow_vote_is_no_slow_peer() -> None:
 
 
 @simulated
-async def test_mail_that_did_not_arrive_is_one_failure_and_ends_no_wait() -> None:
-    """Only some of the batch to that peer were in it."""
+async def test_an_undeliverable_envelope_counts_as_one_failure_and_cancels_no_request() -> None:
+    """The envelope may have held only some of the requests to that peer."""
     here = await desk()
     first, *_ = await here.asked(*(claim(round_=number) for number in range(1, 2 * FAILURES_MAX)))
     here.outbox.undeliverable(TWO, "connection refused")
@@ -268,8 +268,8 @@ async def test_mail_that_did_not_arrive_is_one_failure_and_ends_no_wait() -> Non
 
 
 @simulated
-async def test_a_peer_that_is_back_gets_mail_at_once_whatever_was_lost_before() -> None:
-    """Requests that went down with a connection neither hold the breaker's trials nor count again at their deadline."""
+async def test_a_recovered_peer_gets_messages_immediately_despite_earlier_losses() -> None:
+    """Requests lost with a connection neither occupy the breaker's trial slots nor count again at their deadline."""
     here = await desk()
     lost = await here.asked(*(claim(round_=number) for number in range(1, 9)), wait_s=2.0)
     for _ in range(FAILURES_MAX):
@@ -285,7 +285,7 @@ async def test_a_peer_that_is_back_gets_mail_at_once_whatever_was_lost_before() 
 
 
 @simulated
-async def test_an_old_failure_does_not_speak_against_a_peer_that_has_answered_since() -> None:
+async def test_an_old_failure_does_not_count_against_a_peer_that_has_answered_since() -> None:
     here = await desk()
     (tagged,) = await here.asked(claim())
     await asyncio.sleep(1)
@@ -306,7 +306,7 @@ async def test_a_node_without_its_broker_blames_no_peer() -> None:
 
 
 @simulated
-async def test_a_failure_while_it_looks_does_not_end_the_watch(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_an_error_while_checking_deadlines_does_not_stop_later_checks(monkeypatch: pytest.MonkeyPatch) -> None:
     here = await desk()
     await here.asked(claim(), wait_s=0.5)
     monkeypatch.setattr(here.breakers, "failed", None)
@@ -319,7 +319,7 @@ async def test_a_failure_while_it_looks_does_not_end_the_watch(monkeypatch: pyte
     assert here.doubted == [TWO, TWO]
 
 
-# ---------------------------------------------------------------- bounds, and the end
+# ---------------------------------------------------------------- limits and shutdown
 
 
 @simulated
@@ -349,7 +349,7 @@ async def test_beyond_the_bound_on_unanswered_requests_further_ones_are_ignored_
 
 
 @simulated
-async def test_a_request_that_broke_its_replica_is_owed_nothing() -> None:
+async def test_a_request_whose_handler_raises_does_not_count_as_unanswered() -> None:
     here = await desk()
     for number in range(OWED_MAX):
         here.outbox.deliver(TWO, [TaggedMessage(str(number), claim("node-2", 13))])
@@ -358,7 +358,7 @@ async def test_a_request_that_broke_its_replica_is_owed_nothing() -> None:
 
 
 @simulated
-async def test_a_stopping_node_answers_what_it_has_and_takes_nothing_more() -> None:
+async def test_a_stopping_node_answers_pending_requests_and_accepts_no_new_ones() -> None:
     here = await desk()
     loop = asyncio.get_running_loop()
     here.outbox.deliver(TWO, [TaggedMessage("a", claim("node-2")), TaggedMessage("b", claim("node-2"))])

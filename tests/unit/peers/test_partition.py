@@ -1,4 +1,4 @@
-"""A drill's partition: nothing passes the gate in either direction, it opens by itself, only the token closes it."""
+"""A drill's partition blocks traffic in both directions, ends by itself, and is available only if it is enabled."""
 
 import asyncio
 from collections.abc import AsyncIterator
@@ -49,7 +49,7 @@ async def test_a_gate_closed_again_counts_from_then_and_an_opened_one_stays_open
 
 
 def gated(gate: Isolation) -> tuple[GatedPeers, Network]:
-    """B answers at once; A asks from behind the gate."""
+    """Returns A's gated connection to B, which answers immediately, and the network."""
 
     async def answer(sender: NodeId, message: DirectRequest) -> DirectReply:
         return Pong("j", 1, 1, True)
@@ -68,7 +68,7 @@ def gated(gate: Isolation) -> tuple[GatedPeers, Network]:
 
 
 @simulated
-async def test_questions_wait_at_the_gate_and_bring_no_answer_after_their_time() -> None:
+async def test_requests_wait_at_the_gate_and_time_out() -> None:
     gate = Isolation()
     peers, network = gated(gate)
     assert isinstance(await peers.ask(B, Ping(), timeout_s=1), Pong)
@@ -95,7 +95,7 @@ async def test_a_transfer_that_is_cut_on_its_way_stalls() -> None:
 
 
 @simulated
-async def test_what_comes_in_is_neither_handled_nor_answered_meanwhile() -> None:
+async def test_incoming_requests_are_neither_handled_nor_answered_during_a_partition() -> None:
     gate, handled = Isolation(), []
 
     class Endpoint:
@@ -119,7 +119,7 @@ async def test_what_comes_in_is_neither_handled_nor_answered_meanwhile() -> None
 
 @simulated
 async def test_votes_are_lost_at_the_gate_in_both_directions() -> None:
-    """The transport, against the real runtime; the others go on without the node."""
+    """Uses the gated transport in a real runtime. The other nodes continue without the isolated one."""
     async with Cluster() as cluster:
         gate = Isolation()
         await cluster.create(A)
@@ -146,7 +146,7 @@ def app(tmp_path: Path) -> tuple[object, Isolation]:
     return create_app(FakeService(), make_config(tmp_path), isolation=gate), gate  # type: ignore[arg-type]
 
 
-async def test_a_client_cuts_a_node_off_and_ends_it(tmp_path: Path) -> None:
+async def test_a_client_can_start_and_end_a_partition(tmp_path: Path) -> None:
     served, gate = app(tmp_path)
     answer = await ask(served, "PUT", "/drill/isolation", json_body={"seconds": 5})
     assert answer.status == 200
@@ -158,7 +158,7 @@ async def test_a_client_cuts_a_node_off_and_ends_it(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("body", [{"seconds": 0}, {"seconds": 61}, {"seconds": "5"}, {}, {"seconds": 5, "more": 1}])
-async def test_a_partition_without_a_sane_end_is_refused(tmp_path: Path, body: dict[str, object]) -> None:
+async def test_a_partition_without_a_valid_duration_is_refused(tmp_path: Path, body: dict[str, object]) -> None:
     served, gate = app(tmp_path)
     answer = await ask(served, "PUT", "/drill/isolation", json_body=body)
     assert answer.status == 422

@@ -1,4 +1,4 @@
-"""M7, between a real client and a real server that are joined without a socket."""
+"""Concurrent reads share their queries to a peer (M7). Uses a real client and server, connected without a socket."""
 
 import asyncio
 from collections.abc import Iterable
@@ -22,7 +22,7 @@ WAY_BACK_S = 0.1
 
 
 class Pair(HttpPeers):
-    """The peer answers with ``version`` as what it has applied."""
+    """A client and its peer, which reports ``version`` as its applied version."""
 
     def __init__(self, timeout_s: float = 1.0) -> None:
         super().__init__(codec(ONE, RINGS), {TWO: "http://nowhere"})
@@ -51,7 +51,7 @@ class Pair(HttpPeers):
 
 
 @simulated
-async def test_a_crowd_shares_requests_and_each_gets_its_own_answer() -> None:
+async def test_concurrent_reads_share_requests_and_each_gets_its_own_answer() -> None:
     pair, names = Pair(), ["first", *["same"] * 20, *range(TOGETHER_MAX + 5)]
     answers = await asyncio.gather(*pair.reads(names))
     assert [answer.repository for answer in answers] == [f"a/{name}" for name in names]
@@ -70,7 +70,7 @@ async def test_no_read_gets_an_answer_from_before_it_arrived() -> None:
 
 @simulated
 async def test_a_broken_or_slow_repository_does_not_silence_the_others() -> None:
-    """M3."""
+    """Each query in a shared request is handled independently (M3)."""
     pair = Pair()
     _, broken, slow, good = reads = pair.reads(["first", "broken", "slow", "good"])
     await asyncio.sleep(2 * GATHER_S + COMPANY_S + WAY_BACK_S)
@@ -82,7 +82,7 @@ async def test_a_broken_or_slow_repository_does_not_silence_the_others() -> None
 
 @simulated
 async def test_a_query_that_was_left_out_is_asked_again_once_for_all_its_reads() -> None:
-    """[sixteen reads of one broken repository were sixteen failures, and opened the peer's circuit]"""
+    """Otherwise sixteen reads of one broken repository would count as sixteen failures and open the peer's circuit."""
     pair = Pair()
     _, _, *errors = await asyncio.gather(*pair.reads(["first", "good", *["broken"] * 16]), return_exceptions=True)
     assert all("it is broken" in str(error) for error in errors)
@@ -90,7 +90,7 @@ async def test_a_query_that_was_left_out_is_asked_again_once_for_all_its_reads()
 
 
 @simulated
-async def test_all_hear_why_there_is_no_answer() -> None:
+async def test_every_reader_gets_the_error_of_a_failed_request() -> None:
     pair = Pair()
     for error in await asyncio.gather(*pair.reads(f"broken{number}" for number in range(3)), return_exceptions=True):
         assert "it is broken" in str(error)
@@ -100,7 +100,7 @@ async def test_all_hear_why_there_is_no_answer() -> None:
 
 
 @simulated
-async def test_a_reader_that_leaves_takes_nobody_with_it() -> None:
+async def test_a_cancelled_reader_does_not_cancel_the_others() -> None:
     pair = Pair()
     first, second, third = pair.reads(range(3))
     await asyncio.sleep(0)
@@ -110,7 +110,7 @@ async def test_a_reader_that_leaves_takes_nobody_with_it() -> None:
 
 
 @simulated
-async def test_a_node_that_stops_refuses_who_waits() -> None:
+async def test_a_stopping_node_fails_its_waiting_reads() -> None:
     pair = Pair()
     reads = pair.reads(range(2))
     await asyncio.sleep(2 * GATHER_S)

@@ -1,4 +1,4 @@
-"""The acceptor record: each write is conditional, and nothing in a record ever goes back (V1, V2, V4, V5)."""
+"""Each write to the acceptor record is conditional, and no field of it ever decreases (V1, V2, V4, V5)."""
 
 from dataclasses import replace
 
@@ -66,7 +66,7 @@ def test_v2_acceptance_is_checked_again_inside_the_write(ops: list[Op], verdict:
 
 
 def test_a_late_write_does_not_take_a_promise_back() -> None:
-    """[a prepare passes its check, waits for objects, a newer claim is promised meanwhile]"""
+    """A prepare passes its check and waits for objects, while a newer claim is promised."""
     record, verdict = run(promise(1), promise(5, B), accept(1))
     assert verdict is REFUSED
     assert record.promised == ballot(5, B, 0)
@@ -135,7 +135,7 @@ def test_r4_rejoining_takes_over_what_is_higher_and_lowers_nothing(
     assert (said, record.promised, record.accepted) == (verdict, promised, accepted)
 
 
-def test_in_doubt_means_accepted_on_what_is_committed() -> None:
+def test_a_change_is_in_doubt_if_it_is_accepted_on_the_committed_version() -> None:
     assert RECORD.in_doubt is None
     assert run(accept(1))[0].in_doubt == ONE
     assert run(accept(1), CommitOp(REPOSITORY, ONE))[0].in_doubt is None

@@ -1,4 +1,4 @@
-"""R5: which version a read must wait for."""
+"""Which version a read must wait for (R5)."""
 
 import pytest
 
@@ -24,13 +24,13 @@ def status(committed: int, at: Ballot = NO_BALLOT, base: int = 0, *, change: boo
         # a change on the highest committed version may be decided: wait for it, or settle it
         ([status(3), status(3, ballot(5), 3, change=True)], Barrier(4, doubtful=True)),
         ([status(2, ballot(5), 2, change=True), status(3, ballot(5), 2, change=True)], Barrier(3, doubtful=False)),
-        # only the record with the highest ballot says anything
+        # only the record with the highest ballot counts
         ([status(3, ballot(5), 3, change=True), status(3, ballot(5, A, 2), 3)], Barrier(3, doubtful=False)),
         ([status(3, ballot(5), 3), status(3, ballot(6, B), 3, change=True)], Barrier(4, doubtful=True)),
-        # P5: a record on an older version hides nothing
+        # a record on an older version does not hide a change on the newest one (P5)
         ([status(3, ballot(4), 3, change=True), status(3, ballot(9, B), 2, change=True)], Barrier(4, doubtful=True)),
     ],
 )
-def test_what_a_majority_says(answers: list[Status], expected: Barrier) -> None:
+def test_the_barrier_follows_from_the_answers_of_a_majority(answers: list[Status], expected: Barrier) -> None:
     assert barrier(answers) == expected
     assert barrier(answers[::-1]) == expected

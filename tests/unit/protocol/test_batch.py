@@ -1,4 +1,4 @@
-"""Group commit (C1): what waits is laid into one change; what cannot be in it is refused before any vote."""
+"""Group commit: waiting requests are combined into one change, and invalid ones are refused before any vote (C1)."""
 
 from dataclasses import replace
 
@@ -37,7 +37,7 @@ def test_requests_are_combined_in_order() -> None:
     assert REGISTER.refuses(batch.change) is None
 
 
-def test_what_cannot_be_in_it_does_not_hurt_the_others() -> None:
+def test_a_rejected_request_does_not_affect_the_others() -> None:
     batch = form(
         REGISTER, [pending("t1", "a"), pending("t2", "a"), pending("t3", "a/b"), pending("t4", "b", "x"), pending("t5", "c")]
     )
@@ -71,7 +71,7 @@ def test_one_ref_twice_in_one_push_is_refused() -> None:
     assert batch.taken[0].rejections == ((RefName("refs/heads/a"), "multiple updates for one ref"),)
 
 
-def test_creations_and_deletions_travel_alone() -> None:
+def test_creations_and_deletions_are_never_batched() -> None:
     absent = Register(REPOSITORY, VOTERS)
     batch = form(absent, [whole(ChangeKind.CREATE, "t1"), pending("t2", "a")])
     assert batch.change is not None
@@ -83,7 +83,7 @@ def test_creations_and_deletions_travel_alone() -> None:
     assert [one.txn for one in batch.left] == ["t2", "t3"]
 
 
-def test_an_absent_repository_takes_no_write_or_deletion_an_existing_one_no_creation() -> None:
+def test_an_absent_repository_refuses_writes_and_an_existing_one_refuses_creation() -> None:
     absent = Register(REPOSITORY, VOTERS)
     assert [reason for _, reason in form(absent, [pending("t1", "a"), whole(ChangeKind.DELETE, "t2")]).rejected] == [
         "repository does not exist"
@@ -91,7 +91,7 @@ def test_an_absent_repository_takes_no_write_or_deletion_an_existing_one_no_crea
     assert form(REGISTER, [whole(ChangeKind.CREATE, "t1")]).rejected[0][1] == "alice/project exists"
 
 
-def test_after_a_no_requests_are_formed_singly() -> None:
+def test_after_a_no_vote_requests_are_proposed_one_at_a_time() -> None:
     again = [one.again(alone=True) for one in (pending("t1", "a"), pending("t2", "b"))]
     batch = form(REGISTER, again)
     assert batch.change is not None

@@ -1,4 +1,4 @@
-"""R2: only a chain that continues ours, and that something proves, is learned; "different" is never "newer"."""
+"""A node learns only a proven chain that continues its own. A different history is never treated as newer (R2)."""
 
 from dataclasses import replace
 
@@ -34,8 +34,8 @@ def test_a_certificate_proves_the_chain_below_it_and_nothing_above() -> None:
     assert steps(BASE, page(ONE, without=(ONE,)), flaw) == []
 
 
-def test_a_position_told_as_committed_proves_the_chain_below_it() -> None:
-    """A certificate may die with its coordinator; V2's base, or a claim's promise, is as good a proof."""
+def test_a_position_known_to_be_committed_proves_the_chain_below_it() -> None:
+    """A certificate may be lost with its coordinator. The base of a prepare (V2) or a promise is equally good proof."""
     uncertified = page(ONE, TWO, without=(ONE, TWO))
     assert [step.change for step in steps(BASE, uncertified, flaw, [ONE.position])] == [ONE]
     assert [step.change for step in steps(BASE, uncertified, flaw, [TWO.position])] == [ONE, TWO]
@@ -46,7 +46,7 @@ def test_what_is_known_already_is_skipped() -> None:
     assert [step.change for step in steps(ONE.position, page(ONE, TWO), flaw)] == [TWO]
 
 
-def test_another_digest_at_our_version_is_divergence_not_news() -> None:
+def test_another_digest_at_our_version_is_divergence() -> None:
     with pytest.raises(HistoryRefused) as refused:
         steps(change("other").position, page(ONE, TWO), flaw)
     assert refused.value.divergent
@@ -70,7 +70,7 @@ def test_a_chain_on_another_base_is_divergence() -> None:
     assert refused.value.divergent
 
 
-def test_a_worthless_certificate_is_refused() -> None:
+def test_an_invalid_certificate_is_refused() -> None:
     entry = page(ONE).entries[0]
     assert entry.certificate is not None
     forged = replace(entry, certificate=replace(entry.certificate, votes=entry.certificate.votes[:1]))

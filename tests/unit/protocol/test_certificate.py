@@ -42,7 +42,7 @@ def signed(kind: StatementKind, node: NodeId, **changed: object) -> SignedVote:
         (replace(GOOD, votes=(replace(GOOD.votes[0], incarnation=2), *GOOD.votes[1:])), "yes-change signature"),
     ],
 )
-def test_whatever_is_missing_or_altered_is_a_flaw(certificate: Certificate, words: str) -> None:
+def test_any_missing_or_altered_part_invalidates_a_certificate(certificate: Certificate, words: str) -> None:
     reason = certificate.flaw(VOTERS, genuine)
     assert reason is not None
     assert words in reason

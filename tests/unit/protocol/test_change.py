@@ -1,4 +1,4 @@
-"""A change names its base, and its digest chains it there."""
+"""A change names its base, and its digest is chained to that base."""
 
 from dataclasses import replace
 
@@ -12,7 +12,7 @@ from tests.kit.machine_values import BASE, CREATION, VOTERS, A, change
 from tests.scenarios.values import REPOSITORY, oid, pack, update
 
 
-def test_position_is_one_version_on() -> None:
+def test_the_position_is_one_version_after_the_base() -> None:
     assert CREATION.position.version == 1
     assert change("t1").position.version == 2
 
@@ -36,7 +36,7 @@ def test_the_same_change_has_the_same_digest() -> None:
         replace(change("t1"), kind=ChangeKind.DELETE),
     ],
 )
-def test_whatever_differs_changes_the_digest(other: Change) -> None:
+def test_any_difference_changes_the_digest(other: Change) -> None:
     assert other.position.digest != change("t1").position.digest
 
 
@@ -99,6 +99,6 @@ def test_bounds_hold() -> None:
         PackRef("evil/../name", pack("p").sha256, 100, pack("p").sha256, 100)
 
 
-def test_an_update_deletes_when_its_new_value_is_no_object() -> None:
+def test_an_update_deletes_when_its_new_value_is_the_zero_oid() -> None:
     assert update("main", "a", "-").deletes
     assert not update("main", "a", "b").deletes

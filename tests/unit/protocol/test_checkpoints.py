@@ -1,4 +1,4 @@
-"""K1 and K6: the list of packs, and the value that every change names."""
+"""The list of packs (K1), and the checksum of the resulting state that every change carries (K6)."""
 
 from dataclasses import replace
 

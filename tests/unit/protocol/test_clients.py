@@ -1,4 +1,4 @@
-"""What clients are told, and when: without a coordinator, whose part the tests play."""
+"""Which outcomes clients receive, and when. The tests play the role of the coordinator."""
 
 from dataclasses import replace
 
@@ -34,7 +34,7 @@ def add(clients: Clients, *txns: str, deadline_at: float = DEADLINE) -> None:
 
 
 def propose(clients: Clients, now: float = 0.0) -> Proposal:
-    """The next change is accepted at this node."""
+    """Forms the next change and marks it as accepted by this node."""
     batch, answers = clients.next_batch(REGISTER, now)
     assert not answers
     assert batch.change is not None
@@ -58,7 +58,7 @@ def told(answers: list[Answer]) -> list[tuple[str, OutcomeKind]]:
 
 
 class TestQueue:
-    def test_it_is_bounded(self, clients: Clients) -> None:
+    def test_the_queue_is_bounded(self, clients: Clients) -> None:
         add(clients, *(f"q{n}" for n in range(QUEUE_MAX)))
         assert told(clients.add(Pending.of(submitted("more")))) == [("more", OutcomeKind.ABORTED)]
 
@@ -75,27 +75,27 @@ class TestQueue:
         assert (answer.outcome.kind, answer.outcome.reason, answer.outcome.sent) == (OutcomeKind.ABORTED, "no majority", False)
         assert not clients.waiting
 
-    def test_it_waits_on_while_other_changes_are_decided_but_not_for_ever(self, clients: Clients) -> None:
+    def test_a_request_keeps_waiting_while_other_changes_commit_up_to_a_limit(self, clients: Clients) -> None:
         clients.add(Pending.of(replace(submitted("t1"), patient_until=5.0)))
         for now in (1.0, 2.5, 4.0):
             clients.on_committed(committed(change("other")), None, now)
             assert clients.deadlines == [min(now + DEADLINE, 5.0)]
         assert told(clients.on_time(5.0, lambda: "")) == [("t1", OutcomeKind.ABORTED)]
 
-    def test_whoever_is_beaten_to_its_version_has_the_whole_time_again(self, clients: Clients) -> None:
+    def test_a_request_that_loses_its_version_gets_a_fresh_deadline(self, clients: Clients) -> None:
         clients.add(Pending.of(replace(submitted("t1"), patient_until=5.0)))
         propose(clients)
         assert clients.on_committed(committed(change("other")), None, DEADLINE + 0.1) == []
         assert clients.deadlines == [DEADLINE + 0.1 + DEADLINE]
         assert txns(propose(clients, DEADLINE + 0.2)) == ("t1.2",)
 
-    def test_without_a_quorum_it_is_refused_at_once_with_the_names_of_the_missing(self, clients: Clients, reach: Reach) -> None:
+    def test_without_a_quorum_a_request_fails_at_once_and_names_the_missing_nodes(self, clients: Clients, reach: Reach) -> None:
         add(clients, "t1")
         reach.suspected = frozenset({B, C})
         (answer,) = clients.fail_fast()
         assert answer.outcome.reason == "quorum not reachable (1/2): node-2 unreachable, node-3 unreachable; nothing was sent"
 
-    def test_what_was_not_even_accepted_here_is_the_first_of_the_next_change(self, clients: Clients) -> None:
+    def test_a_request_that_was_not_accepted_locally_leads_the_next_change(self, clients: Clients) -> None:
         add(clients, "t1")
         propose(clients)
         add(clients, "t2")
@@ -104,7 +104,7 @@ class TestQueue:
 
 
 class TestDoubt:
-    def test_unknown_is_told_once_and_the_doubt_stays(self, clients: Clients) -> None:
+    def test_unknown_is_reported_once_and_the_change_stays_in_doubt(self, clients: Clients) -> None:
         add(clients, "t1")
         propose(clients)
         assert clients.on_time(DEADLINE, lambda: "") == []
@@ -112,9 +112,7 @@ class TestDoubt:
         assert told(clients.on_time(DEADLINE + TIMING.abort_s, lambda: "")) == [("t1", OutcomeKind.UNKNOWN)]
         assert (clients.on_time(60.0, lambda: ""), clients.deadlines, clients.undecided) == ([], [], True)
 
-    def test_another_change_in_its_place_is_certain_abort_and_it_is_tried_again_within_its_deadline(
-        self, clients: Clients
-    ) -> None:
+    def test_a_displaced_change_is_aborted_and_retried_within_its_deadline(self, clients: Clients) -> None:
         add(clients, "t1")
         add(clients, "short", deadline_at=1.0)
         propose(clients)
@@ -139,7 +137,7 @@ class TestDoubt:
 
 
 class TestDecided:
-    def test_the_answer_waits_a_moment_and_names_who_votes_meanwhile(self, clients: Clients, reach: Reach) -> None:
+    def test_the_answer_waits_briefly_and_includes_late_votes(self, clients: Clients, reach: Reach) -> None:
         add(clients, "t1")
         proposal = propose(clients)
         assert proposal.change is not None
@@ -153,7 +151,7 @@ class TestDecided:
         assert (answer.outcome.kind, answer.outcome.confirmed) == (OutcomeKind.COMMITTED, 2)
         assert not clients.waiting
 
-    def test_what_history_says_later_is_told_at_once(self, clients: Clients) -> None:
+    def test_an_outcome_learned_from_history_is_reported_immediately(self, clients: Clients) -> None:
         add(clients, "t1")
         proposal = propose(clients)
         assert proposal.change is not None

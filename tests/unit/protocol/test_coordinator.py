@@ -1,4 +1,4 @@
-"""The coordinator, rule by rule (docs/rules.md, C1–C8, R1). The journal on the desk obeys ``acceptor.py``."""
+"""The coordinator, rule by rule (docs/rules.md, C1–C8, R1). The harness's journal follows ``acceptor.py``."""
 
 from dataclasses import replace
 
@@ -27,7 +27,7 @@ def told(effects: list[Effect]) -> list[tuple[str, OutcomeKind]]:
 
 
 def owning() -> Desk:
-    """A desk whose coordinator owns round 1, with nothing in flight: a first push was rejected for its old value."""
+    """Returns a coordinator that owns round 1 and has nothing in flight, since its first push was rejected as stale."""
     desk = coordinator_desk()
     desk.feed(submitted("t0", old="x"))
     desk.hear(promise())
@@ -36,7 +36,7 @@ def owning() -> Desk:
 
 
 def preparing(txn: str = "t1", deadline_at: float = DEADLINE) -> Desk:
-    """A desk that counts votes for ``txn`` at 1.node-1.1."""
+    """Returns a coordinator that is counting votes for ``txn`` at ballot 1.node-1.1."""
     desk = owning()
     desk.feed(submitted(txn, deadline_at))
     assert state(desk) is State.PREPARING
@@ -44,7 +44,7 @@ def preparing(txn: str = "t1", deadline_at: float = DEADLINE) -> Desk:
 
 
 def found(record: AcceptorRecord | None = None) -> Desk:
-    """A desk that prepares a change found by its claim of round 3."""
+    """Returns a coordinator that is preparing another node's change, which its claim discovered."""
     desk = coordinator_desk()
     desk.feed(SettleNow(BASE.version))
     desk.feed(submitted("mine", 9.0))
@@ -84,19 +84,19 @@ class TestTable:
 
 
 class TestGroupCommit:
-    def test_c1_one_change_in_flight_and_what_waits_is_the_next(self) -> None:
+    def test_c1_one_change_is_in_flight_and_waiting_requests_form_the_next(self) -> None:
         desk = preparing()
         assert sent(desk.feed(submitted("t2")) + desk.feed(submitted("t3"))) == []
         desk.hear(vote(change("t1")))
         assert desk.record.in_doubt is not None
         assert desk.record.in_doubt.txns == ("t2", "t3")
 
-    def test_c1_what_refuses_a_single_push_is_decided_before_the_prepare(self) -> None:
+    def test_c1_a_single_push_is_rejected_before_any_prepare(self) -> None:
         desk = owning()
         out = desk.feed(submitted("t1", old="x"))
         assert (told(out), sent(out), state(desk)) == ([("t1", OutcomeKind.REJECTED)], [], State.OWNING)
 
-    def test_c1_after_a_no_the_batch_is_formed_again_singly(self) -> None:
+    def test_c1_after_a_no_vote_the_batch_is_retried_one_request_at_a_time(self) -> None:
         desk = preparing("t0x")
         desk.feed(submitted("t1"))
         desk.feed(submitted("t2"))
@@ -113,7 +113,7 @@ class TestGroupCommit:
 
 
 class TestOwning:
-    def test_c2_the_own_promise_is_durable_before_the_claim_is_sent(self) -> None:
+    def test_c2_the_local_promise_is_durable_before_the_claim_is_sent(self) -> None:
         desk = coordinator_desk()
         desk.slow = True
         assert sent(desk.feed(submitted("t1"))) == []
@@ -125,14 +125,14 @@ class TestOwning:
         desk.feed(submitted("t1"))
         assert desk.record.promised == ballot(8, A, 0)
 
-    def test_c2_a_majority_of_promises_owns(self) -> None:
+    def test_c2_a_majority_of_promises_wins_the_round(self) -> None:
         desk = coordinator_desk()
         desk.feed(submitted("t1"))
         assert state(desk) is State.CLAIMING
         desk.hear(promise())
         assert state(desk) is State.PREPARING
 
-    def test_c2_two_of_five_own_nothing(self) -> None:
+    def test_c2_two_promises_of_five_do_not_win_the_round(self) -> None:
         five = VoterSet.of(NodeId(f"node-{n}") for n in range(1, 6))
         desk = Desk(Coordinator(A, RECORD, replace(REGISTER, voters=five), TIMING), RECORD)
         desk.feed(submitted("t1"))
@@ -142,7 +142,7 @@ class TestOwning:
         desk.hear(replace(promise(), voters=five.digest), C)
         assert state(desk) is State.PREPARING
 
-    def test_c2_promises_at_another_ballot_or_of_strangers_do_not_count(self) -> None:
+    def test_c2_promises_at_another_ballot_or_from_non_voters_do_not_count(self) -> None:
         desk = coordinator_desk()
         desk.feed(submitted("t1"))
         desk.hear(promise(round_=9))
@@ -150,7 +150,7 @@ class TestOwning:
         desk.hear(promise(), A)
         assert state(desk) is State.CLAIMING
 
-    def test_c2_an_own_promise_that_is_refused_claims_nothing(self) -> None:
+    def test_c2_no_claim_is_sent_if_the_local_promise_is_refused(self) -> None:
         desk = coordinator_desk()
         desk.slow = True
         desk.feed(submitted("t1"))
@@ -158,7 +158,7 @@ class TestOwning:
         assert sent(desk.write()) == []
         assert state(desk) is State.WAITING
 
-    def test_a_claim_is_sent_again_to_whoever_has_not_promised(self) -> None:
+    def test_a_claim_is_resent_to_voters_that_have_not_promised(self) -> None:
         desk = coordinator_desk()
         out = desk.feed(submitted("t1"))
         assert TIMING.resend_s in wishes(out)
@@ -184,7 +184,7 @@ class TestAfterAClaim:
         assert desk.record.in_doubt is not None
         assert desk.record.in_doubt.base == ahead.committed
 
-    def test_c3_another_digest_at_the_own_version_is_an_alarm(self) -> None:
+    def test_c3_another_digest_at_the_local_version_is_an_alarm(self) -> None:
         desk = coordinator_desk()
         desk.learn(change("t1"))
         desk.feed(submitted("t2"))
@@ -203,7 +203,7 @@ class TestAfterAClaim:
         assert desk.record.in_doubt is not None
         assert desk.record.in_doubt.txns == ("mine",)
 
-    def test_c3_objects_that_nobody_has_are_no_reason_to_propose_anything(self) -> None:
+    def test_c3_nothing_is_proposed_if_the_objects_of_a_found_change_are_unavailable(self) -> None:
         desk = coordinator_desk()
         desk.feed(submitted("mine", 9.0))
         desk.hear(promise(accepted(1, B, "lost")))
@@ -224,14 +224,14 @@ class TestAfterAClaim:
         assert (state(desk), sent(out)) == (State.PREPARING, [("prepare", B), ("prepare", C)])
         assert my_change(desk) == change("lost")
 
-    def test_c3_not_even_when_so_many_say_no_that_a_quorum_seems_impossible(self) -> None:
+    def test_c3_a_found_change_is_kept_even_if_no_votes_rule_out_a_quorum(self) -> None:
         desk = found()
         for peer in (B, C):
             desk.hear(vote(change("lost"), kind=VoteKind.NO, reason="objects"), peer)
         assert (state(desk), my_change(desk)) == (State.PREPARING, change("lost"))
         assert sent(desk.tick(TIMING.resend_s)) == [("prepare", B), ("prepare", C)]
 
-    def test_c3_not_even_if_this_node_proposed_it_in_an_earlier_round(self) -> None:
+    def test_c3_a_found_change_is_kept_even_if_this_node_first_proposed_it(self) -> None:
         desk = preparing("mine", 9.0)
         desk.hear(refused(1, 1, 5, C), C)
         mine = desk.record.accepted
@@ -249,7 +249,7 @@ class TestAfterAClaim:
         out = desk.hear(vote(None, 2))
         assert [effect.change for effect in only(Aborted, out)] == [change("low")]
 
-    def test_c3_who_came_to_settle_proposes_none_although_nothing_was_found(self) -> None:
+    def test_c3_settling_proposes_none_even_if_nothing_was_found(self) -> None:
         desk = coordinator_desk()
         desk.feed(SettleNow(BASE.version))
         assert sent(desk.hear(promise())) == [("abort", B), ("abort", C)]
@@ -258,12 +258,12 @@ class TestAfterAClaim:
         assert isinstance(desk.machine, Coordinator)
         assert not desk.machine.busy
 
-    def test_c3_nothing_seen_nothing_to_finish(self) -> None:
+    def test_c3_nothing_is_proposed_if_nothing_was_found(self) -> None:
         assert owning().record.accepted is None
 
 
 class TestDecision:
-    def test_c4_the_own_vote_is_durable_before_the_prepare_is_sent(self) -> None:
+    def test_c4_the_local_vote_is_durable_before_the_prepare_is_sent(self) -> None:
         desk = owning()
         desk.slow = True
         assert sent(desk.feed(submitted("t1"))) == []
@@ -329,13 +329,13 @@ class TestDecision:
 
 
 class TestAbort:
-    def test_c5_an_own_new_change_past_its_deadline_is_aborted_at_the_next_attempt(self) -> None:
+    def test_c5_a_new_change_past_its_deadline_is_aborted_at_the_next_attempt(self) -> None:
         desk = preparing()
         out = desk.tick(DEADLINE)
         assert (state(desk), sent(out)) == (State.ABORTING, [("abort", B), ("abort", C)])
         assert (desk.record.accepted_ballot, my_change(desk)) == (ballot(1, A, 2), None)
 
-    def test_c5_noes_that_make_a_quorum_impossible_abort_it_at_once(self) -> None:
+    def test_c5_no_votes_that_rule_out_a_quorum_abort_the_change_at_once(self) -> None:
         desk = preparing()
         for peer in (B, C):
             desk.hear(vote(change("t1"), kind=VoteKind.NO, reason="disk full"), peer)
@@ -343,19 +343,19 @@ class TestAbort:
         out = desk.hear(vote(None, attempt=2))
         assert "node-2 refused: disk full" in only(Answer, out)[0].outcome.reason
 
-    def test_c5_a_blocking_set_makes_it_certain_and_less_does_not(self) -> None:
+    def test_c5_an_abort_is_certain_only_with_a_blocking_set(self) -> None:
         desk = preparing()
         assert told(desk.tick(DEADLINE)) == []
         assert told(desk.hear(vote(None, attempt=2))) == [("t1", OutcomeKind.ABORTED)]
 
-    def test_c5_with_two_voters_and_the_peer_dead_the_own_vote_suffices(self) -> None:
+    def test_c5_with_two_voters_and_a_dead_peer_the_local_vote_suffices_to_abort(self) -> None:
         two = VoterSet.of([A, B])
         desk = Desk(Coordinator(A, RECORD, replace(REGISTER, voters=two), TIMING), RECORD)
         desk.feed(submitted("t1"))
         desk.hear(replace(promise(), voters=two.digest))
         assert told(desk.tick(DEADLINE)) == [("t1", OutcomeKind.ABORTED)]
 
-    def test_c5_not_even_that_is_unknown_and_settled_in_the_background(self) -> None:
+    def test_c5_without_a_blocking_set_the_outcome_is_unknown_and_settled_later(self) -> None:
         desk = preparing()
         desk.tick(DEADLINE)
         assert told(desk.tick(DEADLINE + TIMING.abort_s)) == [("t1", OutcomeKind.UNKNOWN)]
@@ -363,7 +363,7 @@ class TestAbort:
         assert told(desk.hear(vote(None, attempt=2))) == [("t1", OutcomeKind.ABORTED)]
 
     @pytest.mark.parametrize("kind", [VoteKind.LAGGING, VoteKind.BEHIND_COORDINATOR, VoteKind.ALREADY_COMMITTED])
-    def test_c5_what_is_not_a_no_aborts_nothing(self, kind: VoteKind) -> None:
+    def test_c5_replies_other_than_no_do_not_abort(self, kind: VoteKind) -> None:
         desk = preparing()
         for peer in (B, C):
             desk.hear(vote(change("t1"), kind=kind), peer)
@@ -371,7 +371,7 @@ class TestAbort:
         out = desk.hear(replace(vote(change("t1"), kind=kind), committed=change("t9").position))
         assert len(only(CatchUp, out)) == 1
 
-    def test_c5_a_voter_that_does_not_vote_any_more_is_a_no(self) -> None:
+    def test_c5_a_set_aside_voter_counts_as_a_no(self) -> None:
         desk = preparing()
         for peer in (B, C):
             desk.hear(refused(1, 1, 1, A, 0, "set aside: alarm"), peer)
@@ -379,18 +379,18 @@ class TestAbort:
 
 
 class TestOwnershipLost:
-    def test_c6_a_refusal_by_a_higher_round_loses_it_and_proposes_nothing(self) -> None:
+    def test_c6_a_refusal_by_a_higher_round_ends_ownership_and_proposes_nothing(self) -> None:
         desk = preparing()
         out = desk.hear(refused(1, 1, 5, C), C)
         assert (state(desk), sent(out), told(out)) == (State.WAITING, [], [])
         assert only(Decide, desk.hear(vote(change("t1")))) == []
 
-    def test_c6_the_own_voters_promise_to_another_loses_it(self) -> None:
+    def test_c6_a_local_promise_to_another_node_ends_ownership(self) -> None:
         desk = preparing()
         desk.foreign(PromiseOp(REPOSITORY, ballot(2, C, 0)))
         assert state(desk) is State.WAITING
 
-    def test_c6_a_refusal_that_names_an_own_higher_attempt_is_ignored(self) -> None:
+    def test_c6_a_refusal_that_names_our_own_higher_attempt_is_ignored(self) -> None:
         desk = preparing()
         desk.hear(refused(1, 1, 1, A, 2), C)
         assert state(desk) is State.PREPARING
@@ -400,7 +400,7 @@ class TestOwnershipLost:
         desk.hear(refused(1, 1, 5, C), C)
         assert told(desk.learn(change("t1"))) == [("t1", OutcomeKind.COMMITTED)]
 
-    def test_c6_only_a_change_whose_place_another_took_is_tried_again_under_a_new_id(self) -> None:
+    def test_c6_only_a_displaced_change_is_retried_under_a_new_id(self) -> None:
         desk = preparing("t1", 9.0)
         desk.hear(refused(1, 1, 5, C), C)
         assert told(desk.learn(change("other"))) == []
@@ -409,19 +409,19 @@ class TestOwnershipLost:
         assert desk.record.in_doubt is not None
         assert (desk.record.in_doubt.txns, desk.record.in_doubt.base) == (("t1.2",), change("other").position)
 
-    def test_c6_absent_on_this_node_is_unknown_never_aborted(self) -> None:
+    def test_c6_a_change_absent_from_local_history_is_unknown_never_aborted(self) -> None:
         desk = preparing()
         desk.hear(refused(1, 1, 5, C), C)
         assert told(desk.tick(DEADLINE + TIMING.abort_s)) == [("t1", OutcomeKind.UNKNOWN)]
 
-    def test_c6_a_doubt_of_ones_own_is_finished_where_it_is_found_again(self) -> None:
+    def test_c6_our_own_change_in_doubt_is_finished_when_it_is_found_again(self) -> None:
         desk = preparing()
         desk.hear(refused(1, 1, 5, C), C)
         desk.tick(1.0)
         desk.hear(promise(round_=7))
         assert state(desk) is State.STAGING
 
-    def test_c6_a_doubt_of_ones_own_that_no_change_replaced_is_made_certain_by_none(self) -> None:
+    def test_c6_our_own_change_in_doubt_is_aborted_if_none_superseded_it(self) -> None:
         desk = preparing()
         desk.hear(refused(1, 1, 5, C), C)
         desk.tick(1.0)
@@ -430,7 +430,7 @@ class TestOwnershipLost:
         assert told(desk.hear(vote(None, 7))) == [("t1", OutcomeKind.ABORTED)]
 
     def test_an_acceptance_refused_by_a_failing_disk_stays_in_doubt(self) -> None:
-        """It may be found on that disk yet: to try it again under another id would commit it twice."""
+        """The acceptance may have reached the disk, so a retry under another ID could commit the change twice."""
         desk = owning()
         desk.slow = True
         desk.feed(submitted("t1"))
@@ -462,7 +462,7 @@ class TestTurns:
         made = replace(made, requests=(replace(made.requests[0], node=whose),))
         desk.foreign(AcceptOp(REPOSITORY, ballot(2, C), BASE, made))
 
-    def test_c7_a_rival_that_proposes_nothing_has_its_time_and_no_more(self) -> None:
+    def test_c7_a_rival_that_proposes_nothing_gets_a_limited_turn(self) -> None:
         desk = self.overtaken()
         desk.tick(TIMING.turn_s)
         assert state(desk) is State.WAITING
@@ -470,12 +470,12 @@ class TestTurns:
         assert state(desk) is State.CLAIMING
 
     @pytest.mark.parametrize(("whose", "then"), [(C, State.CLAIMING), (B, State.WAITING)], ids=["its own", "a found one"])
-    def test_c7_its_turn_ends_with_a_change_of_its_own(self, whose: NodeId, then: State) -> None:
+    def test_c7_the_turn_of_a_rival_ends_when_it_proposes_its_own_change(self, whose: NodeId, then: State) -> None:
         desk = self.overtaken()
         self.proposes(desk, whose)
         assert state(desk) is then
 
-    def test_c7_with_a_quorum_of_all_it_ends_with_the_decision(self) -> None:
+    def test_c7_with_a_quorum_of_all_the_turn_ends_with_the_decision(self) -> None:
         desk = coordinator_desk(quorum="all")
         desk.feed(submitted("t1", 9.0))
         desk.foreign(PromiseOp(REPOSITORY, ballot(2, C, 0)))
@@ -484,7 +484,7 @@ class TestTurns:
         desk.learn(desk.record.in_doubt)  # type: ignore[arg-type]
         assert state(desk) is State.CLAIMING
 
-    def test_c7_a_node_without_a_majority_does_not_spin_after_that(self) -> None:
+    def test_c7_a_node_without_a_majority_does_not_spin_after_the_turn_ends(self) -> None:
         desk = self.overtaken()
         desk.feed(Suspected(frozenset({B, C})))
         self.proposes(desk, C)
@@ -526,7 +526,7 @@ class TestSettling:
         desk.feed(SettleNow())
         assert state(desk) is State.IDLE
 
-    def test_r1_an_own_doubt_is_claimed_for(self) -> None:
+    def test_r1_a_local_change_in_doubt_starts_a_claim(self) -> None:
         desk = coordinator_desk(accepted(1, C, "t9"))
         assert sent(desk.feed(SettleNow())) == [("claim", B), ("claim", C)]
 
@@ -539,7 +539,7 @@ class TestSettling:
 
 
 class TestSetAside:
-    def test_what_waits_is_refused_and_nothing_is_proposed_any_more(self) -> None:
+    def test_waiting_requests_are_refused_and_nothing_more_is_proposed(self) -> None:
         desk = preparing()
         desk.feed(submitted("t2"))
         assert told(desk.feed(SetAside(Cause.HISTORY, "alarm"))) == [("t2", OutcomeKind.ABORTED)]
@@ -547,13 +547,13 @@ class TestSetAside:
         assert told(desk.tick(DEADLINE + TIMING.abort_s)) == [("t1", OutcomeKind.UNKNOWN)]
         assert wishes(desk.tick(60.0)) == []
 
-    def test_divergence_on_the_own_disk_is_an_alarm(self) -> None:
+    def test_divergence_on_the_local_disk_is_an_alarm(self) -> None:
         desk = preparing()
         op = AcceptOp(REPOSITORY, ballot(1), BASE, change("other"))
         assert only(Alarm, desk.foreign(op))[0].set_aside
 
 
-def test_no_wish_is_in_the_past() -> None:
+def test_no_wake_up_is_scheduled_in_the_past() -> None:
     for desk in (owning(), preparing(), found()):
         for now in (0.5, 1.0, 2.0, 2.7, 9.0):
             assert all(at > now for at in wishes(desk.tick(now)[-1:]))

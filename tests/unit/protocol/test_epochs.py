@@ -1,4 +1,4 @@
-"""What a journal is worth (R4): which epoch of a node is older than another one."""
+"""Comparing a node's journal epochs to detect a rollback (R4)."""
 
 from dataclasses import replace
 from itertools import permutations
@@ -32,12 +32,12 @@ EPOCH = JournalEpoch(2, "journal", 5, "mine", 100, writes_at_boot=97)
         (replace(EPOCH, incarnation=1, writes=9999, lost=True), ""),
     ],
 )
-def test_what_was_seen_of_a_node_shows_whether_it_is_older(seen: JournalEpoch, reason: str) -> None:
+def test_an_epoch_is_behind_if_peers_have_seen_a_later_one(seen: JournalEpoch, reason: str) -> None:
     assert EPOCH.behind(seen).startswith(reason) or reason in EPOCH.behind(seen)
     assert bool(EPOCH.behind(seen)) == bool(reason)
 
 
-def test_a_slow_answer_of_the_same_start_is_taken_and_one_of_an_earlier_start_is_not() -> None:
+def test_a_slow_answer_is_accepted_from_the_same_start_but_not_from_an_earlier_one() -> None:
     assert EPOCH.answers_behind(replace(EPOCH, writes=500)) == ""
     assert replace(EPOCH, boot=4, boot_id="before").answers_behind(EPOCH)
     assert EPOCH.answers_behind(replace(EPOCH, boot_id="theirs"))
@@ -47,10 +47,10 @@ EARLIER = replace(EPOCH, boot=4, boot_id="before", writes=98, writes_at_boot=90)
 
 
 @pytest.mark.parametrize(("first", "second"), [(EPOCH, EARLIER), (EARLIER, EPOCH)])
-def test_a_start_that_found_less_than_an_earlier_one_had_told_is_never_believed(
+def test_a_start_that_lacks_writes_reported_by_an_earlier_start_is_never_trusted(
     first: JournalEpoch, second: JournalEpoch
 ) -> None:
-    """Whichever of the two is heard first (seed 116866): a late message of the earlier start counts no more, and proves it."""
+    """In either order of arrival, a late message from the earlier start proves the loss and is itself ignored."""
     counts, known = merge_epochs(None, first)
     assert counts
     counts, known = merge_epochs(known, second)
@@ -70,13 +70,13 @@ def test_a_start_that_found_less_than_an_earlier_one_had_told_is_never_believed(
     assert rejoined.behind(known) == ""
 
 
-def test_an_honest_start_holds_all_that_was_told_before() -> None:
+def test_a_start_that_has_all_earlier_writes_is_trusted() -> None:
     for earlier in (replace(EARLIER, writes=97), replace(EARLIER, incarnation=1, writes=500), replace(EARLIER, writes=0)):
         assert merge_epochs(earlier, EPOCH) == (True, EPOCH)
         assert merge_epochs(EPOCH, earlier) == (False, EPOCH)
 
 
-def test_what_several_have_seen_is_put_together_whatever_its_order() -> None:
+def test_epochs_seen_by_several_peers_merge_the_same_in_any_order() -> None:
     between = replace(EPOCH, boot=6, boot_id="later", writes=140, writes_at_boot=120)
     rejoined = replace(EPOCH, incarnation=3, boot=1, writes=0, writes_at_boot=0)
     honest = replace(EARLIER, writes=97)
@@ -93,7 +93,7 @@ def test_what_several_have_seen_is_put_together_whatever_its_order() -> None:
         assert together(known, *epochs) == known, epochs
 
 
-def test_the_later_life_is_remembered() -> None:
+def test_the_later_epoch_is_remembered() -> None:
     assert EPOCH.later(None) == EPOCH
     assert EPOCH.later(replace(EPOCH, writes=99)) == EPOCH
     assert EPOCH.later(replace(EPOCH, incarnation=3, writes=0)).incarnation == 3

@@ -1,4 +1,4 @@
-"""Handovers and labels: their values, their encoding, and what clients are told. The simulation covers their safety."""
+"""Handovers and labels: their values, encoding and outcomes for clients. The simulation covers their safety."""
 
 from dataclasses import replace
 
@@ -24,7 +24,7 @@ REPLACE = Handover(ABC, ABC.successor("abd", 7))
 
 
 def formed(register, kind, listed=None, **fields):
-    """The change, or why the request is rejected."""
+    """Returns the change formed from a request, or the reason for its rejection."""
     name = REPOSITORY if kind is ChangeKind.CREATE else ""
     batch = form(register, [Pending.of(Submitted(kind, Request("t", "alice", "a", 0, **fields), 1, name=name, listed=listed))])
     return batch.change or batch.rejected[0][1]
@@ -90,7 +90,7 @@ def test_voters_and_label_outlast_a_deletion_and_travel_in_a_snapshot():
     assert proved(REPOSITORY, [msgspec.json.decode(text, type=SnapshotPage)], None, {again.position}).register == again
 
 
-def test_a_label_rejects_what_was_judged_by_an_older_list():
+def test_a_label_rejects_requests_checked_against_an_older_list():
     labeled = after(CREATED, ChangeKind.LABEL, label=Label(5))
     assert formed(labeled, ChangeKind.DELETE, listed=4) == LABELED_MEANWHILE
     assert formed(labeled, ChangeKind.DELETE, listed=5).kind is ChangeKind.DELETE
@@ -106,13 +106,13 @@ def test_a_numeric_quorum_stays_possible_for_any_voters():
     assert [VoterSet.of(nodes).quorum("2") for nodes in ("a", "abd", "abcd")] == [1, 2, 3]
 
 
-def test_a_push_behind_a_handover_goes_on_at_a_voter_that_stays():
+def test_a_push_queued_behind_a_handover_continues_on_a_remaining_voter():
     push = told("placed 4 3", "handover node-1 h1 1 2 4", "push node-1 t1 main - a")["t1"]
     assert push.position.version == 3
     assert [report.node for report in push.votes] == ["node-1", "node-2", "node-4"]
 
 
-def test_a_push_behind_a_handover_is_given_back_by_a_replaced_voter():
+def test_a_push_queued_behind_a_handover_is_returned_by_a_replaced_voter():
     push = told("placed 4 3", "handover node-3 h1 1 2 4", "push node-3 t1 main - a")["t1"]
     assert (push.kind, push.moved) == (OutcomeKind.ABORTED, True)
 

@@ -1,4 +1,4 @@
-"""The tree of hashes: kept incrementally it is the tree made again; equal ones cost no question, a difference a few."""
+"""The hash tree: incremental updates equal a rebuild, equal trees need no queries, and a difference needs only a few."""
 
 from hypothesis import given, settings
 from hypothesis import strategies as st
@@ -19,7 +19,7 @@ def tree(count: int) -> HashTree:
 
 
 def differences(mine: HashTree, theirs: HashTree) -> tuple[int, list[Difference]]:
-    """(questions asked, what was found), as a node asks its peer; the roots were exchanged before."""
+    """Compares two trees as nodes do after exchanging roots. Returns the number of queries and the differences."""
     if mine.hash() == theirs.hash():
         return 0, []
     asked, found, frontier = 0, list[Difference](), [""]
@@ -34,7 +34,7 @@ def differences(mine: HashTree, theirs: HashTree) -> tuple[int, list[Difference]
 
 
 @given(st.lists(st.tuples(NAMES, POSITIONS)))
-def test_a_tree_kept_incrementally_is_the_tree_made_anew(steps: list[tuple[RepoId, Position]]) -> None:
+def test_an_incrementally_updated_tree_equals_a_rebuilt_one(steps: list[tuple[RepoId, Position]]) -> None:
     kept = HashTree()
     last: dict[RepoId, Position] = {}
     for name, at in steps:
@@ -66,12 +66,12 @@ def test_a_comparison_finds_every_difference_and_nothing_else(
     assert all((d.mine, d.theirs) == (one.get(d.repository), other.get(d.repository)) for d in found)
 
 
-def test_equal_trees_cost_no_question_whatever_their_size() -> None:
+def test_equal_trees_need_no_query_whatever_their_size() -> None:
     for count in (0, 1, 100, 20_000):
         assert differences(tree(count), tree(count)) == (0, [])
 
 
-def test_one_difference_costs_as_many_questions_as_the_tree_is_deep() -> None:
+def test_one_difference_needs_as_many_queries_as_the_tree_is_deep() -> None:
     costs = {}
     for count in (1, 10, 100, 1_000, 20_000):
         mine, theirs = tree(count), tree(count)

@@ -1,4 +1,4 @@
-"""Which answers count when a node came back in a newer incarnation (R4): the rule in bold, at every place that counts."""
+"""Answers from a superseded incarnation are ignored wherever answers are counted (R4)."""
 
 from dataclasses import replace
 
@@ -28,7 +28,7 @@ def preparing() -> Desk:
     return desk
 
 
-def test_a_table_knows_the_newest_of_each_node_and_first_incarnations_are_not_named() -> None:
+def test_the_table_keeps_the_newest_incarnation_of_each_node_and_omits_first_ones() -> None:
     assert merged(((A, 1), (B, 3)), ((B, 2), (C, 2))) == ((B, 3), (C, 2))
     assert newest(((B, 3),), B) == 3
     assert newest(((B, 3),), C) == 1
@@ -41,7 +41,7 @@ def test_a_read_counts_no_answer_whose_sender_has_a_newer_incarnation() -> None:
     assert set(fresh(answers, ((A, 2),))) == {B, C}, "the own answer is a member's too"
 
 
-def test_a_vote_of_an_older_life_is_not_counted_once_its_successor_is_durable_here() -> None:
+def test_a_vote_of_an_old_incarnation_is_ignored_once_its_successor_is_stored() -> None:
     desk = coordinator_desk()
     desk.feed(submitted("t1"))
     desk.hear(promise())
@@ -59,7 +59,7 @@ def test_a_vote_that_was_counted_is_dropped_when_another_vote_knows_its_successo
     assert len(only(Decide, desk.hear(replace(YES, incarnation=2), B))) == 1
 
 
-def test_whose_old_vote_was_dropped_is_asked_again() -> None:
+def test_a_voter_whose_old_vote_was_dropped_is_asked_again() -> None:
     desk = preparing()
     desk.hear(YES, B)
     desk.feed(Enrolled(B, 2))
@@ -67,7 +67,7 @@ def test_whose_old_vote_was_dropped_is_asked_again() -> None:
     assert ("prepare", B) in sent(effects)
 
 
-def test_a_promise_of_an_older_life_is_no_part_of_a_majority() -> None:
+def test_a_promise_of_an_old_incarnation_does_not_count_towards_a_majority() -> None:
     desk = coordinator_desk()
     desk.feed(Enrolled(B, 2))
     desk.feed(submitted("t1"))
@@ -77,14 +77,14 @@ def test_a_promise_of_an_older_life_is_no_part_of_a_majority() -> None:
     assert state(desk) is State.PREPARING
 
 
-def test_a_node_whose_successor_is_known_counts_no_longer_even_its_own_answers() -> None:
+def test_a_superseded_node_does_not_count_even_its_own_answers() -> None:
     desk = coordinator_desk()
     desk.feed(submitted("t1"))
     desk.hear(promise(), B, known=((A, 2),))
     assert state(desk) is State.CLAIMING
 
 
-def test_a_decision_that_was_counted_stays_one() -> None:
+def test_a_decision_stands_after_a_voter_is_superseded() -> None:
     desk = coordinator_desk()
     desk.feed(submitted("t1"))
     desk.hear(promise())

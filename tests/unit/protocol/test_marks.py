@@ -1,4 +1,4 @@
-"""K3 in the register: what a mark changes, and what is refused after it."""
+"""What a garbage collection mark changes in the register, and which changes are refused after it (K3)."""
 
 from dataclasses import replace
 
@@ -29,7 +29,7 @@ def replacing(on: Register, kind: ChangeKind, *packs: PackRef, marked: int = 4) 
 
 @pytest.fixture
 def marked() -> Register:
-    """The packs a and b are marked at version 4; c and d came afterwards."""
+    """Returns a register in which packs a and b were marked at version 4, and c and d were added later."""
     register = Register(REPOSITORY, VOTERS).applied(creation(VOTERS))
     for word in "ab":
         register = register.applied(push(register, word, 0))
@@ -47,7 +47,7 @@ def test_a_voter_refuses_what_was_examined_before_the_mark(marked: Register) -> 
     assert marked.refuses(change(marked, ChangeKind.UPDATE, replace(ASKED, head=update("b", "-", "b").ref))) is None
 
 
-def test_a_join_leaves_marked_packs_alone_and_a_sweep_takes_exactly_those(marked: Register) -> None:
+def test_a_repack_leaves_marked_packs_alone_and_a_sweep_replaces_exactly_those(marked: Register) -> None:
     a, b, c, d = map(pack, "abcd")
     assert marked.refuses(replacing(marked, ChangeKind.PACK, c, d)) is None
     assert marked.refuses(replacing(marked, ChangeKind.PACK, a, c))
@@ -59,7 +59,7 @@ def test_a_join_leaves_marked_packs_alone_and_a_sweep_takes_exactly_those(marked
     assert (set(swept.packs), swept.marked, swept.marked_packs) == ({c.name, d.name, pack("new").name}, 4, ())
 
 
-def test_the_mark_is_part_of_the_value_and_goes_with_a_deletion(marked: Register) -> None:
+def test_the_mark_is_part_of_the_value_and_a_deletion_clears_it(marked: Register) -> None:
     assert replace(marked, marked=5).value != marked.value
     assert marked.applied(change(marked, ChangeKind.DELETE, ASKED)).marked == 0
     assert marked.refuses(change(marked, ChangeKind.MARK, replace(ASKED, marked=4, keeps_from=7)))

@@ -1,4 +1,4 @@
-"""What names are legal, for every way in; each rule has a name that breaks it."""
+"""Which names are valid, in every interface. Each rule is tested with a name that violates it."""
 
 import pytest
 from hypothesis import given
@@ -66,7 +66,7 @@ def test_bad_repository_names(text: str) -> None:
 
 
 @pytest.mark.parametrize("text", ["a/b.", "a./b"])
-def test_a_new_name_ends_in_no_dot_and_an_old_one_is_still_read(text: str) -> None:
+def test_a_trailing_dot_is_refused_in_new_names_but_accepted_in_old_ones(text: str) -> None:
     assert check_repo_id(text) == text
     with pytest.raises(BadRepositoryName, match="must not end in a dot"):
         RepositoryName.new(text)
@@ -78,7 +78,7 @@ def test_names_that_differ_only_by_case_are_one_register() -> None:
         check_repo_id("Alice/Project")
 
 
-def test_an_owner_is_half_of_a_registers_key() -> None:
+def test_an_owner_follows_the_rules_for_the_first_part_of_a_key() -> None:
     assert check_owner("acme-2") == "acme-2"
     for text in ("", "acme/web", "a b", "acme.git", "acme.", "Acme"):
         with pytest.raises(BadRepositoryName):

@@ -1,4 +1,4 @@
-"""What C3 reads out of a majority's promises."""
+"""What a coordinator concludes from a majority's promises (C3)."""
 
 from dataclasses import replace
 
@@ -30,7 +30,7 @@ def gathered(**by: Promise) -> Promises:
     return promises
 
 
-def test_the_highest_ballot_decides_and_not_what_more_voters_hold() -> None:
+def test_the_highest_ballot_wins_over_the_most_common_change() -> None:
     often, once = change("often", HERE), change("once", HERE)
     low, high = Accepted(Ballot(2, A, 1), HERE, often), Accepted(Ballot(3, B, 1), HERE, once)
     promises = gathered(a=promise(accepted=low), b=promise(accepted=high), c=promise(accepted=low))
@@ -38,8 +38,8 @@ def test_the_highest_ballot_decides_and_not_what_more_voters_hold() -> None:
     assert set(promises.changes_on(HERE)) == {often, once}
 
 
-def test_no_change_at_the_highest_ballot_hides_no_change_below_it() -> None:
-    """It must not be finished, and it may survive elsewhere: C3 proposes none then."""
+def test_an_abort_at_the_highest_ballot_does_not_hide_a_lower_change() -> None:
+    """The lower change must not be finished, but may survive on other voters, so the coordinator proposes none (C3)."""
     lower = change("lower", HERE)
     promises = gathered(
         a=promise(accepted=Accepted(Ballot(2, A, 1), HERE, lower)), b=promise(accepted=Accepted(Ballot(3, B, 1), HERE, None))
@@ -58,13 +58,13 @@ def test_a_change_on_an_older_version_is_not_on_this_one() -> None:
 
 
 def test_a_higher_ballot_on_an_older_version_hides_no_change() -> None:
-    """P5."""
+    """Only ballots accepted on the current version are compared (P5)."""
     old = Accepted(Ballot(8, A, 1), position(3), change("old", position(3)))
     new = Accepted(Ballot(2, B, 1), HERE, change("new", HERE))
     assert gathered(a=promise(position(3), old), b=promise(accepted=new)).top(HERE) == new
 
 
-def test_who_is_ahead_is_known_and_the_same_version_with_another_digest_is_a_clash() -> None:
+def test_promises_reveal_voters_that_are_ahead_and_conflicting_digests() -> None:
     ahead = position(6)
     other = replace(HERE, digest=digest_of("another history"))
     promises = gathered(a=promise(), b=promise(ahead), c=promise(ahead))
@@ -74,7 +74,7 @@ def test_who_is_ahead_is_known_and_the_same_version_with_another_digest_is_a_cla
     assert gathered(a=promise(), b=promise(other)).clash(HERE) == other
 
 
-def test_objects_are_had_from_those_that_staged_the_change() -> None:
+def test_objects_come_from_the_voters_that_staged_the_change() -> None:
     staged = change("x", HERE)
     accepted = Accepted(Ballot(2, A, 1), HERE, staged)
     small = InlinePack(Digest("1" * 64), b"pack", b"index")
@@ -84,7 +84,7 @@ def test_objects_are_had_from_those_that_staged_the_change() -> None:
     assert promises.objects_of(digest_of("unheard of")) == ((), ())
 
 
-def test_nobody_has_promised_yet() -> None:
+def test_an_empty_set_of_promises_has_no_top_ballot() -> None:
     promises = Promises()
     assert len(promises) == 0
     assert NodeId("node-1") not in promises

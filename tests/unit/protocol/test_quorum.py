@@ -1,4 +1,4 @@
-"""docs/rules.md, Terms: majority, blocking set, quorum; and the three-valued tally against a dumb one."""
+"""Majority, blocking set and quorum (docs/rules.md, Terms), and the three-valued tally against a naive one."""
 
 from itertools import combinations
 
@@ -34,7 +34,7 @@ def test_a_blocking_set_meets_every_majority_and_no_smaller_set_does(voters: int
 
 
 @pytest.mark.parametrize("voters", [4, 6])
-def test_the_sketch_let_two_halves_commit(voters: int) -> None:
+def test_half_of_an_even_number_of_voters_is_not_a_majority(voters: int) -> None:
     sketch = -(-voters // 2) - 1 + 1
     assert 2 * sketch <= voters
     assert 2 * majority(voters) > voters
@@ -72,7 +72,7 @@ ballots = st.tuples(
 
 
 @given(ballots)
-def test_tally_agrees_with_a_dumb_one(case: tuple[int, int, set[NodeId], set[NodeId], set[NodeId]]) -> None:
+def test_tally_agrees_with_a_naive_implementation(case: tuple[int, int, set[NodeId], set[NodeId], set[NodeId]]) -> None:
     size, needed, yes, no, unreachable = case
     voters = VoterSet.of(NODES[:size])
     ayes = open_ = 0
@@ -86,7 +86,7 @@ def test_tally_agrees_with_a_dumb_one(case: tuple[int, int, set[NodeId], set[Nod
 
 
 @given(ballots, st.sets(st.sampled_from(NODES)))
-def test_a_verdict_once_taken_is_not_revisited_by_more_yes_votes(
+def test_more_yes_votes_never_change_a_verdict(
     case: tuple[int, int, set[NodeId], set[NodeId], set[NodeId]], more: set[NodeId]
 ) -> None:
     size, needed, yes, no, _ = case
@@ -96,6 +96,6 @@ def test_a_verdict_once_taken_is_not_revisited_by_more_yes_votes(
     assert before is Verdict.PENDING or after is before
 
 
-def test_a_stranger_does_not_count() -> None:
+def test_votes_from_non_voters_do_not_count() -> None:
     voters = VoterSet.of(NODES[:3])
     assert tally(voters, 2, [NODES[0], NODES[5], NODES[6]]) is Verdict.PENDING

@@ -1,4 +1,4 @@
-"""What one value of the register refuses, in git's words, and what a change makes of it."""
+"""Which changes a register refuses, with git's messages, and how the others are applied."""
 
 from dataclasses import replace
 
@@ -36,7 +36,7 @@ FULL = REGISTER.applied(pushed(update("main", "-", "a"), update("topic/one", "-"
         (update("topic", "-", "b"), "'refs/heads/topic/one' exists"),
     ],
 )
-def test_refusals_in_gits_words(wanted: RefUpdate, words: str) -> None:
+def test_refusals_use_the_wording_of_git(wanted: RefUpdate, words: str) -> None:
     reason = FULL.refuses(pushed(wanted, register=FULL))
     assert reason is not None
     assert words in reason
@@ -45,19 +45,19 @@ def test_refusals_in_gits_words(wanted: RefUpdate, words: str) -> None:
 @pytest.mark.parametrize(
     "wanted", [update("main", "a", "b"), update("new", "-", "b"), update("topic/one", "b", "-"), update("topic/two", "-", "c")]
 )
-def test_what_fits_is_taken(wanted: RefUpdate) -> None:
+def test_a_valid_update_is_applied(wanted: RefUpdate) -> None:
     assert FULL.refuses(pushed(wanted, register=FULL)) is None
     after = FULL.applied(pushed(wanted, register=FULL))
     assert (wanted.ref in after.refs) is not wanted.deletes
 
 
-def test_updates_are_laid_one_on_another() -> None:
+def test_updates_are_applied_in_sequence() -> None:
     moved = pushed(update("topic/one", "b", "-"), update("topic", "-", "c"), register=FULL)
     assert FULL.refuses(moved) is None
     assert RefName("refs/heads/topic") in FULL.applied(moved).refs
 
 
-def test_a_change_stands_on_one_base_only() -> None:
+def test_a_change_applies_only_to_its_base() -> None:
     with pytest.raises(ValueError):
         FULL.applied(change("t1"))
 

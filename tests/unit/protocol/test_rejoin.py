@@ -1,4 +1,4 @@
-"""The machine of a rejoining node, rule by rule (docs/rules.md, R4): events in, effects out, no clock, no chance."""
+"""The rejoin state machine, rule by rule (docs/rules.md, R4): events in, effects out, without clocks or randomness."""
 
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
@@ -41,7 +41,7 @@ HELD = HeldRecord(REPOSITORY, VOTERS, ballot(2, A, 0), None, BASE)
 
 
 class Bench:
-    """A machine of node-2, and what a driver would do: numbers are kept at once."""
+    """The state machine of node-2, with a driver that stores incarnation numbers immediately."""
 
     def __init__(self, members: VoterSet = VOTERS, **more: object) -> None:
         self.machine = Rejoin(B, members, **more)  # type: ignore[arg-type]
@@ -58,7 +58,7 @@ class Bench:
         return self.feed(Answered(node, Enrolment(granted, newest)))
 
     def enrolled(self, *nodes: NodeId) -> list[RejoinEffect]:
-        """Up to the question for records."""
+        """Advances the rejoin until it requests the acceptor records."""
         self.feed(Begin())
         for node in nodes:
             self.told(node)
@@ -90,11 +90,11 @@ def asked(effects: Sequence[RejoinEffect]) -> list[tuple[NodeId, object]]:
     return [(effect.to, effect.message) for effect in only(Ask, effects)]  # type: ignore[arg-type]
 
 
-def test_it_takes_a_number_above_all_that_a_majority_knows_or_it_ever_asked_for() -> None:
+def test_the_new_incarnation_exceeds_all_that_a_majority_knows_or_that_were_tried() -> None:
     bench = Bench(tried=4)
     assert asked(bench.feed(Begin())) == [(A, Enrol(0, "")), (C, Enrol(0, ""))]
     bench.told(A, 3)
-    assert bench.step is RejoinStep.ASKING  # itself is not counted: two of three are the two others
+    assert bench.step is RejoinStep.ASKING  # the node does not count itself, so it needs both peers
     effects = bench.told(C, 2)
     assert only(Keep, effects) == [Keep(5)]
     assert asked(effects) == [(A, Enrol(5, "life-5")), (C, Enrol(5, "life-5"))]
@@ -105,7 +105,7 @@ def test_it_takes_a_number_above_all_that_a_majority_knows_or_it_ever_asked_for(
     assert only(Keep, higher.told(C, 2)) == [Keep(10)]
 
 
-def test_records_are_asked_of_those_only_who_stored_the_number_first() -> None:
+def test_records_are_requested_only_from_nodes_that_stored_the_incarnation() -> None:
     bench = Bench(FIVE)
     bench.feed(Begin())
     others = [node for node in FIVE.nodes if node != B]
@@ -113,7 +113,7 @@ def test_records_are_asked_of_those_only_who_stored_the_number_first() -> None:
         bench.told(node)
     assert bench.step is RejoinStep.ENROLLING
     assert asked(bench.told(others[0], 2, granted=True)) == []
-    bench.told(others[1], 2, granted=False)  # somebody else's attempt has that number there
+    bench.told(others[1], 2, granted=False)  # that node granted the number to another attempt
     bench.told(others[2], 2, granted=True)
     assert bench.step is RejoinStep.ENROLLING
     effects = bench.told(others[3], 2, granted=True)
@@ -161,7 +161,7 @@ def test_lists_come_in_pages_and_are_put_together() -> None:
     assert [restore.repository for restore in only(Restore, effects)] == ["a/a", "b/b", "c/c"]
 
 
-def test_what_is_restored_is_the_highest_of_everything() -> None:
+def test_the_highest_value_of_each_field_is_restored() -> None:
     bench = Bench()
     bench.enrolled(A, C)
     older, newer = Accepted(ballot(2), BASE, change("t1")), Accepted(ballot(3, C), BASE, change("t2"))
@@ -172,7 +172,7 @@ def test_what_is_restored_is_the_highest_of_everything() -> None:
 
 
 @pytest.mark.parametrize("version", [BASE.version, BASE.version + 1])
-def test_history_is_wanted_only_of_who_gives_it_what_was_accepted_of_everybody(version: int) -> None:
+def test_history_comes_only_from_healthy_sources_and_acceptances_from_all(version: int) -> None:
     wrong = Position(version, Digest("f" * 64))
     accepted = Accepted(ballot(3), BASE, change("t1"))
     bench = Bench()
@@ -183,7 +183,7 @@ def test_history_is_wanted_only_of_who_gives_it_what_was_accepted_of_everybody(v
     assert (restore.voters, restore.holders) == (VOTERS, (C, A))
 
 
-def test_where_every_source_is_set_aside_the_highest_committed_is_wanted_as_ever() -> None:
+def test_the_highest_committed_version_is_restored_if_every_source_is_set_aside() -> None:
     bench = Bench()
     bench.enrolled(A, C)
     bench.page(A, replace(HELD, set_aside=True))
@@ -226,10 +226,10 @@ EPOCH = JournalEpoch(1, "journal", 3, "boot id", 90, writes_at_boot=90)
     ],
 )
 @pytest.mark.parametrize("reverse", [False, True])
-def test_lists_count_only_while_no_source_has_seen_a_newer_life_of_another(
+def test_lists_count_only_while_no_source_has_seen_a_newer_epoch_of_another(
     seen: JournalEpoch, counts: bool, reverse: bool
 ) -> None:
-    """[node-3 was set back and is not told yet: node-1 refuses its messages, this node has forgotten what it had seen of it]"""
+    """node-3 was rolled back and is not fenced yet. node-1 knows that, but this node has forgotten node-3's epoch."""
     bench = Bench()
     bench.enrolled(A, C)
     answers = [lambda: bench.page(A, HELD, seen={C: seen}), lambda: bench.page(C, HELD, epoch=EPOCH)]
@@ -239,7 +239,7 @@ def test_lists_count_only_while_no_source_has_seen_a_newer_life_of_another(
     assert (bench.step is RejoinStep.LEARNING) is counts
 
 
-def test_two_sources_that_disagree_show_together_that_a_third_was_set_back() -> None:
+def test_two_sources_together_reveal_that_a_third_was_rolled_back() -> None:
     four = NodeId("node-4")
     bench = Bench(FIVE)
     bench.enrolled(A, C, four)
@@ -250,7 +250,7 @@ def test_two_sources_that_disagree_show_together_that_a_third_was_set_back() -> 
     assert bench.step is RejoinStep.WAITING
 
 
-def test_an_operator_takes_also_what_a_disk_that_was_set_back_still_holds() -> None:
+def test_an_operator_override_also_accepts_a_rolled_back_source() -> None:
     bench = Bench(FIVE, sources=frozenset({A, C}))
     bench.feed(Begin())
     for granted in (False, True):
@@ -269,7 +269,7 @@ def test_a_source_that_does_not_know_the_attempt_interrupts_it() -> None:
 
 
 def test_a_majority_of_each_repositorys_own_voters_must_be_among_the_sources() -> None:
-    """Members are five; the repository was made when there were three."""
+    """The cluster has five members, but the repository was created when it had three."""
     bench = Bench(FIVE)
     four, five = NodeId("node-4"), NodeId("node-5")
     bench.enrolled(A, four, five)
@@ -306,7 +306,7 @@ def test_the_mark_is_cleared_when_everything_is_restored_and_not_before() -> Non
     assert bench.feed(Tick(), 100.0) == []
 
 
-def test_a_repository_that_cannot_be_learned_is_tried_again_and_then_everything() -> None:
+def test_a_failed_restore_is_retried_and_then_the_whole_rejoin_restarts() -> None:
     bench = Bench()
     bench.enrolled(A, C)
     bench.page(A, HELD)
@@ -317,7 +317,7 @@ def test_a_repository_that_cannot_be_learned_is_tried_again_and_then_everything(
     assert bench.step is RejoinStep.WAITING
 
 
-def test_an_operators_choice_needs_no_majority_and_asks_the_others_all_the_same() -> None:
+def test_an_operator_override_needs_no_majority_but_still_asks_the_others() -> None:
     bench = Bench(sources=frozenset({A}))
     bench.feed(Begin())
     bench.told(A)
@@ -330,14 +330,14 @@ def test_an_operators_choice_needs_no_majority_and_asks_the_others_all_the_same(
     assert len(only(Restore, bench.page(A, HELD))) == 1
 
 
-def test_an_operators_nobody_starts_with_nothing() -> None:
+def test_an_operator_override_without_sources_restores_nothing() -> None:
     bench = Bench(sources=frozenset())
     bench.feed(Begin())
     bench.feed(Tick(), ANSWER_S)
     assert only(Clear, bench.feed(Tick(), ANSWER_S)) == [Clear(2, ())]
 
 
-def test_a_journal_that_refuses_the_number_interrupts() -> None:
+def test_a_failure_to_store_the_incarnation_interrupts_the_attempt() -> None:
     machine = Rejoin(B, VOTERS)
     machine.handle(Begin(), 0.0)
     machine.handle(Answered(A, Enrolment(False, 1)), 0.0)
@@ -346,7 +346,7 @@ def test_a_journal_that_refuses_the_number_interrupts() -> None:
     assert machine.step is RejoinStep.WAITING
 
 
-def test_it_asks_to_be_woken_while_it_waits_for_others_and_never_in_the_past() -> None:
+def test_a_waiting_rejoin_schedules_wake_ups_and_never_in_the_past() -> None:
     bench = Bench()
     (wish,) = only(Wake, bench.feed(Begin()))
     assert 0 < wish.at <= ANSWER_S
@@ -354,7 +354,7 @@ def test_it_asks_to_be_woken_while_it_waits_for_others_and_never_in_the_past() -
 
 
 @pytest.mark.parametrize("step", list(RejoinStep))
-def test_every_step_has_a_row_and_only_the_last_is_an_end(step: RejoinStep) -> None:
+def test_every_step_has_a_row_and_only_the_last_is_terminal(step: RejoinStep) -> None:
     assert (TRANSITIONS[step] == {}) is (step is RejoinStep.DONE)
     reached = {after for row in TRANSITIONS.values() for after in row.values()} | {RejoinStep.WAITING}
     assert step in reached

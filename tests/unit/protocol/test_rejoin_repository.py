@@ -1,4 +1,4 @@
-"""P14: when a node that is no voter any more counts as restored."""
+"""When a node that is no longer a voter counts as restored (P14)."""
 
 import pytest
 

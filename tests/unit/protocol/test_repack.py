@@ -20,14 +20,14 @@ def sizes(*each: int, quiet: bool = False, thresholds: Thresholds = USUAL) -> li
     return [size_of(pack) for pack in chosen(packs(*each), thresholds, quiet=quiet)]
 
 
-def test_small_packs_are_joined_at_their_number_or_their_size() -> None:
+def test_small_packs_are_repacked_at_the_count_or_size_threshold() -> None:
     assert sizes(*[2000] * 127) == []
     assert sizes(*[2000] * 128) == [2000] * 128
     assert sizes(*[60_000] * 69) == []
     assert sizes(*[60_000] * 70) == [60_000] * 70
 
 
-def test_a_quiet_repository_is_joined_beyond_twenty_packs() -> None:
+def test_an_idle_repository_is_repacked_above_twenty_packs() -> None:
     assert sizes(*[2000] * 20, quiet=True) == []
     assert sizes(*[2000] * 21, quiet=True) == [2000] * 21
 
@@ -37,14 +37,14 @@ def test_a_pack_stays_if_it_is_twice_as_large_as_all_smaller_ones() -> None:
     assert sizes(*[2000] * 128, 512_000, 100 * MIB)[-1] == 2000
 
 
-def test_a_history_of_many_objects_stays_when_a_few_bulky_pushes_are_joined() -> None:
+def test_a_history_of_many_objects_stays_when_a_few_bulky_pushes_are_repacked() -> None:
     pushes = [replace(pack, index_size_bytes=1072 + 28 * 10) for pack in packs(*[60_000] * 128)]
     (history,) = packs(12 * MIB, first=128)
     assert len(chosen([*pushes, replace(history, index_size_bytes=1072 + 28 * 5120)], USUAL, quiet=False)) == 128
     assert len(chosen([*pushes, replace(history, index_size_bytes=1072 + 28 * 5119)], USUAL, quiet=False)) == 129
 
 
-def test_a_join_is_bounded_in_number_and_size() -> None:
+def test_a_repack_is_bounded_in_number_and_size() -> None:
     assert len(sizes(*[2000] * 5000)) == REPLACED_MAX
     assert sizes(*[900 * MIB] * 30, quiet=True) == [900 * MIB] * 2
     assert sizes(*[1500 * MIB] * 200, 2000, 2000) == [], "packs that cannot be joined do not make each push a join"

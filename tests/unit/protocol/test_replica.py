@@ -1,4 +1,4 @@
-"""``protocol.Replica``: in which order its halves hear of things, whatever they are."""
+"""The order in which ``protocol.Replica`` delivers events to its voter and coordinator, which are both faked."""
 
 import pytest
 
@@ -16,7 +16,7 @@ DIGEST = change("t1").position.digest
 
 
 class Half:
-    """Remembers what it hears, in one list with the other; answers what ``says`` has for that kind of event."""
+    """A fake voter or coordinator that records events in a shared list, and returns the effects that ``says`` has for each."""
 
     def __init__(self, name: str, heard: list[tuple[str, str]]) -> None:
         self.name = name
@@ -60,7 +60,7 @@ def test_an_event_goes_to_the_half_that_it_is_for(event: Event, who: list[str]) 
     assert bench.heard == [(name, type(event).__name__) for name in who]
 
 
-def test_history_that_grew_is_told_to_both_before_the_result_of_the_write() -> None:
+def test_a_commit_reaches_both_halves_before_the_result_of_the_write() -> None:
     bench, one = Bench(), change("t1")
     bench.voter.says[Committed] = [Note("first")]
     effects = bench.feed(Written(CommitOp(REPOSITORY, one), WriteVerdict.DONE, AcceptorRecord()))
@@ -101,7 +101,7 @@ def test_an_alarm_of_one_half_sets_both_aside_before_either_does_anything_more()
     assert bench.replica.aside == aside
 
 
-def test_a_half_that_raises_is_set_aside_and_hears_nothing_more_if_it_raises_again() -> None:
+def test_a_half_that_raises_is_set_aside_and_gets_no_events_after_raising_again() -> None:
     bench = Bench()
     bench.voter.raises = {Requested}
     broke, kept = bench.feed(REQUEST)
@@ -125,7 +125,7 @@ def test_a_replica_is_set_aside_once_and_for_the_first_reason() -> None:
     assert bench.replica.aside == SetAside(Cause.DAMAGED, "a pack")
 
 
-def test_one_wake_up_is_asked_for_and_only_who_wanted_it_hears_of_it() -> None:
+def test_one_wake_up_is_scheduled_and_reaches_only_the_half_that_wanted_it() -> None:
     bench = Bench()
     bench.voter.says[ObjectsStaged] = [Wake(5.0)]
     bench.coordinator.says[ObjectsStaged] = [Wake(3.0)]

@@ -1,4 +1,4 @@
-"""Tables in two layers against plain dictionaries. With ``UPDATES=1000000`` in the environment it takes longer."""
+"""Compares two-layer tables with plain dictionaries. Set ``UPDATES=1000000`` for a longer run."""
 
 import cProfile
 import os
@@ -35,13 +35,13 @@ def test_a_table_equals_a_dictionary_after_random_updates(names: int) -> None:
         assert len(table) == len(plain)
         if step % 1000 == 0:
             kept = [*kept[-9:], (table, dict(plain))]
-    for table, plain in kept:  # later changes have left them alone
+    for table, plain in kept:  # later changes must not have altered earlier tables
         assert dict(table.items()) == {ref: table[ref] for ref in table} == plain
         assert table.sum == RefTable(plain).sum
         assert table.folders == Counter(ref.rsplit("/", up)[0] for ref in plain for up in (1, 2))
 
 
-def test_the_sum_tells_name_value_and_peeled() -> None:
+def test_the_sum_covers_name_value_and_peeled() -> None:
     a, b = oid("a"), oid("b")
     one, two = name(1), name(2)
     tables = [{}, {one: Ref(a)}, {two: Ref(a)}, {one: Ref(b)}, {one: Ref(a, b)}, {one: Ref(a), two: Ref(b)}]

@@ -1,4 +1,4 @@
-"""The voter, rule by rule (docs/rules.md, V1–V6, C7, R1, O4). The journal on the desk obeys ``acceptor.py``."""
+"""The voter, rule by rule (docs/rules.md, V1–V6, C7, R1, O4). The harness's journal follows ``acceptor.py``."""
 
 from dataclasses import replace
 
@@ -78,7 +78,7 @@ class TestClaims:
         assert reply.accepted is not None
         assert (reply.accepted.change, reply.committed) == (ONE, BASE)
 
-    def test_c7_a_young_change_delays_a_foreign_claim_once(self) -> None:
+    def test_c7_a_recent_change_delays_a_foreign_claim_once(self) -> None:
         desk = voter_desk()
         desk.ask(prepare(ONE))
         assert replies(desk.ask(claim(2, C), C, now=0.1)) == []
@@ -93,7 +93,7 @@ class TestClaims:
         assert replies(desk.ask(claim(2, C), C, now=0.15)) == []
 
     @pytest.mark.parametrize("why", ["decided", "owner suspected", "owner claims again"])
-    def test_c7_nobody_waits_without_need(self, why: str) -> None:
+    def test_c7_a_claim_is_not_delayed_without_need(self, why: str) -> None:
         desk = voter_desk()
         desk.ask(prepare(ONE))
         if why == "owner claims again":
@@ -160,13 +160,13 @@ class TestPrepares:
         reply = one_vote(desk, prepare(change("other")))
         assert (reply.kind, reply.committed) == (VoteKind.BEHIND_COORDINATOR, ONE.position)
 
-    def test_v2_a_base_proves_the_own_accepted_change_committed(self) -> None:
+    def test_v2_a_base_proves_the_locally_accepted_change_committed(self) -> None:
         desk = voter_desk()
         desk.ask(prepare(ONE))
         assert one_vote(desk, prepare(TWO, attempt=2)).kind is VoteKind.YES
         assert desk.register.position == ONE.position
 
-    def test_v2_a_base_with_another_digest_proves_nothing_of_the_own_change(self) -> None:
+    def test_v2_a_base_with_another_digest_proves_nothing_about_the_local_change(self) -> None:
         desk = voter_desk()
         desk.ask(prepare(ONE))
         other = change("other")
@@ -199,7 +199,7 @@ class TestPrepares:
         assert isinstance(reply, Vote)
         assert reply.kind is VoteKind.YES
 
-    def test_v2_objects_that_cannot_be_had_are_a_no_with_its_reason(self) -> None:
+    def test_v2_unavailable_objects_cause_a_no_with_the_reason(self) -> None:
         desk = voter_desk()
         desk.ask(prepare(PACKED))
         (reply,) = replies(desk.feed(ObjectsStaged(PACKED.position.digest, "disk full")))
@@ -226,7 +226,7 @@ class TestPrepares:
         assert reply.kind is VoteKind.NO
         assert "already exists" in reply.reason
 
-    def test_v2_a_commit_that_comes_between_check_and_write_is_looked_at_again(self) -> None:
+    def test_v2_a_commit_between_check_and_write_causes_a_recheck(self) -> None:
         desk = voter_desk()
         desk.slow = True
         desk.ask(prepare(ONE))
@@ -254,7 +254,7 @@ class TestPrepares:
 
 
 class TestCommits:
-    def test_v3_the_own_accepted_change_is_committed_whatever_the_ballots(self) -> None:
+    def test_v3_the_locally_accepted_change_is_committed_whatever_the_ballots(self) -> None:
         desk = voter_desk(in_doubt(7))
         assert replies(desk.ask(commit(ONE))) == []
         assert desk.record.committed == ONE.position
@@ -274,7 +274,7 @@ class TestCommits:
         assert not only(CatchUp, desk.ask(commit(ONE)) + desk.write())
         assert desk.record.committed == ONE.position
 
-    def test_v3_it_needs_history_after_all_if_that_acceptance_is_refused(self) -> None:
+    def test_v3_history_is_fetched_if_the_overtaken_acceptance_is_refused(self) -> None:
         desk = voter_desk()
         desk.slow = True
         desk.ask(prepare(ONE))
@@ -282,19 +282,19 @@ class TestCommits:
         desk.foreign(PromiseOp(REPOSITORY, ballot(9)))
         assert only(CatchUp, desk.write())
 
-    def test_v3_another_digest_at_the_own_version_is_an_alarm_and_ends_voting(self) -> None:
+    def test_v3_another_digest_at_the_local_version_is_an_alarm_and_ends_voting(self) -> None:
         desk = voter_desk()
         desk.learn(ONE)
         assert only(Alarm, desk.ask(commit(change("other"))))[0].set_aside
         assert isinstance(replies(desk.ask(prepare(TWO)))[0], Refused)
         assert isinstance(replies(desk.ask(claim(9)))[0], Refused)
 
-    def test_v3_another_accepted_change_is_not_committed_by_it(self) -> None:
+    def test_v3_a_commit_does_not_commit_a_different_accepted_change(self) -> None:
         desk = voter_desk(in_doubt())
         out = desk.ask(commit(change("other")))
         assert (desk.record.committed, len(only(CatchUp, out))) == (BASE, 1)
 
-    def test_v3_what_is_missing_is_caught_up(self) -> None:
+    def test_v3_missing_history_is_fetched(self) -> None:
         desk = voter_desk()
         out = desk.ask(commit(TWO))
         assert only(CatchUp, out)[0].known_committed == TWO.position
@@ -303,7 +303,7 @@ class TestCommits:
 
 
 class TestAborts:
-    def test_v4_no_change_is_accepted_and_its_ballot_kept(self) -> None:
+    def test_v4_an_abort_is_accepted_and_its_ballot_kept(self) -> None:
         desk = voter_desk()
         desk.ask(prepare(ONE))
         reply = one_vote(desk, abort())
@@ -312,7 +312,7 @@ class TestAborts:
         assert (desk.record.accepted.change, desk.record.accepted_ballot) == (None, ballot(1, A, 2))
         assert isinstance(replies(desk.ask(prepare(ONE)))[0], Refused)
 
-    def test_v4_it_may_drop_the_stage(self) -> None:
+    def test_v4_an_abort_discards_the_staged_objects(self) -> None:
         desk = voter_desk()
         desk.ask(prepare(PACKED))
         desk.feed(ObjectsStaged(PACKED.position.digest))
@@ -328,7 +328,7 @@ class TestAborts:
         assert only(Discard, out) == []
         assert desk.record.in_doubt == PACKED
 
-    def test_o4_a_commit_drops_the_stage_of_what_lost_its_place(self) -> None:
+    def test_o4_a_commit_discards_the_staged_objects_of_a_displaced_change(self) -> None:
         desk = voter_desk()
         desk.ask(prepare(PACKED))
         desk.feed(ObjectsStaged(PACKED.position.digest))
@@ -338,7 +338,7 @@ class TestAborts:
 
 
 class TestDoubt:
-    def test_r1_a_doubt_that_lasts_is_settled_and_asked_for_again(self) -> None:
+    def test_r1_a_lasting_doubt_triggers_repeated_attempts_to_settle(self) -> None:
         desk = voter_desk()
         desk.ask(prepare(ONE))
         assert only(Settle, desk.tick(TIMING.prepare_s - 0.01)) == []
@@ -360,7 +360,7 @@ class TestDoubt:
         assert isinstance(replies(out)[0], Refused)
         assert (wishes(desk.tick(9.0)), only(Settle, desk.tick(9.0))) == ([], [])
 
-    def test_settled_is_quiet(self) -> None:
+    def test_a_settled_voter_schedules_no_wake_up(self) -> None:
         desk = voter_desk()
         desk.ask(prepare(ONE))
         desk.ask(commit(ONE))
@@ -375,7 +375,7 @@ def test_another_voter_set_is_refused_and_raises_an_alarm() -> None:
     assert desk.record.promised == RECORD.promised
 
 
-def test_a_base_with_another_digest_at_the_own_version_is_an_alarm() -> None:
+def test_a_base_with_another_digest_at_the_local_version_is_an_alarm() -> None:
     out = voter_desk().ask(abort(base=Position(1, Digest("1" * 64))))
     assert only(Alarm, out)[0].set_aside
 

@@ -1,4 +1,4 @@
-"""A node that was away long: pages of history with the packs along, learned and applied many at a time (R2)."""
+"""Catching up after a long outage: pages of history include their small packs and are applied in batches (R2)."""
 
 import asyncio
 from collections.abc import Sequence
@@ -23,7 +23,7 @@ BEHIND = 150
 
 
 async def leave_behind(cluster: Cluster, pushes: int = BEHIND, size: int = 0) -> None:
-    """C goes, and this many pushes are made without it."""
+    """Stops C and makes ``pushes`` pushes without it."""
     await cluster.create(A)
     await cluster.settle(2)
     await cluster[C].crash()
@@ -51,7 +51,7 @@ async def test_small_packs_come_with_the_pages_and_nothing_is_fetched_one_by_one
 
 @simulated
 async def test_what_was_learned_survives_a_crash_before_it_was_applied() -> None:
-    """The packs go into the journal with the commits: no word of the holders is needed any more."""
+    """The packs are journaled with the commits, so their holders are no longer needed."""
     async with Cluster() as cluster:
         await leave_behind(cluster, 20)
         await cluster[C].start()
@@ -72,7 +72,7 @@ async def test_what_was_learned_survives_a_crash_before_it_was_applied() -> None
 
 
 @simulated
-async def test_packs_that_do_not_come_along_are_fetched() -> None:
+async def test_packs_missing_from_a_page_are_downloaded() -> None:
     async with Cluster() as cluster:
         await leave_behind(cluster, 20)
         for node in (A, B):
@@ -84,7 +84,7 @@ async def test_packs_that_do_not_come_along_are_fetched() -> None:
 
 
 @simulated
-async def test_packs_beyond_what_may_ride_in_a_page_are_fetched() -> None:
+async def test_packs_beyond_the_inline_limit_of_a_page_are_downloaded() -> None:
     async with Cluster() as cluster:
         await leave_behind(cluster, 30, size=60_000)
         await cluster[C].start()
@@ -110,7 +110,7 @@ async def test_a_pack_that_its_change_does_not_name_is_refused_and_another_holde
 
 
 @simulated
-async def test_what_comes_before_a_change_whose_packs_nobody_has_is_learned() -> None:
+async def test_history_is_learned_up_to_a_change_whose_packs_are_unavailable() -> None:
     async with Cluster() as cluster:
         await leave_behind(cluster, 3)
         lost = b"L" * 100_000
@@ -129,7 +129,7 @@ async def test_what_comes_before_a_change_whose_packs_nobody_has_is_learned() ->
 
 @pytest.mark.slow
 @simulated
-async def test_a_node_far_behind_overtakes_pushes_that_go_on_through_every_node() -> None:
+async def test_a_node_far_behind_catches_up_while_pushes_continue() -> None:
     async with Cluster() as cluster:
         await leave_behind(cluster)
         stop = asyncio.Event()
@@ -170,8 +170,8 @@ async def test_deletions_and_creations_on_the_way_are_applied_in_order() -> None
 
 
 @simulated
-async def test_a_run_that_the_disk_refuses_is_applied_one_change_at_a_time() -> None:
-    """What can be applied is, up to the change that cannot."""
+async def test_a_batch_that_the_disk_refuses_is_applied_one_change_at_a_time() -> None:
+    """Changes are applied up to the first one that fails."""
     async with Cluster() as cluster:
         await leave_behind(cluster, 10)
         await cluster[C].start()
@@ -194,9 +194,8 @@ async def test_a_run_that_the_disk_refuses_is_applied_one_change_at_a_time() -> 
 
 
 @simulated
-async def test_a_holder_that_falls_silent_does_not_keep_a_node_from_catching_up_at_another() -> None:
-    """Found by ``gitquorum drill``: A is frozen just when C asks it for what it lacks. B prepares on top, and C's vote waited
-    for A's answer, so that no push got through for two deadlines."""
+async def test_catch_up_moves_on_from_a_silent_holder_to_another() -> None:
+    """A freezes just as C asks it for history. If C kept waiting for A, its votes would block pushes for two deadlines."""
     async with Cluster() as cluster:
         await leave_behind(cluster, 3)
         frozen: set[NodeId] = set()
@@ -217,7 +216,7 @@ async def test_a_holder_that_falls_silent_does_not_keep_a_node_from_catching_up_
 
 @simulated
 async def test_what_is_applied_is_synced_while_a_long_catch_up_goes_on() -> None:
-    """Large packs leave the stage a minute after they were placed: they may not wait for an end that is an hour away."""
+    """Large packs leave the stage a minute after they are written, so the sync cannot wait for the end of a long catch-up."""
     async with Cluster() as cluster:
         await leave_behind(cluster, 20)
         await cluster[C].start()

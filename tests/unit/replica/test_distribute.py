@@ -16,7 +16,7 @@ LARGE = PackRef("pack-" + "a" * 40, Digest("b" * 64), 324_000_000, Digest("c" * 
 
 
 async def checked(takes_s: float, silent: frozenset[NodeId] = frozenset()) -> tuple[str, float]:
-    """(the problem, after how many seconds)."""
+    """Distributes a large pack to peers that take ``takes_s`` to check it. Returns the problem and the elapsed seconds."""
 
     async def ask(to: NodeId, message: Stage, *, timeout_s: float) -> Staged:
         await asyncio.sleep(takes_s)
@@ -33,8 +33,8 @@ async def checked(takes_s: float, silent: frozenset[NodeId] = frozenset()) -> tu
 
 
 @simulated
-async def test_a_busy_peer_may_take_half_an_hour_for_a_large_one() -> None:
-    """For git's own history two busy peers needed more than 378 s, and the sweep began again."""
+async def test_a_busy_peer_may_take_half_an_hour_to_check_a_large_pack() -> None:
+    """Busy peers have needed more than 378 s for the git/git repository. Giving up would restart the sweep."""
     assert (await checked(1800.0))[0] == ""
 
 

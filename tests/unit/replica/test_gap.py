@@ -1,4 +1,4 @@
-"""What is committed here and was never applied: nothing after it is served before it. A repair begins from what is durable."""
+"""Nothing after a committed but unapplied change is served before it, and a repair starts from durable state."""
 
 import asyncio
 from collections.abc import Sequence
@@ -23,7 +23,7 @@ COMMITTED = OutcomeKind.COMMITTED
 
 
 async def gapped(cluster: Cluster) -> None:
-    """B has committed version 2 and never applied it; its pack is nowhere on B's disk."""
+    """Leaves B with version 2 committed but not applied, and its pack missing from B's disk."""
     await cluster.create()
     await cluster.settle(3)
     cluster[B].store.failures["apply"] = DiskFull("disk full")
@@ -50,7 +50,7 @@ async def test_lost_objects_of_a_committed_change_are_fetched_before_later_chang
 
 
 @simulated
-async def test_an_idle_repository_with_such_a_change_is_made_whole_by_the_scrub() -> None:
+async def test_the_scrub_closes_a_gap_in_an_idle_repository() -> None:
     async with Cluster(**FAST) as cluster:
         await gapped(cluster)
         await cluster[B].start()
@@ -61,7 +61,7 @@ async def test_an_idle_repository_with_such_a_change_is_made_whole_by_the_scrub(
 
 
 @simulated
-async def test_while_nobody_has_them_nothing_after_it_is_served() -> None:
+async def test_nothing_after_a_gap_is_served_while_its_objects_are_unavailable() -> None:
     async with Cluster(**FAST) as cluster:
         await gapped(cluster)
         kept = {}
@@ -83,7 +83,7 @@ async def test_while_nobody_has_them_nothing_after_it_is_served() -> None:
 
 
 async def stage_lost(cluster: Cluster) -> None:
-    """B's stage is emptied after its vote, just before it applies a large pack."""
+    """Empties B's stage after its vote, just before it applies a large pack."""
     await cluster.create()
     await cluster.settle(3)
     store = cluster[B].store
@@ -100,7 +100,7 @@ async def stage_lost(cluster: Cluster) -> None:
 
 @simulated
 async def test_a_pack_that_is_lost_between_vote_and_apply_is_fetched() -> None:
-    """[the replica was set aside until its node was started again]"""
+    """The replica must recover without a restart of its node."""
     async with Cluster(**FAST) as cluster:
         await stage_lost(cluster)
         await cluster.settle(1)
@@ -126,8 +126,8 @@ async def test_a_lost_pack_that_nobody_has_is_waited_for_unless_a_deletion_comes
 
 @pytest.mark.parametrize("update_first", [False, True])
 @simulated
-async def test_a_deletion_ends_the_search_for_what_nobody_has(update_first: bool) -> None:
-    """[a deletion behind another change did not]"""
+async def test_a_deletion_ends_the_search_for_unavailable_objects(update_first: bool) -> None:
+    """This also holds if another change lies between the gap and the deletion."""
     async with Cluster(**FAST) as cluster:
         await gapped(cluster)
         for node in (A, C):
@@ -144,8 +144,8 @@ async def test_a_deletion_ends_the_search_for_what_nobody_has(update_first: bool
 
 
 @simulated
-async def test_who_rejoins_with_a_gap_has_it_still_and_closes_it_as_a_member() -> None:
-    """[the page of history after it was taken for the end of it, and strong reads were served without its objects]"""
+async def test_a_gap_survives_a_rejoin_and_is_closed_afterwards() -> None:
+    """A later page of history must not close the gap, or linearizable reads would be served without its objects."""
     async with Cluster(**FAST) as cluster:
         await gapped(cluster)
         pushes = 300  # three pages of history
@@ -164,8 +164,8 @@ async def test_who_rejoins_with_a_gap_has_it_still_and_closes_it_as_a_member() -
 
 
 @simulated
-async def test_another_object_of_this_replica_too_writes_anew_what_a_failed_sync_was_about() -> None:
-    """[its node rejoined meanwhile, and the next fsync proved nothing and was believed]"""
+async def test_a_reloaded_replica_also_rewrites_the_files_of_a_failed_sync() -> None:
+    """A rejoin reloads the replica. An fsync after a failed one proves nothing unless the files were rewritten."""
     async with Cluster(**FAST) as cluster:
         await cluster.create()
         await cluster.settle(3)
@@ -198,7 +198,7 @@ async def test_another_object_of_this_replica_too_writes_anew_what_a_failed_sync
 
 @simulated
 async def test_after_a_full_disk_a_deletion_is_not_applied_again_to_what_came_later() -> None:
-    """[its only local copy was thrown away, the replica served none of it, and synced no more]"""
+    """Reapplying the deletion would discard the only local copy of later packs, and stop reads and syncs."""
     async with Cluster(**FAST) as cluster:
         await cluster.create()
         await cluster.settle(3)
@@ -220,7 +220,7 @@ async def test_after_a_full_disk_a_deletion_is_not_applied_again_to_what_came_la
 
 
 @simulated
-async def test_what_is_gone_when_it_has_to_be_written_anew_is_fetched() -> None:
+async def test_a_pack_that_is_missing_when_it_must_be_rewritten_is_fetched() -> None:
     async with Cluster(**FAST) as cluster:
         await cluster.create()
         await cluster.settle(3)
@@ -242,8 +242,8 @@ async def test_what_is_gone_when_it_has_to_be_written_anew_is_fetched() -> None:
 
 
 @simulated
-async def test_what_is_committed_while_a_replica_is_repaired_is_not_taken_for_applied() -> None:
-    """A page of history was being learned when the replica was set aside; its disk is full, so nothing is applied at once."""
+async def test_a_change_committed_during_a_repair_is_not_assumed_to_be_applied() -> None:
+    """The replica is set aside while it learns a page of history. Its disk is full, so the change is not applied yet."""
     async with Cluster(**FAST) as cluster:
         await cluster.create()
         assert (await cluster.push(A, 1, content=b"first")).kind is COMMITTED
@@ -292,7 +292,7 @@ async def test_a_replica_that_is_loaded_while_it_is_set_aside_is_set_aside_too()
         stop = box.journal.set_aside
 
         async def stopped(*arguments: str) -> None:
-            await box.replica()  # somebody reads at this moment
+            await box.replica()  # simulates a concurrent read
             await stop(*arguments)  # type: ignore[arg-type]
 
         box.journal.set_aside = stopped  # type: ignore[method-assign, assignment]
@@ -301,8 +301,8 @@ async def test_a_replica_that_is_loaded_while_it_is_set_aside_is_set_aside_too()
 
 
 @simulated
-async def test_what_a_repairs_fsync_had_no_room_for_is_written_anew_before_the_next_one() -> None:
-    """[it could be read back, so it was taken back after an fsync that had nothing left to write]"""
+async def test_a_repair_rewrites_its_files_after_an_fsync_on_a_full_disk() -> None:
+    """The files can be read back, but a second fsync would have nothing to write and would prove nothing."""
     async with Cluster(**FAST) as cluster:
         await cluster.create()
         assert (await cluster.push(A, 1, content=b"first")).kind is COMMITTED
@@ -354,7 +354,7 @@ async def test_a_failed_fsync_in_a_repair_ends_this_nodes_votes_and_is_not_tried
 @pytest.mark.parametrize("alone", [False, True])
 @simulated
 async def test_repairing_a_value_does_not_delete_a_repository_that_was_created_again(alone: bool) -> None:
-    """[its marks fell to nothing, so its last deletion was applied again; its packs were nowhere else on that disk]"""
+    """The repair resets the synced version. Reapplying the last deletion would remove the only local copy of the packs."""
     async with Cluster(**FAST) as cluster:
         await cluster.create()
         await cluster.delete(A)

@@ -1,4 +1,4 @@
-"""Running nodes during a handover: what is copied, who counts, and when a copy may go."""
+"""Running nodes during a handover: what is copied, whose vote counts, and when an old copy may be removed."""
 
 import asyncio
 
@@ -294,7 +294,7 @@ async def test_a_voter_that_has_inferred_a_handover_keeps_its_late_certificate()
         cluster.network.rule = lambda _, to, message: 0.1 if about(message, Commit) else 0.001
         await hand_over(cluster)
         pushing = asyncio.create_task(cluster.push(cluster.first, 2, 1))
-        await cluster.settle(0.05)  # its claim has arrived, and the commit has not
+        await cluster.settle(0.05)  # the push's claim has arrived, but the handover's commit has not
         journal = cluster[cluster.second].journal
         assert (await journal.history(NAME.key, 2, 1))[0].certificate is None
         await pushing

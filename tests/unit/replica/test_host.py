@@ -1,4 +1,4 @@
-"""A machine of one replica that breaks off by a fault of ours: whoever waits for it is answered, nothing is held for ever."""
+"""If a replica's state machine raises because of a bug, every waiter is answered and no resource is leaked."""
 
 import asyncio
 from collections.abc import Sequence
@@ -30,7 +30,7 @@ def breaks(replica: ReplicaHost, machine: str, *events: type) -> None:
 
 @pytest.mark.parametrize("also", [Tick, SetAside])
 def test_a_request_that_broke_its_voter_is_answered(also: type) -> None:
-    """[its future stayed pending, and a turn of the server with it, until the replica was closed]"""
+    """Otherwise the request would hold a server slot until the replica was closed."""
 
     @simulated
     async def answered() -> None:
@@ -52,8 +52,8 @@ def test_a_request_that_broke_its_voter_is_answered(also: type) -> None:
 
 @pytest.mark.parametrize("also", [Tick, SetAside])
 @pytest.mark.parametrize("event", [Submitted, Received])
-def test_a_client_whose_coordinator_broke_hears_that_nothing_is_known(event: type, also: type) -> None:
-    """[nothing may be called aborted that may have been sent; and the client waited for ever]"""
+def test_a_client_whose_coordinator_broke_gets_an_unknown_outcome(event: type, also: type) -> None:
+    """The client must not wait for ever, and a change that may have been sent must not be reported as aborted."""
 
     @simulated
     async def answered() -> None:
@@ -63,7 +63,7 @@ def test_a_client_whose_coordinator_broke_hears_that_nothing_is_known(event: typ
             replica = await cluster[B].replica()
             breaks(replica, "coordinator", event, also)
             outcome = await asyncio.wait_for(cluster.push(B, 1), 10)
-            if (event, also) == (Received, Tick):  # it had not come to send it, and says so
+            if (event, also) == (Received, Tick):  # the coordinator failed before sending, and reports that
                 assert (outcome.kind, outcome.sent) == (ABORTED, False)
             else:
                 assert outcome.kind is UNKNOWN

@@ -1,4 +1,4 @@
-"""What leaves a replica for the other voters, and which of their messages count. The node around it is a stub."""
+"""What a replica sends to the other voters, and which of their messages it accepts. The node is a stub."""
 
 from dataclasses import replace
 from types import SimpleNamespace
@@ -19,7 +19,7 @@ SMALL = InlinePack(pack("t1").sha256, b"pack", b"index")
 
 
 class Node:
-    """What ``Messaging`` uses of a node, and what it sends."""
+    """A stub of the node context that ``Messaging`` uses. Records what is sent."""
 
     def __init__(self) -> None:
         self.sent: list[tuple[NodeId, TransportRequest]] = []
@@ -67,7 +67,7 @@ def test_a_prepare_gets_its_small_packs_once_for_all_peers(node: Node) -> None:
     assert node.sent[-1][1] is not first, "its packs are not kept"
 
 
-def test_what_is_sent_again_needs_the_retry_budget_and_what_is_new_does_not(node: Node) -> None:
+def test_only_retransmissions_use_the_retry_budget(node: Node) -> None:
     for message in (claim(1), claim(1), claim(1), abort(), claim(2)):
         node.messages.send(B, message)
     assert [message for _, message in node.sent] == [claim(1), claim(1), abort(), claim(2)]
@@ -92,7 +92,7 @@ def test_a_request_is_answered_once_and_a_yes_is_signed(node: Node) -> None:
     assert (node.replies, node.messages.owed) == ([(B, "7", replace(signed(yes, A), held_ms=7.0, disk_ms=5.0))], 0)
 
 
-def test_a_decision_is_certified_so_that_others_believe_it(node: Node) -> None:
+def test_a_certificate_is_valid_only_with_a_quorum_of_signed_votes(node: Node) -> None:
     yes = SignedVote(B, 1, signed(vote(change("t1")), B).signature)
     alone, both = (Decide(change("t1"), ballot(1), 2, votes) for votes in ((), (yes,)))
     assert node.messages.certificate(alone, VOTERS.digest).flaw(VOTERS, genuine)

@@ -1,4 +1,4 @@
-"""Packs on their way (O1–O4): staging, its stalls and stragglers, and what a refused or vanished push leaves behind."""
+"""Pack transfers: staging, stalls, stragglers, and cleanup after a refused or abandoned push (O1–O4)."""
 
 import asyncio
 from collections.abc import AsyncIterator
@@ -44,7 +44,7 @@ async def test_a_large_pack_is_on_a_quorum_before_the_change_is_prepared() -> No
 
 
 @simulated
-async def test_a_slow_transfer_that_moves_is_waited_for_and_delays_nobody_else() -> None:
+async def test_a_slow_transfer_that_progresses_is_awaited_and_delays_no_other_push() -> None:
     async with Cluster() as cluster:
         await cluster.create(A)
         cluster.network.rule = lambda sender, to, message: 2.0 if isinstance(message, Download) else 0.001
@@ -87,7 +87,7 @@ async def test_a_straggler_is_waited_for_only_a_moment() -> None:
 
 
 @simulated
-async def test_one_peer_that_cannot_store_it_does_not_stop_a_quorum() -> None:
+async def test_one_peer_that_cannot_store_a_pack_does_not_prevent_a_quorum() -> None:
     async with Cluster() as cluster:
         await cluster.create(A)
         cluster[B].store.failures["stage_downloaded"] = DiskRefused("disk full")
@@ -114,7 +114,7 @@ async def test_a_large_push_without_a_quorum_in_reach_sends_nothing_at_all() -> 
 
 
 @simulated
-async def test_a_large_push_that_is_stale_already_travels_nowhere_and_stays_nowhere() -> None:
+async def test_a_stale_large_push_is_neither_sent_nor_kept() -> None:
     async with Cluster() as cluster:
         await cluster.create(A)
         await cluster.push(A, 1, content=BIG)
@@ -150,7 +150,7 @@ async def test_a_large_push_that_looks_stale_without_a_majority_is_left_to_the_c
 
 
 @simulated
-async def test_a_large_atomic_push_with_one_stale_ref_travels_nowhere_and_is_recorded() -> None:
+async def test_a_large_atomic_push_with_one_stale_ref_is_recorded_but_not_sent() -> None:
     async with Cluster() as cluster:
         await cluster.create(A)
         await cluster.push(A, 1)
@@ -256,7 +256,7 @@ async def test_a_stream_that_a_peer_leaves_is_closed() -> None:
 
 
 @simulated
-async def test_fetches_that_are_never_read_give_their_turn_back() -> None:
+async def test_fetches_that_are_never_read_release_their_slot() -> None:
     async with Cluster(fetches_max=2) as cluster:
         await cluster.create(A)
         register = await cluster.read(A)
@@ -304,8 +304,8 @@ def put(stage: DiskStage, content: bytes) -> Path:
     return base.with_suffix(".pack")
 
 
-async def test_a_staged_pack_that_no_change_ever_names_goes_by_itself(stage: DiskStage) -> None:
-    """A push that was refused, or whose client went away: nobody tells the peers, and they keep nothing."""
+async def test_a_staged_pack_that_no_change_names_expires(stage: DiskStage) -> None:
+    """Peers are not notified when a push is refused or abandoned, so they must drop its pack themselves."""
     path = put(stage, BIG)
     await stage.download(pack_of(BIG)[0], no_bytes)
     assert path.exists()

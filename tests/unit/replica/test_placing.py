@@ -1,4 +1,4 @@
-"""J1–J3 and F1–F3 in a node: a commit counts before it is written, and the repository on disk follows when it suits."""
+"""A commit takes effect before it is written, and the repository on disk is updated later (J1–J3, F1–F3)."""
 
 import asyncio
 from collections.abc import AsyncIterator
@@ -23,7 +23,7 @@ NODES = (A, B, C)
 
 
 def written(cluster: Cluster, node: NodeId) -> int:
-    """The version in the journal. Asking the journal itself would have it write what is queued."""
+    """Returns the version written to the journal. Querying the journal itself would flush its queue."""
     version: int = rows(cluster[node].journal)[NAME.key].record.committed.version
     return version
 
@@ -168,7 +168,7 @@ async def test_f2_a_fetch_whose_files_cannot_be_written_is_refused() -> None:
 
 
 @simulated
-async def test_f1_f2_git_judges_a_push_with_the_objects_of_the_last_one_and_waits_for_no_commit() -> None:
+async def test_f1_f2_git_checks_a_push_against_the_previous_objects_without_waiting_for_a_commit() -> None:
     async with Cluster() as cluster:
         await created(cluster)
         await cluster.push(A, 1, content=b"first")
@@ -229,7 +229,7 @@ async def test_a_node_that_stops_leaves_its_repositories_current_for_stock_git()
 
 
 @simulated
-async def test_a_pack_that_was_judged_in_a_deleted_repository_does_not_get_into_its_successor() -> None:
+async def test_a_pack_checked_against_a_deleted_repository_does_not_enter_its_successor() -> None:
     async with Cluster() as cluster:
         await created(cluster)
         await cluster.push(A, 1, content=b"first")

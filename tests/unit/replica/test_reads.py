@@ -1,4 +1,4 @@
-"""R5 on whole nodes: a read that began after a push was acknowledged sees it, on every node, whatever the network does."""
+"""A read that begins after a push was acknowledged sees it, on every node and despite network faults (R5)."""
 
 import asyncio
 import contextlib
@@ -65,9 +65,8 @@ async def test_a_node_that_missed_everything_serves_nothing_old() -> None:
 
 @pytest.mark.parametrize("frozen", [B, C])
 @simulated
-async def test_a_node_that_is_behind_learns_from_whoever_answered(frozen: NodeId) -> None:
-    """It asked the frozen peer first. That took as long as a push waits for this read, so git was shown old refs, and the push
-    was refused as stale."""
+async def test_a_lagging_node_catches_up_from_the_peer_that_answered(frozen: NodeId) -> None:
+    """Asking the frozen peer first would outlast a push's wait for this read, so git would see stale refs and be refused."""
     async with Cluster() as cluster:
         await cluster.create(A)
         await cluster.settle(1)
@@ -93,8 +92,9 @@ async def test_a_read_with_one_peer_down_needs_only_the_other() -> None:
 
 @simulated
 async def test_a_node_that_is_no_voter_of_a_repository_does_not_count_itself() -> None:
-    """Its member list grew after the repository was made; with one voter's answer and its own it had two, which is no majority
-    of the voters: what the other two decided meanwhile was not seen."""
+    """The member list grew after the repository was created. One voter's answer plus this node's own is not a majority of the
+    voters, and could miss what the other two have decided.
+    """
     async with Cluster() as cluster:
         await cluster.create(A)
         await cluster.settle(1)
@@ -110,7 +110,7 @@ async def test_a_node_that_is_no_voter_of_a_repository_does_not_count_itself() -
 
 @simulated
 async def test_a_read_while_the_change_is_being_aborted_ends_without_it() -> None:
-    """The own acceptance is a doubt; the abort ends it, and the read need not time out."""
+    """The local acceptance leaves the change in doubt. The abort settles it, so the read need not time out."""
     async with Cluster() as cluster:
         await cluster.create(A)
         cluster.network.rule = lost(Prepare)
@@ -121,8 +121,8 @@ async def test_a_read_while_the_change_is_being_aborted_ends_without_it() -> Non
 
 
 @simulated
-async def test_a_read_that_meets_a_doubt_waits_and_sees_what_it_became() -> None:
-    """A is dead between its votes and its decision; a read on C asks B, who has accepted."""
+async def test_a_read_waits_for_a_change_in_doubt_and_sees_its_outcome() -> None:
+    """A dies between the votes and its decision. A read on C asks B, which has accepted the change."""
     async with Cluster() as cluster:
         await cluster.create(A)
         cluster.network.rule = lambda sender, to, message: None if sender == B and to == A else 0.001
@@ -208,7 +208,7 @@ async def test_a_node_without_its_broker_refuses_writes_at_once_and_delays_no_ot
 @pytest.mark.parametrize("seed", range(12))
 @simulated
 async def test_no_read_is_ever_older_than_an_acknowledged_push(seed: int) -> None:
-    """Writers and readers on all nodes, messages lost and late, one node at a time cut off: a checker of real-time order."""
+    """Checks real-time order with writers and readers on all nodes, lost and late messages, and one node at a time cut off."""
     chance = random.Random(seed)
     acknowledged = 0
     async with Cluster(read_timeout_s=3.0) as cluster:
@@ -273,12 +273,12 @@ async def test_no_read_is_ever_older_than_an_acknowledged_push(seed: int) -> Non
             assert not (await cluster[node].replica()).aside
 
 
-# ---------------------------------------------------------------- what a read costs, and whom it does not wait for
+# ---------------------------------------------------------------- the cost of a read, and slow peers
 
 
 @simulated
 async def test_each_of_many_reads_asks_one_peer_and_the_other_only_if_the_first_is_slow() -> None:
-    """R5: a question is never shared with a later request; the slower answer is not hung up on, nor waited for."""
+    """A query is never shared with a later read. The slower answer is neither cancelled nor awaited (R5)."""
     async with Cluster() as cluster:
         await cluster.create(A)
         await cluster.settle(1)
@@ -294,8 +294,8 @@ async def test_each_of_many_reads_asks_one_peer_and_the_other_only_if_the_first_
 
 
 @simulated
-async def test_a_shared_question_that_is_lost_counts_as_one_failure() -> None:
-    """M7. Five in a row open a circuit."""
+async def test_a_lost_shared_query_counts_as_one_failure() -> None:
+    """Five failures in a row would open the circuit, so reads that share a query must count once (M7)."""
     async with Cluster() as cluster:
         await cluster.create(A)
         await cluster.settle(1)
@@ -311,7 +311,7 @@ async def test_a_shared_question_that_is_lost_counts_as_one_failure() -> None:
 
 
 @simulated
-async def test_a_read_asks_as_many_as_it_needs_and_at_once_another_one_where_one_fails() -> None:
+async def test_a_read_asks_only_enough_peers_and_replaces_a_failed_one_at_once() -> None:
     nodes = (A, B, C, NodeId("node-4"), NodeId("node-5"))
     async with Cluster(nodes) as cluster:
         await cluster.create(A)
@@ -357,8 +357,8 @@ async def test_a_local_read_asks_nobody_and_may_be_old() -> None:
 
 @pytest.mark.parametrize("consistency", Consistency)
 @simulated
-async def test_whoever_names_the_version_of_its_push_sees_it_on_every_node(consistency: Consistency) -> None:
-    """Also where the commit never arrives, where history has to be asked for, and where the node was cut off."""
+async def test_a_read_that_names_the_version_of_a_push_sees_it_on_every_node(consistency: Consistency) -> None:
+    """This holds even if the commit is lost, history must be fetched, or the node was cut off."""
     async with Cluster() as cluster:
         await cluster.create(A)
         await cluster.settle(1)
@@ -374,7 +374,7 @@ async def test_whoever_names_the_version_of_its_push_sees_it_on_every_node(consi
 
 
 @simulated
-async def test_a_local_reader_that_was_cut_off_hastens_its_node_and_is_served() -> None:
+async def test_a_local_read_with_a_minimum_version_triggers_catch_up_after_a_partition() -> None:
     async with Cluster() as cluster:
         await cluster.create(A)
         await cluster.settle(1)
@@ -410,7 +410,7 @@ async def test_a_version_that_no_majority_knows_is_refused_at_once_and_asked_for
 
 @pytest.mark.parametrize("cut", [False, True], ids=["silent", "suspected"])
 @simulated
-async def test_without_a_majority_the_wait_for_a_version_is_bounded_and_questions_are_rare(
+async def test_without_a_majority_the_wait_for_a_version_is_bounded_and_queries_are_rare(
     cut: bool,
 ) -> None:
     async with Cluster(read_timeout_s=20.0) as cluster:
@@ -479,7 +479,7 @@ async def test_a_reader_that_waits_is_told_when_its_replica_is_set_aside() -> No
 
 
 @simulated
-async def test_a_look_asks_nobody_unless_there_is_nothing_here() -> None:
+async def test_look_queries_peers_only_if_the_repository_is_unknown_locally() -> None:
     async with Cluster() as cluster:
         await cluster.settle(1)
         cluster.network.rule = lambda sender, to, message: (
@@ -505,8 +505,9 @@ async def test_a_look_asks_nobody_unless_there_is_nothing_here() -> None:
 @pytest.mark.parametrize("seed", range(6))
 @simulated
 async def test_a_client_never_sees_less_than_before_on_any_node_through_crashes_and_cuts(seed: int) -> None:
-    """Clients that carry the highest version they saw (Min-Version) read locally or linearizably from any node while nodes
-    crash, return, and are cut off: nobody goes back in time, nobody misses what was acknowledged before a linearizable read."""
+    """Clients send the highest version they saw (Min-Version) with local or linearizable reads, while nodes crash, return and
+    are cut off. No read goes back in time, and no linearizable read misses an acknowledged push.
+    """
     chance = random.Random(seed)
     crashes = cuts = served = 0
     async with Cluster(read_timeout_s=2.0) as cluster:
@@ -516,7 +517,7 @@ async def test_a_client_never_sees_less_than_before_on_any_node_through_crashes_
         ended = asyncio.Event()
 
         async def answered(ask: Callable[[NodeId], Coroutine[Any, Any, Got]]) -> Got | None:
-            """What some node answers. One that is killed meanwhile never does, or breaks off: the connection breaks."""
+            """Returns the answer of a random running node, or None if it fails, is killed or times out."""
             node = chance.choice([node for node in (A, B, C) if cluster[node].up])
             task = asyncio.ensure_future(ask(node))
             await asyncio.wait({task}, timeout=5)
@@ -588,7 +589,7 @@ async def test_a_client_never_sees_less_than_before_on_any_node_through_crashes_
 
 @simulated
 async def test_a_node_that_was_stopped_for_a_while_serves_at_once_when_it_is_woken() -> None:
-    """[SIGSTOP] Its own heartbeats expired while it stood still: it suspected everybody, and refused reads for a moment."""
+    """After SIGSTOP, the node's own heartbeats have expired. It must not suspect every peer and refuse reads."""
     async with Cluster() as cluster:
         await cluster.create(A)
         await cluster.push(A, 1)
@@ -605,7 +606,7 @@ async def test_a_node_that_was_stopped_for_a_while_serves_at_once_when_it_is_wok
         cluster.network.rule = lost(Pong)
         await cluster.settle(0.7)
         stand_still(10.0)
-        await cluster.settle(2)  # asked once, not for ever
+        await cluster.settle(2)  # the peers get one more chance, not unlimited ones
         assert {peer.state for peer in cluster[A].service.state().peers} == {"suspected"}
 
 

@@ -1,4 +1,4 @@
-"""What is known of a transaction, where and when: running, unknown, settled, after a crash, from another node."""
+"""What each node reports about a transaction that is running, unknown or settled, including after a crash."""
 
 import asyncio
 
@@ -27,7 +27,7 @@ async def vanish(cluster: Cluster, push: "asyncio.Task[object]", node: NodeId) -
 
 
 @simulated
-async def test_a_committed_transaction_is_told_by_every_node_with_its_votes_and_phases() -> None:
+async def test_every_node_reports_a_committed_transaction_with_its_votes_and_phases() -> None:
     async with Cluster() as cluster:
         await cluster.create(A)
         outcome = await cluster.push(A, 1, content=b"x")
@@ -139,12 +139,12 @@ async def test_a_push_that_only_its_dead_coordinator_accepted_is_not_called_abor
 
 
 @simulated
-async def test_an_abort_that_another_node_settled_is_known_there_and_learned_by_the_taker() -> None:
-    """C holds the change, A is dead: B and C settle it with "no change"; when A is back, it hears of it."""
+async def test_the_original_node_learns_the_outcome_that_others_settled() -> None:
+    """A crashes with a change that only it has accepted. After its restart, every node reports the same outcome."""
     async with Cluster() as cluster:
         await cluster.create(A)
         await cluster.settle(1)
-        # A's own acceptance is durable and the prepare reaches nobody; A comes back, and its abort is decided without it.
+        # A's own acceptance is durable, but its prepare reaches no peer before the crash.
         cluster.network.rule = lambda sender, to, message: None if sender == A and isinstance(message, Prepare) else QUICK
         txn = cluster[A].next_txn
         pushing: asyncio.Task[object] = asyncio.create_task(cluster.push(A, 1, content=b"x"))
@@ -164,7 +164,7 @@ async def test_an_abort_that_another_node_settled_is_known_there_and_learned_by_
 
 @simulated
 async def test_an_abort_can_be_looked_up_while_the_node_that_took_the_push_is_gone() -> None:
-    """C holds the change, B the abort of it at a higher ballot: they settle it, and only they can tell."""
+    """C accepted the change and B its abort at a higher ballot. They settle it, and only they know the outcome."""
     async with Cluster() as cluster:
         await cluster.create(A)
         await cluster.settle(1)
@@ -212,7 +212,7 @@ async def test_what_was_never_proposed_before_a_crash_is_unknown_and_never_abort
 
 
 @simulated
-async def test_a_retry_is_told_under_both_ids() -> None:
+async def test_a_retry_is_reported_under_both_ids() -> None:
     async with Cluster() as cluster:
         await cluster.create(A)
         outcomes = await asyncio.gather(cluster.push(A, 1), cluster.push(B, 2), cluster.push(C, 3))
@@ -229,7 +229,7 @@ async def test_a_retry_is_told_under_both_ids() -> None:
 
 @simulated
 async def test_a_retry_whose_node_crashed_is_settled_under_its_first_id_too() -> None:
-    """C6 gives a retry a new id; the client knows only the first one."""
+    """A retry gets a new ID, but the client knows only the first one (C6)."""
     async with Cluster() as cluster:
         await cluster.create(A)
         await cluster.settle(1)
@@ -248,7 +248,7 @@ async def test_a_retry_whose_node_crashed_is_settled_under_its_first_id_too() ->
         cluster.network.rule = rule
         pushing: asyncio.Task[object] = asyncio.create_task(cluster.push(A, 1, content=b"x"))
         await asyncio.sleep(0.1)
-        # Somebody else takes the place: A's change is aborted for certain, and tried again under a new id.
+        # Another change takes the version, so A's change is aborted and retried under a new ID.
         rival = await cluster.push(B, 9, content=b"y", ref=MAIN_OTHER)
         assert rival.kind is COMMITTED
         for _ in range(400):

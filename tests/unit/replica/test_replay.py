@@ -1,4 +1,4 @@
-"""Replay at start over a journal that is damaged in places: the node starts, nothing whole is removed, the rest is replayed."""
+"""Replay of a partly damaged journal: the node starts, removes nothing intact, and replays the rest."""
 
 from collections.abc import AsyncIterator, Callable
 from dataclasses import replace
@@ -60,7 +60,7 @@ async def journal(tmp_path: Path, store: DiskObjects) -> AsyncIterator[SqliteJou
 
 
 async def pushed(journal: SqliteJournal, store: DiskObjects, name: RepositoryName, value: Register | None = None) -> Register:
-    """A repository with one push, committed and applied, not synced. ``value``: what was there before."""
+    """Creates a repository with one push that is committed and applied but not synced. ``value`` is its earlier state."""
     value = value or register(name)
     change = creation(value, name)
     await journal.write(CommitOp(name.key, change), at_ms=1)
@@ -107,10 +107,10 @@ KINDS: list[tuple[str, Callable[[Path], None], bool]] = [
 @pytest.mark.parametrize(
     ("where", "change", "repaired"), KINDS, ids=[f"{where or 'all'}{do.__name__}" for where, do, _ in KINDS]
 )
-async def test_what_is_of_the_wrong_kind_keeps_no_node_from_starting(
+async def test_a_path_of_the_wrong_file_type_does_not_prevent_startup(
     journal: SqliteJournal, store: DiskObjects, where: str, change: Callable[[Path], None], repaired: bool
 ) -> None:
-    """[a folder in the place of HEAD, and no repository of that node was served any more]"""
+    """A folder in place of one repository's HEAD must not keep the node from serving the others."""
     value = await pushed(journal, store, NAME)
     other = await pushed(journal, store, OTHER)
     folder = store.path(str(NAME))
@@ -132,7 +132,7 @@ async def damaged(journal: SqliteJournal, sql: str) -> None:
 
 
 async def test_a_repository_whose_row_is_damaged_keeps_its_files(journal: SqliteJournal, store: DiskObjects) -> None:
-    """[the row is left out of what exists; the sweep took the repository for an orphan, and removed every pack of it]"""
+    """A repository whose row is unreadable must not be mistaken for an orphan and removed."""
     value = await pushed(journal, store, NAME)
     await journal.mark_synced(NAME.key, value.position.version)
     await journal.flush()
@@ -157,10 +157,10 @@ async def test_a_repository_whose_row_is_damaged_keeps_its_files(journal: Sqlite
         ("UPDATE pack_uses SET version = 4", DamagedPart.INDEX),
     ],
 )
-async def test_damage_in_one_repository_keeps_no_node_from_starting(
+async def test_damage_in_one_repository_does_not_prevent_startup(
     journal: SqliteJournal, store: DiskObjects, sql: str, part: DamagedPart
 ) -> None:
-    """[what is damaged is repaired by a scrub, which runs in a node that has started]"""
+    """The scrub repairs the damage, and it runs only after the node has started."""
     await pushed(journal, store, NAME)
     other = await pushed(journal, store, OTHER)
     await damaged(journal, sql)
@@ -176,7 +176,7 @@ async def test_damage_in_one_repository_keeps_no_node_from_starting(
 async def test_after_a_lost_journal_only_folders_that_no_row_may_name_are_kept_aside(
     journal: SqliteJournal, store: DiskObjects, tmp_path: Path
 ) -> None:
-    """[what came after damaged rows was taken for a leftover, and removed]"""
+    """Repositories listed after damaged rows must not be mistaken for leftovers and removed."""
     names = [RepositoryName("alice", f"p{number}") for number in range(3)]
     for name in names:
         value = await pushed(journal, store, name)
@@ -205,7 +205,7 @@ async def test_the_start_removes_locks_where_the_journal_says_something_was_writ
     assert [lock.exists() for lock in locks] == [False, True]
 
 
-async def test_a_deleted_folder_goes_although_its_name_is_back_with_other_capitals(
+async def test_a_deleted_folder_is_removed_even_if_its_name_is_reused_in_another_case(
     journal: SqliteJournal, store: DiskObjects
 ) -> None:
     old, new = RepositoryName("alice", "Project"), RepositoryName("alice", "pROJECT")
@@ -220,10 +220,8 @@ async def test_a_deleted_folder_goes_although_its_name_is_back_with_other_capita
     assert await store.cleanup.namesakes(old.key) == [str(new)]
 
 
-async def test_a_deletion_is_not_applied_again_where_packs_of_what_came_after_it_are(
-    journal: SqliteJournal, store: DiskObjects
-) -> None:
-    """The mark of what is synced may be lost with its row; the packs are in the repository and nowhere else."""
+async def test_a_deletion_is_not_reapplied_over_packs_that_came_after_it(journal: SqliteJournal, store: DiskObjects) -> None:
+    """The synced version may be lost with its row, and the repository holds the only copy of the packs."""
     value = register(NAME)
     for make in (lambda value: creation(value, NAME), deletion):
         change = make(value)
@@ -244,7 +242,7 @@ async def test_a_deletion_is_not_applied_again_where_packs_of_what_came_after_it
 
 
 async def test_an_accepted_loss_keeps_a_copy_of_packs_that_no_journal_knows(journal: SqliteJournal, store: DiskObjects) -> None:
-    """[they were obsolete packs, and went ten minutes later]"""
+    """Otherwise they would count as obsolete packs and be deleted ten minutes later."""
     value = await pushed(journal, store, NAME)
     context: Any = SimpleNamespace(config=CONFIG, journal=journal, store=store, clock=LoopClock(), moves=DirtySet(128))
     wanted = Restore(NAME.key, CONFIG.voters, NO_BALLOT, None, value.position, ())
