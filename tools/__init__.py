@@ -1,1 +1,1 @@
-"""Set-up scripts, and generators of files that are committed. None of it is installed."""
+"""Setup scripts, and generators of committed files. This package is not installed."""

@@ -1,4 +1,4 @@
-"""All messages through the broker as an AsyncAPI 3 document, generated from the tables that the code itself uses.
+"""Generates an AsyncAPI 3 document of all broker messages, from the tables that the code itself uses.
 
 Exchanges, queues and their arguments come from ``topology.py``, kinds and sizes from ``kinds.py``, the envelope from
 ``codec.py``, bodies from the message classes, properties and headers from ``publisher.py``. ``docs/asyncapi.json`` is this
@@ -32,7 +32,7 @@ _SCHEMAS = "#/components/schemas/{name}"
 
 
 def document() -> dict[str, Any]:
-    """The document of a cluster, with the queues of one node. Those of the others differ only in its name."""
+    """Returns the document for a cluster, with the queues of one node. Other nodes' queues differ only in the node ID."""
     topology = whole([EXAMPLE], INSPECT_LENGTH)
     return {
         "asyncapi": "3.0.0",
@@ -145,7 +145,7 @@ def _references(words: tuple[str, ...]) -> dict[str, Any]:
 
 
 def _operations() -> dict[str, Any]:
-    """The operations of a node, and those of a person who inspects the traffic."""
+    """Returns the operations of a node, and those of a person who inspects the traffic."""
     found: dict[str, Any] = {}
     for word in REQUEST_WORDS:
         found[f"send{word.capitalize()}"] = {
@@ -196,7 +196,7 @@ def _of(channel: str, words: tuple[str, ...]) -> list[dict[str, str]]:
 
 
 def _message(word: str, name: str, summary: str, *, messages: Any, headers: Any, bytes_max: int) -> dict[str, Any]:
-    """One envelope."""
+    """Returns the AsyncAPI message object for an envelope."""
     return {
         "name": name,
         "title": word.capitalize(),
@@ -214,17 +214,17 @@ def _message(word: str, name: str, summary: str, *, messages: Any, headers: Any,
 
 
 def _single(kind: Kind) -> dict[str, Any]:
-    """An envelope with one message."""
+    """Describes an envelope with one message."""
     messages = {"items": _tagged(kind), "minItems": 1, "maxItems": 1}
     summary = cleandoc(getdoc(kind.message) or "")
     about = _about(kind)
-    optional = ("version",) if kind.message is Claim else ()  # it names one only after a handover
+    optional = ("version",) if kind.message is Claim else ()  # a claim names a version only after a handover
     headers = _headers(about, [name for name in about if name not in optional])
     return _message(kind.word, kind.name, summary, messages=messages, headers=headers, bytes_max=kind.bytes_max)
 
 
 def _several(word: str, kinds: Sequence[Kind]) -> dict[str, Any]:
-    """An envelope with several messages."""
+    """Describes an envelope with several messages."""
     messages = {"items": {"oneOf": [_tagged(kind) for kind in kinds]}, "minItems": 2, "maxItems": MESSAGES_MAX}
     counts = {kind.word: {"type": "integer", "minimum": 1, "description": "Messages of this kind."} for kind in kinds}
     names = {"type": "array", "items": {"type": "string"}}
@@ -247,7 +247,7 @@ def _anything() -> dict[str, Any]:
 
 
 def _about(kind: Kind) -> dict[str, Any]:
-    """The headers of an envelope with one message of this kind."""
+    """Returns the header schemas for an envelope with one message of this kind."""
     names = {field.name for field in fields(kind.message)}
     found: dict[str, Any] = {"repository": {"type": "string"}}
     if "ballot" in names:
@@ -261,7 +261,7 @@ def _about(kind: Kind) -> dict[str, Any]:
 
 
 def _headers(properties: dict[str, Any], required: list[str]) -> dict[str, Any]:
-    """For people; no signature covers the headers. RabbitMQ adds the number of deliveries and the reason for a dead letter."""
+    """Returns the schema of the headers, which are unsigned and only for inspection. RabbitMQ adds its own ``x-`` headers."""
     return {
         "type": "object",
         "properties": {"sender": {"type": "string"}, "receiver": {"type": "string"}, **properties},
@@ -272,7 +272,7 @@ def _headers(properties: dict[str, Any], required: list[str]) -> dict[str, Any]:
 
 
 def _payload(messages: dict[str, Any]) -> dict[str, Any]:
-    """The envelope around these messages."""
+    """Returns the schema of the envelope around these messages."""
     signature = {
         "type": "string",
         "contentEncoding": "base64",
@@ -286,14 +286,14 @@ def _tagged(kind: Kind) -> dict[str, Any]:
 
 
 def _described(wire: type, **properties: dict[str, Any]) -> dict[str, Any]:
-    """The schema of a class of ``codec.py``, with some properties described better."""
+    """Returns the schema of a class of ``codec.py``, with the given properties overridden."""
     schema = _draft_07(msgspec.json.schema_components([wire], ref_template=_SCHEMAS)[1][wire.__name__])
     kept = {name: value for name, value in schema.items() if name not in ("title", "description")}
     return {**kept, "properties": {**schema["properties"], **properties}}
 
 
 def _schemas() -> dict[str, Any]:
-    """The bodies, and the types in them. A node ignores unknown fields, so fields can be added."""
+    """Returns the schemas of the bodies and their types. A node ignores unknown fields, so fields can be added."""
     _, components = msgspec.json.schema_components([JournalEpoch, *(kind.message for kind in KINDS)], ref_template=_SCHEMAS)
     return {name: _plain(components[name]) for name in sorted(components)}
 
@@ -304,7 +304,7 @@ def _plain(schema: dict[str, Any]) -> dict[str, Any]:
 
 
 def _draft_07(schema: Any) -> Any:
-    """AsyncAPI uses schemas of draft 7, which writes a tuple's ``prefixItems`` as a list in ``items``."""
+    """Converts a schema to draft 7, which AsyncAPI uses: a tuple's ``prefixItems`` become a list in ``items``."""
     if isinstance(schema, list):
         return [_draft_07(each) for each in schema]
     if not isinstance(schema, dict):

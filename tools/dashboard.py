@@ -12,7 +12,7 @@ from typing import Any
 
 FILE = Path(__file__).parents[1] / "node/command/observability/dashboard.json"
 COLUMNS, WIDTH, HEIGHT = 3, 8, 8
-"""Grafana's grid is 24 wide."""
+"""The panels per row, and the size of each. Grafana's grid is 24 units wide."""
 SOURCE = {"type": "prometheus", "uid": "${source}"}
 
 
@@ -20,10 +20,10 @@ SOURCE = {"type": "prometheus", "uid": "${source}"}
 class Graph:
     title: str
     unit: str
-    """One of Grafana's ids."""
+    """The ID of a Grafana unit."""
     help: str
     queries: dict[str, str]
-    """By legend."""
+    """The queries, keyed by their legend."""
 
 
 def _rate(name: str, by: str, only: str = "") -> str:
@@ -112,7 +112,7 @@ ROWS = {
 
 
 def text() -> str:
-    """The content of ``dashboard.json``."""
+    """Returns the content of ``dashboard.json``."""
     cluster = {"query": 'label_values(up{job="gitquorum"}, cluster)', "datasource": SOURCE, "refresh": 2}
     variables = [
         {"type": "datasource", "name": "source", "label": "Data source", "query": "prometheus"},

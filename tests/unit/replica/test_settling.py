@@ -1,4 +1,4 @@
-"""Every ``unknown`` leads to an answer, also if the taker loses its disk. ``aborted`` is said only when certain."""
+"""Every ``unknown`` outcome can be resolved, even if the coordinator loses its disk. ``aborted`` is always certain."""
 
 import asyncio
 import random
@@ -38,7 +38,7 @@ async def lose_disk(cluster: Cluster, node: NodeId) -> None:
 
 
 async def unknown_that_nobody_got(cluster: Cluster) -> Outcome:
-    """A's push reaches nobody, and A loses its disk."""
+    """Makes a push through A that reaches no peer, then wipes A's disk. Returns the unknown outcome."""
     lose(cluster, lambda sender, to, message: isinstance(message, Prepare | Abort))
     told = await cluster.push(A, 1, content=b"x")
     assert told.kind is UNKNOWN
@@ -47,7 +47,7 @@ async def unknown_that_nobody_got(cluster: Cluster) -> Outcome:
 
 
 @simulated
-async def test_a_base_that_is_still_the_last_is_settled_and_the_push_never_appears() -> None:
+async def test_a_lost_push_on_the_latest_version_is_aborted_and_never_appears() -> None:
     async with Cluster() as cluster:
         await cluster.create(A)
         told = await unknown_that_nobody_got(cluster)
@@ -66,7 +66,7 @@ async def test_a_base_that_is_still_the_last_is_settled_and_the_push_never_appea
 
 
 @simulated
-async def test_history_tells_without_a_majority_once_another_change_has_its_place() -> None:
+async def test_history_reports_a_displaced_push_as_aborted_without_a_majority() -> None:
     async with Cluster() as cluster:
         await cluster.create(A)
         told = await unknown_that_nobody_got(cluster)
@@ -77,7 +77,7 @@ async def test_history_tells_without_a_majority_once_another_change_has_its_plac
 
 
 @simulated
-async def test_without_a_majority_it_stays_unknown() -> None:
+async def test_without_a_majority_the_outcome_stays_unknown() -> None:
     async with Cluster() as cluster:
         await cluster.create(A)
         told = await unknown_that_nobody_got(cluster)
@@ -87,7 +87,7 @@ async def test_without_a_majority_it_stays_unknown() -> None:
 
 
 @simulated
-async def test_a_push_that_one_voter_holds_is_finished_and_called_committed() -> None:
+async def test_a_push_that_one_voter_holds_is_finished_and_reported_as_committed() -> None:
     async with Cluster() as cluster:
         await cluster.create(A)
         await cluster.settle(1)
@@ -100,8 +100,8 @@ async def test_a_push_that_one_voter_holds_is_finished_and_called_committed() ->
 
 
 @simulated
-async def test_no_change_that_was_accepted_before_the_push_proves_nothing() -> None:
-    """B and C hold B's "no change" on the very base. The push survives on A, which nobody hears, and is committed later."""
+async def test_an_abort_accepted_before_the_push_proves_nothing() -> None:
+    """B and C hold an earlier abort on the same base. The push survives on A, which is down, and is committed later."""
     async with Cluster() as cluster:
         await cluster.create(A)
         await cluster.settle(1)
@@ -123,7 +123,7 @@ async def test_no_change_that_was_accepted_before_the_push_proves_nothing() -> N
 
 
 @simulated
-async def test_no_change_that_only_this_node_has_accepted_proves_nothing() -> None:
+async def test_an_abort_that_only_this_node_has_accepted_proves_nothing() -> None:
     async with Cluster() as cluster:
         await cluster.create(A)
         told = await unknown_that_nobody_got(cluster)
@@ -136,7 +136,7 @@ async def test_no_change_that_only_this_node_has_accepted_proves_nothing() -> No
 
 @pytest.mark.parametrize("how", ["its time is over", "its node stops"])
 @simulated
-async def test_a_push_that_was_tried_again_is_told_with_its_last_id_and_base(how: str) -> None:
+async def test_a_retried_push_is_reported_with_its_last_id_and_base(how: str) -> None:
     """The first try is aborted on base 1, and the second is committed on base 2."""
     async with Cluster() as cluster:
         await cluster.create(A)
@@ -159,7 +159,7 @@ async def test_a_push_that_was_tried_again_is_told_with_its_last_id_and_base(how
 
 
 @simulated
-async def test_a_wrong_address_never_calls_a_committed_push_aborted() -> None:
+async def test_a_wrong_base_never_makes_a_committed_push_look_aborted() -> None:
     async with Cluster() as cluster:
         await cluster.create(A)
         await cluster.push(A, 1)
@@ -194,7 +194,7 @@ async def test_a_creation_and_a_push_before_a_deletion_are_answered_too() -> Non
 
 
 @simulated
-async def test_a_crowd_of_questions_costs_few_proposals() -> None:
+async def test_many_concurrent_lookups_cause_few_proposals() -> None:
     async with Cluster() as cluster:
         await cluster.create(A)
         began_at = cluster[B].clock.now()
@@ -207,7 +207,7 @@ async def test_a_crowd_of_questions_costs_few_proposals() -> None:
 @pytest.mark.parametrize("nodes", [3, pytest.param(5, marks=pytest.mark.slow)])
 @simulated
 async def test_under_random_faults_no_answer_is_ever_contradicted(nodes: int) -> None:
-    """Messages are lost and late while rivals push, takers crash or lose their disks, and every node is asked all the time."""
+    """Messages are lost or late while pushes compete, coordinators crash or lose their disks, and all nodes are queried."""
     chance, seen = random.Random(nodes), Counter[str]()
     for _ in range(12):
         async with Cluster(tuple(NodeId(f"node-{number + 1}") for number in range(nodes))) as cluster:

@@ -1,4 +1,4 @@
-"""K9, K10: whole nodes take snapshots, and download the history that they have skipped."""
+"""Lagging nodes catch up from snapshots (K9), and then download the history that they skipped (K10)."""
 
 import asyncio
 from dataclasses import replace
@@ -37,7 +37,7 @@ def small_pages(monkeypatch: pytest.MonkeyPatch) -> None:
 
 @pytest.fixture
 def asked(monkeypatch: pytest.MonkeyPatch) -> list[Any]:
-    """What node-3 asks its peers."""
+    """Records the history, snapshot and download requests that node-3 sends."""
     questions: list[Any] = []
 
     def noting(plain: Any) -> Any:
@@ -68,7 +68,7 @@ async def pushes(cluster: Cluster, first: int, last: int, name: RepositoryName =
 
 
 async def away(cluster: Cluster, missed: int) -> None:
-    """Node-3 has two pushes, and misses the next ones."""
+    """Makes two pushes, stops node-3, and makes ``missed`` more."""
     await cluster.create()
     await pushes(cluster, 1, 2)
     await cluster.settle()
@@ -77,7 +77,7 @@ async def away(cluster: Cluster, missed: int) -> None:
 
 
 async def replace_packs(cluster: Cluster) -> None:
-    """All packs become one, and the nodes that are up lose the others."""
+    """Replaces all packs with one, and deletes the old ones from the running nodes."""
     old = (await cluster[A].replica()).register.needs(0).packs
     joined = await cluster[A].store.receive(NAME, "t", b"joined")
     await cluster[A].store.stage_inline(zip(joined.packs, joined.inline, strict=True))
@@ -93,7 +93,7 @@ async def replace_packs(cluster: Cluster) -> None:
 
 
 async def level(cluster: Cluster, name: RepositoryName = NAME) -> None:
-    """Node-3 has the value of node-1, its packs on disk, and all history."""
+    """Asserts that node-3 has caught up with node-1: the same value, its packs on disk, and all history."""
     await cluster.settle(30)
     here, there = [(await cluster[node].replica(name)).register for node in (C, A)]
     assert here == there
@@ -133,7 +133,7 @@ async def test_a_node_that_is_a_little_behind_learns_history(asked: list[Any]) -
 
 @pytest.mark.parametrize("lost_disk", [False, True])
 @simulated
-async def test_a_snapshot_is_the_way_past_packs_that_are_gone(asked: list[Any], lost_disk: bool) -> None:
+async def test_a_snapshot_is_used_when_needed_packs_are_gone(asked: list[Any], lost_disk: bool) -> None:
     async with Cluster() as cluster:
         await away(cluster, 2)
         await replace_packs(cluster)
@@ -186,7 +186,7 @@ async def test_a_snapshot_across_a_deletion_leaves_nothing_of_the_old(name: Repo
 
 @simulated
 async def test_a_rejoin_in_several_pages_leaves_nothing_of_a_deleted_repository(monkeypatch: pytest.MonkeyPatch) -> None:
-    """[one common pack made the old folder pass for the new one, so git on this node saw objects that no other had]"""
+    """One shared pack must not make the old folder pass for the new one, or git would see objects that no other node has."""
     monkeypatch.setattr(catch_up, "HISTORY_PAGE", 3)
     async with Cluster() as cluster:
         await away(cluster, 0)
@@ -234,8 +234,8 @@ async def test_skipped_history_is_refused_and_the_node_serves_all_else() -> None
 
 
 @simulated
-async def test_a_node_that_is_ready_says_whether_its_history_is_whole(monkeypatch: pytest.MonkeyPatch) -> None:
-    """The operator asks that before the next disk goes."""
+async def test_a_ready_node_reports_whether_its_history_is_complete(monkeypatch: pytest.MonkeyPatch) -> None:
+    """An operator checks this before replacing the next disk."""
 
     async def nobody_has_it(*_: object) -> None:
         raise Unrepaired("no reachable peer")
@@ -291,7 +291,7 @@ async def test_history_is_filled_after_a_restart_and_a_second_snapshot(monkeypat
 
 
 @simulated
-async def test_a_snapshot_with_a_wrong_ref_is_not_taken(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_snapshot_with_a_wrong_ref_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
     plain, lies = PeerHistory.snapshot, []
 
     async def lying(self: PeerHistory, sender: NodeId, question: SnapshotWanted) -> SnapshotPage:

@@ -1,4 +1,4 @@
-"""A record says where the time of a push went, and ``tx show`` names the voter and the cause. Time is simulated, so exact."""
+"""A record shows where a push spent its time, and ``tx show`` names the voter and cause. Simulated time makes it exact."""
 
 import asyncio
 from collections.abc import AsyncIterator
@@ -22,7 +22,7 @@ QUICK = 0.001
 
 
 async def shown(cluster: Cluster, outcome: Outcome) -> dict[str, Any]:
-    """As another node's API gives it."""
+    """Returns the transaction as another node's API reports it."""
     return state_of(await cluster[B].service.transaction(outcome.txn, by=Credential())).model_dump()
 
 
@@ -44,7 +44,7 @@ async def test_a_slow_disk_is_named_for_each_of_twenty_pushes(slow: NodeId) -> N
 
 
 @simulated
-async def test_a_slow_line_is_named_for_each_of_twenty_pushes() -> None:
+async def test_a_slow_link_is_named_for_each_of_twenty_pushes() -> None:
     async with Cluster() as cluster:
         await ready(cluster)
         cluster.network.rule = lambda sender, to, message: 0.025 if C in (sender, to) else QUICK
@@ -55,7 +55,7 @@ async def test_a_slow_line_is_named_for_each_of_twenty_pushes() -> None:
 
 
 @simulated
-async def test_the_picture_has_every_phase_and_they_add_up_to_the_clients_wait() -> None:
+async def test_the_timeline_has_every_phase_and_they_add_up_to_the_total() -> None:
     async with Cluster() as cluster:
         await ready(cluster)
         cluster[A].journal.write_s, cluster[B].journal.write_s, cluster[C].journal.write_s = 0.003, 0.005, 0.025
@@ -101,7 +101,7 @@ async def test_a_vote_that_comes_after_the_answer_is_added_to_the_record() -> No
 
 @pytest.mark.parametrize("way_s", [QUICK / 2, QUICK * 4])
 @simulated
-async def test_a_full_disk_is_named_also_if_its_no_comes_after_the_decision(way_s: float) -> None:
+async def test_a_full_disk_is_named_even_if_its_no_comes_after_the_decision(way_s: float) -> None:
     async with Cluster() as cluster:
         await ready(cluster)
         cluster[C].store.free = 0
@@ -127,7 +127,7 @@ async def test_an_aborted_push_has_the_time_of_its_prepare_and_of_its_abort() ->
 
 
 @simulated
-async def test_a_prepare_that_is_lost_counts_as_the_way() -> None:
+async def test_a_lost_prepare_counts_as_network_time() -> None:
     async with Cluster(quorum="all") as cluster:
         await ready(cluster)
         lost: list[Message] = []
@@ -144,7 +144,7 @@ async def test_a_prepare_that_is_lost_counts_as_the_way() -> None:
 
 
 @simulated
-async def test_a_voter_of_an_older_version_has_one_number(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_voter_of_an_older_version_reports_only_its_total_time(monkeypatch: pytest.MonkeyPatch) -> None:
     complete = Messaging._complete_vote
 
     def older(messages: Messaging, vote: Vote, request: Any) -> Vote:
@@ -161,7 +161,7 @@ async def test_a_voter_of_an_older_version_has_one_number(monkeypatch: pytest.Mo
 
 @pytest.mark.parametrize("size", [10, 100_000])
 @simulated
-async def test_the_clients_line_is_not_counted(size: int) -> None:
+async def test_the_upload_time_of_the_client_is_not_counted(size: int) -> None:
     async def slowly() -> AsyncIterator[bytes]:
         for piece in (b"a", b"b", b"c"):
             await asyncio.sleep(1)

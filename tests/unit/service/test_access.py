@@ -1,4 +1,4 @@
-"""Access rights on three nodes: granted, withdrawn, and known by each of them in time."""
+"""Access rights on three nodes: granting, revoking, and how soon each node learns of a change."""
 
 import asyncio
 import itertools
@@ -49,7 +49,7 @@ async def answer(cluster: Cluster, node: Any, secret: str, right: Right = Right.
 
 
 @simulated
-async def test_a_right_counts_at_once_on_every_node_and_is_gone_in_a_moment() -> None:
+async def test_a_grant_applies_at_once_and_a_revocation_shortly_after_on_every_node() -> None:
     async with closed() as cluster:
         assert await answer(cluster, A, "ada-all") is Ruling.UNIDENTIFIED
         await edit(cluster, ADA)
@@ -63,8 +63,8 @@ async def test_a_right_counts_at_once_on_every_node_and_is_gone_in_a_moment() ->
 
 
 @simulated
-async def test_a_node_that_is_cut_off_serves_for_ten_seconds_and_then_does_not_know() -> None:
-    """It never says no: git would forget the password."""
+async def test_a_partitioned_node_serves_for_ten_seconds_and_then_answers_unknown() -> None:
+    """It must not deny access, because git would then forget the password."""
     async with closed() as cluster:
         await edit(cluster, ADA)
         assert await answer(cluster, C, "ada-read") is Ruling.ALLOWED
@@ -83,7 +83,7 @@ async def test_a_node_that_is_cut_off_serves_for_ten_seconds_and_then_does_not_k
 
 
 @simulated
-async def test_a_process_that_was_frozen_serves_nobody_by_old_rights() -> None:
+async def test_a_process_that_was_frozen_does_not_use_stale_rights() -> None:
     async with closed() as cluster:
         await edit(cluster, ADA)
         cluster.network.down |= {B, C}
@@ -92,7 +92,7 @@ async def test_a_process_that_was_frozen_serves_nobody_by_old_rights() -> None:
 
 
 @simulated
-async def test_changes_at_once_do_not_undo_each_other() -> None:
+async def test_concurrent_edits_do_not_undo_each_other() -> None:
     async with closed() as cluster:
         await edit(cluster, {name: user(name) for name in ("ada", "bob", "eve")})
         patches = [(node, name) for node, name in zip((A, B, C), ("ada", "bob", "eve"), strict=True)]
@@ -103,7 +103,7 @@ async def test_changes_at_once_do_not_undo_each_other() -> None:
 
 
 @simulated
-async def test_who_lost_the_right_while_waiting_pushes_nothing() -> None:
+async def test_a_queued_push_is_refused_if_its_user_loses_access() -> None:
     async with closed(repository_writes_max=1) as cluster:
         await edit(cluster, ADA)
         ada = Credential.of("ada-all")
@@ -140,7 +140,7 @@ async def test_only_admins_change_rights_and_a_record_needs_its_repository() -> 
 
 
 @simulated
-async def test_somebody_is_locked_out_with_two_disks_full_and_one_node_dead() -> None:
+async def test_a_user_can_be_disabled_with_two_disks_full_and_one_node_dead() -> None:
     async with closed(quorum="all") as cluster:
         await edit(cluster, ADA)
         await cluster[C].crash()
@@ -155,8 +155,8 @@ YEAR_MS = 366 * 24 * 3600 * 1000
 
 
 @simulated
-async def test_one_clock_that_jumps_by_a_year_ends_no_token() -> None:
-    """Git would forget the password."""
+async def test_one_clock_that_jumps_by_a_year_expires_no_token() -> None:
+    """If the token were refused, git would forget the password."""
     async with closed() as cluster:
         access = cluster[A].service.access
         ends = (access.now.date() + timedelta(days=30)).isoformat()
@@ -182,7 +182,7 @@ async def test_of_two_clocks_the_earlier_counts() -> None:
 
 
 @simulated
-async def test_a_node_believes_only_the_issuers_in_its_configuration() -> None:
+async def test_a_node_trusts_only_the_issuers_in_its_configuration() -> None:
     async with closed() as cluster:
         access = cluster[A].service.access
         stranger = await access.credential(jwt.encode({"iss": "https://login.example.org"}, "x" * 32))
@@ -219,7 +219,7 @@ async def make(cluster: Cluster, text: str, secret: str, node: Any = A) -> Any:
 
 
 @simulated
-async def test_a_name_with_other_capitals_takes_no_settings_away() -> None:
+async def test_creating_a_name_in_another_case_keeps_the_existing_settings() -> None:
     async with closed() as cluster:
         await edit(cluster, {"ada": user("ada"), "bob": user("bob")})
         await make(cluster, "ada/Web", "ada-all")
@@ -229,7 +229,7 @@ async def test_a_name_with_other_capitals_takes_no_settings_away() -> None:
 
 
 @simulated
-async def test_a_new_repository_inherits_nothing_whoever_tries() -> None:
+async def test_a_new_repository_inherits_nothing_despite_concurrent_edits() -> None:
     async with closed() as cluster:
         await edit(cluster, {"ada": user("ada"), "eve": user("eve")})
         await make(cluster, "ada/web", "ada-all")
@@ -248,7 +248,7 @@ async def test_a_new_repository_inherits_nothing_whoever_tries() -> None:
 
 
 @simulated
-async def test_whose_login_it_is_only_admins_are_told() -> None:
+async def test_only_admins_learn_who_has_a_login() -> None:
     async with closed(issuers=(CORP,)) as cluster:
         await edit(cluster, {**ADA, "bob": user("bob"), "eve": user("eve", links={"corp": "00u1"})})
         taken = {"bob": {"links": {"corp": "00u1"}}}
@@ -259,8 +259,8 @@ async def test_whose_login_it_is_only_admins_are_told() -> None:
 
 
 @simulated
-async def test_nobody_prevents_being_locked_out() -> None:
-    """Neither by changes of one's own record, nor by those that are refused. [500 of these made it take 50 s]"""
+async def test_a_flood_of_edits_cannot_delay_disabling_a_user() -> None:
+    """Neither edits of the user's own record nor refused edits may hold it up."""
     async with closed() as cluster:
         await edit(cluster, {"eve": user("eve"), "mallory": user("mallory")})
         answers = Counter[str]()
@@ -290,8 +290,8 @@ async def test_nobody_prevents_being_locked_out() -> None:
 
 
 @simulated
-async def test_what_is_created_while_it_is_deleted_inherits_nothing() -> None:
-    """[sent at the same moment, the creation took the place of what had just been deleted, with its grants]"""
+async def test_a_repository_created_during_a_deletion_inherits_nothing() -> None:
+    """A concurrent creation must not take over the grants of the repository that was just deleted."""
 
     async def after(delay_s: float, doing: Awaitable[Outcome]) -> Outcome:
         await asyncio.sleep(delay_s)
@@ -321,7 +321,7 @@ async def test_what_is_created_while_it_is_deleted_inherits_nothing() -> None:
 
 
 @simulated
-async def test_a_rule_that_comes_while_a_push_waits_counts() -> None:
+async def test_a_rule_added_while_a_push_waits_applies_to_it() -> None:
     async with closed(repository_writes_max=1) as cluster:
         await edit(cluster, {"alice": user("alice"), "bob": user("bob")})
         await make(cluster, str(NAME), "alice-all")
@@ -344,8 +344,8 @@ async def test_a_rule_that_comes_while_a_push_waits_counts() -> None:
 
 @pytest.mark.parametrize("failure", [None, PackRefused("did not receive expected object")], ids=["stale", "missing"])
 @simulated
-async def test_a_push_that_is_held_open_learns_nothing_after_a_lock_out(failure: PackRefused | None) -> None:
-    """[a large push with wrong old values was told where each ref stood by then]"""
+async def test_a_push_that_is_held_open_learns_nothing_after_its_user_is_disabled(failure: PackRefused | None) -> None:
+    """A large push with wrong old values must not reveal the current value of each ref."""
     async with closed() as cluster:
         await edit(cluster, {"alice": user("alice")})
         await make(cluster, str(NAME), "alice-all")
@@ -362,8 +362,8 @@ async def test_a_push_that_is_held_open_learns_nothing_after_a_lock_out(failure:
 
 
 @simulated
-async def test_a_node_whose_copy_of_the_rights_is_set_aside_goes_on_and_says_so_once() -> None:
-    """The task that follows the copy did not wait for anything then, and nothing else ran on this node."""
+async def test_a_node_whose_access_records_are_set_aside_keeps_running_and_logs_once() -> None:
+    """The task that follows the records must not spin and starve the rest of the node."""
     async with closed() as cluster:
         await edit(cluster, ADA)
         with capture_logs() as logs:
@@ -387,7 +387,7 @@ async def test_a_record_that_cannot_be_read_is_an_alarm_until_it_is_gone() -> No
 
 
 @simulated
-async def test_a_rotated_token_allows_what_it_did_unless_told_otherwise() -> None:
+async def test_a_rotated_token_keeps_its_rights_by_default() -> None:
     async with closed() as cluster:
         await edit(cluster, ADA)
         wishes = [TokenRequest("ada", name, None, 1, rotate=True) for name in ("read", "new")]
@@ -397,7 +397,7 @@ async def test_a_rotated_token_allows_what_it_did_unless_told_otherwise() -> Non
 
 
 @simulated
-async def test_only_an_admin_of_the_cluster_lets_a_job_in_under_another_name() -> None:
+async def test_only_a_cluster_admin_can_attribute_a_job_to_another_user() -> None:
     async with closed(issuers=(CORP,)) as cluster:
         await edit(cluster, ADA | {"bob": user("bob")})
         await make(cluster, "bob/web", "bob-all")
@@ -413,7 +413,7 @@ async def test_only_an_admin_of_the_cluster_lets_a_job_in_under_another_name() -
 
 
 @simulated
-async def test_a_deleted_repository_takes_its_tokens_along() -> None:
+async def test_deleting_a_repository_revokes_its_tokens() -> None:
     async with closed() as cluster:
         await edit(cluster, ADA | {"bob": user("bob")})
         await make(cluster, "ada/Web", "ada-all")
@@ -495,8 +495,8 @@ async def test_private_and_absent_are_refused_after_the_same_time() -> None:
 
 
 @simulated
-async def test_records_that_a_full_disk_has_not_taken_are_not_damaged() -> None:
-    """F2. [they were read as empty, and all tokens of their accounts stopped working on that node]"""
+async def test_records_that_a_full_disk_could_not_store_are_not_treated_as_damaged() -> None:
+    """Reading unwritten records as empty would disable all tokens of their accounts on that node (F2)."""
     async with closed() as cluster:
         await edit(cluster, ADA)
         await cluster.settle(3)

@@ -1,4 +1,4 @@
-"""A lone write never waits; those of a crowd leave together."""
+"""A single write never waits, and concurrent writes are submitted together."""
 
 import asyncio
 
@@ -9,7 +9,7 @@ from tests.kit.runtime import simulated
 
 
 async def write(batcher: Batcher, comes_s: float, takes_s: float) -> float:
-    """When it was submitted."""
+    """Simulates a write that arrives after ``comes_s`` and lasts ``takes_s``. Returns when it was submitted."""
     loop = asyncio.get_running_loop()
     began = loop.time()
     await asyncio.sleep(comes_s)
@@ -29,7 +29,7 @@ async def test_writes_that_follow_each_other_never_wait() -> None:
 
 
 @simulated
-async def test_writes_that_come_during_a_wave_leave_together_when_it_has_ended() -> None:
+async def test_writes_that_arrive_during_a_batch_are_submitted_together_after_it() -> None:
     batcher = Batcher()
     left = await asyncio.gather(*(write(batcher, comes_s, 0.01) for comes_s in (0, 0.002, 0.005, 0.012, 0.019)))
     assert left == pytest.approx([0, 0.01, 0.01, 0.02, 0.02])
@@ -43,7 +43,7 @@ async def test_a_write_that_is_stuck_delays_others_once_and_briefly() -> None:
 
 
 @simulated
-async def test_a_write_that_is_cancelled_while_it_waits_holds_nobody_up() -> None:
+async def test_a_write_cancelled_while_waiting_delays_no_other() -> None:
     batcher = Batcher()
     gone = asyncio.create_task(write(batcher, 0.001, 1))
     asyncio.get_running_loop().call_later(0.002, gone.cancel)

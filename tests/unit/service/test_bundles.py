@@ -1,4 +1,4 @@
-"""When a node builds, replaces and drops bundles. ``tests/cluster/test_bundles.py`` has them with git and a cache."""
+"""When a node builds, replaces and drops bundles. ``tests/cluster/test_bundles.py`` tests them with git and a cache."""
 
 import os
 
@@ -44,7 +44,7 @@ async def test_a_bundle_that_does_not_fit_is_not_tried_for_each_clone(tmp_path):
         assert [line["event"] for line in lines].count("bundle not made") == 1
 
 
-async def test_a_sweep_ends_downloads_and_frees_the_disk_unasked(tmp_path, monkeypatch):
+async def test_a_sweep_ends_downloads_and_frees_the_disk_automatically(tmp_path, monkeypatch):
     monkeypatch.setattr(bundles, "CHECK_S", 0.02)
     monkeypatch.setattr(bundles, "READ_BYTES", 15_000)
     async with Cluster((A,), disks=tmp_path) as cluster:

@@ -1,4 +1,4 @@
-"""Gates and the retry budget: what is done at once, who waits, and who hears that it is too much."""
+"""The concurrency limiter and the retry budget: which requests run, which wait, and which are refused."""
 
 import asyncio
 
@@ -25,7 +25,7 @@ async def work(through: ConcurrencyLimiter, key: RepoId, takes_s: float, done: l
 
 
 @simulated
-async def test_so_many_work_so_many_wait_and_the_others_hear_it_at_once() -> None:
+async def test_requests_run_or_wait_up_to_their_limits_and_the_rest_are_refused_at_once() -> None:
     through, done = limiter(), list[str]()
     tasks = [asyncio.create_task(work(through, ONE, 1.0, done)) for _ in range(10)]
     await asyncio.sleep(0.01)
@@ -51,7 +51,7 @@ async def test_a_storm_on_one_repository_leaves_room_for_another() -> None:
 
 
 @simulated
-async def test_turns_are_given_in_order_and_pass_by_whom_its_repository_holds_back() -> None:
+async def test_slots_are_granted_in_order_but_skip_repositories_at_their_limit() -> None:
     through, done = limiter(at_once=2, each=1), list[str]()
     works = [(ONE, "1a"), (ONE, "1b"), (TWO, "2a"), (ONE, "1c"), (TWO, "2b")]
     tasks = []
@@ -63,7 +63,7 @@ async def test_turns_are_given_in_order_and_pass_by_whom_its_repository_holds_ba
 
 
 @simulated
-async def test_who_waits_too_long_and_who_goes_away_take_no_turn() -> None:
+async def test_requests_that_time_out_or_are_cancelled_take_no_slot() -> None:
     through, done = limiter(at_once=1, each=1, wait_s=2.0), list[str]()
     first = asyncio.create_task(work(through, ONE, 3.0, done))
     await asyncio.sleep(0.01)
@@ -80,7 +80,7 @@ async def test_who_waits_too_long_and_who_goes_away_take_no_turn() -> None:
 
 
 @simulated
-async def test_a_turn_that_comes_in_the_moment_of_giving_up_is_not_lost() -> None:
+async def test_a_slot_granted_at_the_moment_of_a_timeout_is_not_lost() -> None:
     for offset in (-0.001, 0.0, 0.001):
         through, done = limiter(at_once=1, each=1, wait_s=1.0), list[str]()
         first = asyncio.create_task(work(through, ONE, 1.0 + offset, done))
@@ -91,7 +91,7 @@ async def test_a_turn_that_comes_in_the_moment_of_giving_up_is_not_lost() -> Non
 
 
 @simulated
-async def test_repetitions_are_a_tenth_of_requests_and_a_few_a_second() -> None:
+async def test_retries_are_limited_to_a_tenth_of_requests_plus_a_few_a_second() -> None:
     budget = RetryBudget(LoopClock())
     assert sum(budget.take() for _ in range(1000)) == TOKENS_MAX
     for _ in range(500):
@@ -104,11 +104,11 @@ async def test_repetitions_are_a_tenth_of_requests_and_a_few_a_second() -> None:
     assert sum(budget.take() for _ in range(1000)) == TOKENS_MAX
 
 
-# ---------------------------------------------------------------- fair turns
+# ---------------------------------------------------------------- fairness
 
 
 async def queue(through: ConcurrencyLimiter, clients: str, key: RepoId = ONE, takes_s: float = 1.0) -> list[str]:
-    """One request after the other, each of the client that a letter names; the letters in the order in which they are done."""
+    """Queues one request per character of ``clients``, which names its client. Returns the clients in order of completion."""
     done: list[str] = []
 
     async def one(client: str) -> None:
@@ -125,7 +125,7 @@ async def queue(through: ConcurrencyLimiter, clients: str, key: RepoId = ONE, ta
 
 
 @simulated
-async def test_the_next_turn_goes_to_the_client_that_holds_the_fewest() -> None:
+async def test_the_next_slot_goes_to_the_client_that_holds_the_fewest() -> None:
     through = limiter(at_once=2, each=2, waiting=40)
     assert "".join(await queue(through, "ffffffffa")) == "ffaffffff"
     assert "".join(await queue(through, "ffffffaba")) == "ffabfafff"
@@ -134,14 +134,14 @@ async def test_the_next_turn_goes_to_the_client_that_holds_the_fewest() -> None:
 
 
 @simulated
-async def test_a_client_alone_gets_every_turn() -> None:
+async def test_a_single_client_gets_every_slot() -> None:
     began_at = LoopClock().now()
     assert await queue(limiter(at_once=4, each=4, waiting=40), "f" * 12) == ["f"] * 12
     assert LoopClock().now() - began_at < 3.1
 
 
 @simulated
-async def test_one_client_leaves_half_of_the_places_to_wait_in_to_others() -> None:
+async def test_one_client_can_fill_only_half_of_the_queue() -> None:
     through, done = limiter(at_once=1, each=1, waiting=16), list[str]()
 
     async def ask(key: RepoId, client: str) -> None:

@@ -1,4 +1,4 @@
-"""With more nodes than copies: finding repositories, lists, readiness, and nodes that only follow the access rights."""
+"""Clusters with more nodes than replicas: lookup, listing, readiness, and nodes that only follow the access records."""
 
 import pytest
 
@@ -42,7 +42,7 @@ async def test_every_node_lists_every_repository_also_when_its_voters_are_down(m
 
 
 @simulated
-async def test_followers_hear_and_write_the_access_rights_and_readiness_goes_by_their_voters():
+async def test_followers_read_and_write_the_access_records_and_readiness_depends_on_their_voters():
     async with Cluster(SEVEN, replicas=3, access="tokens") as cluster:
         operator = Credential(operator=A)
         for number in range(8):

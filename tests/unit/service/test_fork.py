@@ -26,7 +26,7 @@ async def fork(cluster: Cluster, node: NodeId = B, name: RepositoryName = FORK) 
     return forked
 
 
-async def test_forks_under_pushes_and_joins_are_whole_without_their_parent(tmp_path: Path) -> None:
+async def test_forks_made_during_pushes_and_repacks_are_complete_without_their_parent(tmp_path: Path) -> None:
     async with Cluster(disks=tmp_path, join_packs=3, replaced_packs_keep_s=0.2) as cluster:
         await cluster.create()
         things, names = history(60), [RepositoryName("ada", f"fork-{number}") for number in range(6)]
@@ -76,7 +76,7 @@ async def test_a_fork_has_refs_and_files_but_no_locks_and_needs_no_parent() -> N
 
 
 @simulated
-async def test_a_fork_that_broke_off_goes_on_and_a_whole_one_exists(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_an_interrupted_fork_resumes_and_a_complete_one_is_not_repeated(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(forks, "REFS_AT_ONCE", 2)
     async with Cluster() as cluster:
         await cluster.create()
@@ -110,7 +110,7 @@ async def test_an_empty_repository_of_somebody_else_is_not_filled() -> None:
 
 
 @simulated
-async def test_a_fork_that_a_push_has_overtaken_is_not_called_whole() -> None:
+async def test_a_fork_overtaken_by_a_push_is_not_reported_as_complete() -> None:
     async with Cluster() as cluster:
         await cluster.create()
         await cluster.push(A, 1, content=b"first")

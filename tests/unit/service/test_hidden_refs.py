@@ -1,4 +1,4 @@
-"""A writer cannot change what the short name of a protected ref delivers by creating a ref that git prefers."""
+"""A writer cannot shadow a protected ref by creating another ref that git prefers for the same short name."""
 
 import pytest
 

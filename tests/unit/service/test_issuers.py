@@ -1,4 +1,4 @@
-"""Company logins: whom an issuer's signature lets in, and who tries without one."""
+"""Company logins: which signed tokens of an issuer are accepted, and which forgeries are refused."""
 
 import hmac
 import json
@@ -24,7 +24,7 @@ WORLD = access({"bob": user("bob", links={"corp": "00u1"})})
 
 
 class Clock:
-    """Stands still."""
+    """A clock that moves only when a test sets it."""
 
     def __init__(self) -> None:
         self.at = 0.0
@@ -37,7 +37,7 @@ class Clock:
 
 
 class Node:
-    """What a node knows of one issuer, ``corp``."""
+    """A node's view of one issuer, ``corp``."""
 
     def __init__(self, corp: FakeIssuer) -> None:
         self.corp = corp
@@ -49,7 +49,7 @@ class Node:
         return await self._issuers.credential(secret, NOW_S)
 
     async def answer(self, secret: str) -> Ruling:
-        """Whether this is bob."""
+        """Returns the ruling on whether the secret may act as bob."""
         return decide(WORLD, await self.shown(secret), NOW, Right.ADMIN, OwnerId("bob")).answer
 
 
@@ -62,7 +62,7 @@ async def node() -> AsyncIterator[Node]:
 
 
 def by_hand(header: dict[str, Any], payload: dict[str, Any], sign: Callable[[bytes], bytes]) -> str:
-    """A JWT that no library makes."""
+    """Builds a JWT manually, for forms that no library would produce."""
     parts = b".".join(urlsafe_b64encode(json.dumps(part).encode()).rstrip(b"=") for part in (header, payload))
     return (parts + b"." + urlsafe_b64encode(sign(parts)).rstrip(b"=")).decode()
 
@@ -105,7 +105,7 @@ ATTACKS: dict[str, tuple[Callable[[FakeIssuer], str], str]] = {
 
 
 @pytest.mark.parametrize("attack", ATTACKS)
-async def test_jwt_attacks(node: Node, attack: str) -> None:
+async def test_a_forged_or_invalid_jwt_is_refused(node: Node, attack: str) -> None:
     made, words = ATTACKS[attack]
     secret = made(node.corp)
     assert words in (await node.shown(secret)).flaw
@@ -114,7 +114,7 @@ async def test_jwt_attacks(node: Node, attack: str) -> None:
 
 
 @pytest.mark.parametrize("subject", ["00U1", "00u1 ", "00u", "00u11", "bob", "corp"])
-async def test_a_similar_subject_is_a_stranger(node: Node, subject: str) -> None:
+async def test_a_similar_subject_does_not_match(node: Node, subject: str) -> None:
     assert await node.answer(node.corp.signs(sub=subject)) is Ruling.UNIDENTIFIED
 
 
@@ -129,8 +129,8 @@ ANSWERS: dict[str, Callable[[FakeIssuer], web.Response]] = {
 
 
 @pytest.mark.parametrize("answer", ANSWERS)
-async def test_without_keys_a_node_does_not_know(node: Node, answer: str) -> None:
-    """It never says no: git would forget the login."""
+async def test_without_keys_the_ruling_is_unknown(node: Node, answer: str) -> None:
+    """The node must not deny access, because git would then forget the login."""
     node.corp.answer = ANSWERS[answer](node.corp)
     assert await node.answer(node.corp.signs()) is Ruling.UNKNOWN
     node.corp.answer = None
@@ -140,12 +140,12 @@ async def test_without_keys_a_node_does_not_know(node: Node, answer: str) -> Non
     assert node.corp.asked == 2
 
 
-async def test_keys_never_come_over_an_open_line(node: Node) -> None:
+async def test_keys_are_never_fetched_over_plain_http(node: Node) -> None:
     node.corp.named = "http://192.0.2.1/keys"
     assert await node.answer(node.corp.signs()) is Ruling.UNKNOWN
 
 
-async def test_a_key_that_nobody_knows_costs_one_question_a_minute(node: Node) -> None:
+async def test_an_unknown_key_causes_at_most_one_request_a_minute(node: Node) -> None:
     new = other_key()
     guess = node.corp.signs(key=new, key_id="second", algorithm="ES256")
     assert await node.answer(guess) is Ruling.UNIDENTIFIED
@@ -159,7 +159,7 @@ async def test_a_key_that_nobody_knows_costs_one_question_a_minute(node: Node) -
     assert node.corp.asked == 2
 
 
-async def test_a_withdrawn_key_counts_for_ten_minutes_and_without_an_answer_for_a_day(node: Node) -> None:
+async def test_a_key_is_cached_for_ten_minutes_or_for_a_day_if_the_issuer_is_down(node: Node) -> None:
     secret = node.corp.signs()
     assert await node.answer(secret) is Ruling.ALLOWED
     node.corp.answer = web.Response(status=503)

@@ -27,7 +27,7 @@ def job(name="job", *, may=None, rotate=False, **limits):
 
 
 @simulated
-async def test_a_token_of_one_minute_ends_on_every_node_with_its_session_and_ticket():
+async def test_a_one_minute_token_expires_on_every_node_with_its_session_and_ticket():
     async with World() as world:
         by, here = Credential.of((await world.service.create_token(BOB, job(minutes=1))).secret), world.service.access
         ticket = await here.credential(here.ticket(by, "bob/web", Right.WRITE), tickets=True)
@@ -83,7 +83,7 @@ async def test_level_1_stores_nothing_that_an_older_node_cannot_read(tmp_path):
 
 
 @pytest.mark.slow
-async def test_a_limit_to_refs_holds_on_every_way_in(tmp_path, capsys):
+async def test_a_limit_to_refs_holds_in_every_interface(tmp_path, capsys):
     need("ssh")
     async with ssh_site(tmp_path) as here, terminal(here.site, capsys) as shell:
         token = (await shell.run("token create job --minutes 30 --refs 'bot/*' --refs exact")).out

@@ -46,7 +46,7 @@ async def test_uploads_that_end_together_share_a_change() -> None:
 
 @simulated
 async def test_voters_that_have_lost_the_file_since_it_was_staged_say_no() -> None:
-    """L1."""
+    """A voter accepts a change only if it has the change's files on its own disk (L1)."""
     async with Cluster() as cluster:
         await cluster.create()
 
@@ -62,8 +62,8 @@ async def test_voters_that_have_lost_the_file_since_it_was_staged_say_no() -> No
 
 
 @simulated
-async def test_a_node_that_lacks_a_file_takes_the_change_and_says_what_it_lacks() -> None:
-    """L1, L6."""
+async def test_a_node_that_lacks_a_file_applies_the_change_and_reports_the_missing_file() -> None:
+    """It fetches the file afterwards (L1), and counts it as missing until then (L6)."""
     async with Cluster() as cluster:
         await cluster.create()
         cluster[C].store.files.failure = DiskFull("disk full")
@@ -79,7 +79,7 @@ async def test_a_node_that_lacks_a_file_takes_the_change_and_says_what_it_lacks(
 
 @simulated
 async def test_a_copy_that_is_being_fetched_does_not_count() -> None:
-    """L6, on a node that has lost its disk."""
+    """A node that has lost its disk reports a file as missing until its download is complete (L6)."""
     async with Cluster() as cluster:
         await cluster.create()
         await upload(cluster, A, LOGO)
@@ -96,12 +96,12 @@ async def test_a_copy_that_is_being_fetched_does_not_count() -> None:
 
 @simulated
 async def test_the_client_is_never_far_ahead_of_a_quorum(monkeypatch: pytest.MonkeyPatch) -> None:
-    """L2."""
+    """Otherwise the final sync could exceed git-lfs's timeout (L2)."""
     monkeypatch.setattr(relay, "SYNC_BYTES", 4 * MIB)
     content, leads = bytes(30 * MIB), []
     async with Cluster() as cluster:
         await cluster.create()
-        await upload(cluster, A, b"")  # the keepers look from now on
+        await upload(cluster, A, b"")  # starts the background checks for missing files
         cluster[B].store.files.write_s, cluster[C].store.files.write_s = 1.0, 5.0
 
         async def pieces() -> AsyncIterator[bytes]:
@@ -119,7 +119,7 @@ async def test_the_client_is_never_far_ahead_of_a_quorum(monkeypatch: pytest.Mon
 
 
 @simulated
-async def test_an_upload_that_no_peer_takes_is_refused_and_names_them() -> None:
+async def test_an_upload_that_no_peer_stores_is_refused_and_names_the_peers() -> None:
     async with Cluster() as cluster:
         await cluster.create()
         cluster[B].store.files.failure = DiskFull("disk full")
@@ -148,8 +148,8 @@ async def test_the_others_finish_the_upload_of_a_coordinator_that_dies() -> None
 
 
 @simulated
-async def test_a_repository_gets_a_file_only_for_its_bytes() -> None:
-    """L3."""
+async def test_a_repository_gains_a_file_only_by_uploading_its_content() -> None:
+    """Knowing the hash of another repository's file must not be enough to download it (L3)."""
     async with Cluster() as cluster:
         await asyncio.gather(cluster.create(), cluster.create(name=OTHER))
         await upload(cluster, A, LOGO)
@@ -163,7 +163,7 @@ async def test_a_repository_gets_a_file_only_for_its_bytes() -> None:
 
 
 @simulated
-async def test_limits_are_told_before_the_first_byte() -> None:
+async def test_limits_are_reported_before_the_first_byte() -> None:
     async with Cluster(lfs_file_bytes_max=5000, lfs_repository_bytes_max=9000) as cluster:
         await cluster.create()
         files = [file_of(letter * size) for letter, size in ((b"a", 5001), (b"b", 5000), (b"c", 4001), (b"d", 4000))]
@@ -175,7 +175,7 @@ async def test_limits_are_told_before_the_first_byte() -> None:
 
 
 @simulated
-async def test_a_file_goes_with_the_last_repository_that_has_it() -> None:
+async def test_a_file_is_deleted_with_the_last_repository_that_has_it() -> None:
     async with Cluster() as cluster:
         await asyncio.gather(cluster.create(), cluster.create(name=OTHER))
         await asyncio.gather(upload(cluster, A, LOGO), upload(cluster, B, LOGO, OTHER))
@@ -188,7 +188,7 @@ async def test_a_file_goes_with_the_last_repository_that_has_it() -> None:
 
 
 @simulated
-async def test_the_file_of_an_upload_that_was_never_voted_on_goes() -> None:
+async def test_the_file_of_an_upload_that_was_never_voted_on_is_deleted() -> None:
     async with Cluster() as cluster:
         await cluster.create()
         register = await cluster.read(A)
@@ -199,7 +199,7 @@ async def test_the_file_of_an_upload_that_was_never_voted_on_goes() -> None:
 
 
 @simulated
-async def test_files_that_another_journal_has_needed_are_kept_aside() -> None:
+async def test_files_left_by_another_journal_are_rescued() -> None:
     async with Cluster() as cluster:
         await cluster[A].crash()
         cluster[A].store.files.whole[file_of(LOGO).sha256] = LOGO

@@ -47,14 +47,14 @@ async def holder(cluster, name, may="write"):
 
 
 def hide_list(cluster, node):
-    """The node hears of every repository but ``gitquorum/access``."""
+    """Drops all messages to and from the node that concern ``gitquorum/access``."""
     cluster.network.rule = lambda sender, to, message: (
         None if node in (sender, to) and getattr(message, "repository", "") == REGISTER.key else LATENCY_S
     )
 
 
 def overtake(client, work):
-    """``work`` runs after the client has computed its next write, and before that is submitted."""
+    """Runs ``work`` after the client has computed its next write, but before it submits that write."""
     writes = client.service.writes
 
     async def later(*arguments, **options):
@@ -203,7 +203,7 @@ async def test_a_node_with_an_old_list_acknowledges_no_push_into_the_wrong_repos
 
 
 @simulated
-async def test_a_push_that_meets_a_newer_label_is_judged_again_and_commits(monkeypatch):
+async def test_a_push_that_meets_a_newer_label_is_checked_again_and_commits(monkeypatch):
     async with with_web() as (cluster, client):
         replica, reasons = await cluster[B].replica(parse(WEB)), []
         submit = replica.submit
@@ -253,7 +253,7 @@ async def test_the_trash_is_emptied_when_its_time_is_over(monkeypatch):
 
 
 @simulated
-async def test_of_an_undelete_and_an_erasure_at_once_only_the_first_succeeds():
+async def test_of_a_concurrent_undelete_and_purge_only_the_first_succeeds():
     async with with_web() as (cluster, client):
         other = Client(cluster, B)
         committed(await client.delete(WEB))
@@ -322,7 +322,7 @@ async def test_first_voters_follow_placement_and_a_fork_joins_its_parent():
 
 
 @simulated
-async def test_a_hook_follows_a_rename_and_hears_of_the_trash():
+async def test_a_hook_follows_a_rename_and_reports_the_trash():
     async with with_web(access="tokens", hook_targets=[TARGET]) as (cluster, client):
         await client.service.hooks.add(OPERATOR, "ci", TARGET, [WEB])
         for step in (client.rename(WEB, SITE), client.delete(SITE), client.undelete(WEB), client.push(SITE, 2, 1)):

@@ -1,4 +1,4 @@
-"""Who may ask at the address of an unknown outcome, and who may make a node settle it."""
+"""Who may look up an unknown outcome, and who may make a node settle it."""
 
 import pytest
 
@@ -39,7 +39,7 @@ async def furnish(cluster: Cluster) -> TxnId:
     ],
 )
 @simulated
-async def test_readers_are_told_history_and_only_writers_make_a_node_write(
+async def test_readers_get_answers_from_history_and_only_writers_trigger_settling(
     secret: str, base: Base, told: OutcomeKind | None
 ) -> None:
     async with Cluster(access="tokens") as cluster:
@@ -50,7 +50,7 @@ async def test_readers_are_told_history_and_only_writers_make_a_node_write(
 
 
 @simulated
-async def test_a_repository_of_ones_own_opens_no_transaction_of_another() -> None:
+async def test_owning_a_repository_reveals_no_transaction_of_another() -> None:
     async with Cluster(access="tokens") as cluster:
         txn = await furnish(cluster)
         record = await cluster[B].service.outcome_at(txn, Base(RepoId("eve/own"), 0), by=Credential.of("eve-all"))

@@ -25,7 +25,7 @@ parse = RepositoryName.parse
 
 
 class Placed(Cluster):
-    """Its methods take names, and act through a voter."""
+    """A cluster with placement. Its helpers take repository names and act through a voter."""
 
     def __init__(self, count=6):
         nodes = tuple(f"node-{number + 1}" for number in range(count))
@@ -78,7 +78,7 @@ class Placed(Cluster):
 
 @pytest.mark.slow
 @simulated
-async def test_each_push_is_told_once_while_all_voters_are_replaced():
+async def test_each_push_is_reported_once_while_all_voters_are_replaced():
     async with Placed() as cluster:
         names = [f"bob/r{number}" for number in range(4)]
         await cluster.make(*names)
@@ -170,8 +170,8 @@ async def test_one_node_lists_every_id_for_a_backup_while_others_are_created(mon
 
 @pytest.mark.slow
 @simulated
-async def test_the_bucket_keeps_a_file_that_evades_two_rounds_of_questions(monkeypatch):
-    """Before a node is asked, the file passes to a repository that this node does not store."""
+async def test_the_bucket_keeps_a_file_that_evades_two_rounds_of_queries(monkeypatch):
+    """Just before each node is queried, the file moves to a repository that this node does not store."""
     file, garbage = (replace(file_of(b"logo"), upload=upload) for upload in ("tx-1", "tx-2"))
 
     async def older(prefix, before_ms):

@@ -1,4 +1,4 @@
-"""Pushes to protected refs: who hears what, and when git is asked."""
+"""Pushes to protected refs: which updates are refused, and when git is run to check ancestry."""
 
 import asyncio
 from pathlib import Path
@@ -39,7 +39,7 @@ async def edit(cluster: Cluster, patch: dict[str, Any]) -> None:
 
 
 async def begin(cluster: Cluster) -> None:
-    """Ada is an admin, and bob may write; three refs stand at 5. Every node knows."""
+    """Makes ada an admin and bob a writer, creates three refs at commit 5, and waits until every node knows."""
     await edit(cluster, {"ada": user("ada", admin=True), "bob": user("bob")})
     await cluster[A].service.create(NAME, by=OPERATOR, head=None, key=None)
     await edit(cluster, {str(NAME): {"grants": {"bob": "write"}}})
@@ -60,7 +60,7 @@ async def test_a_protected_ref_is_refused_and_the_others_are_written() -> None:
 
 
 @simulated
-async def test_git_is_asked_only_if_the_answer_counts() -> None:
+async def test_ancestry_is_checked_only_when_it_matters() -> None:
     async with Cluster(access="tokens") as cluster:
         await begin(cluster)
         cluster[A].store.failures["descends"] = StorageError("git was asked")
@@ -74,7 +74,7 @@ async def test_git_is_asked_only_if_the_answer_counts() -> None:
 
 
 @simulated
-async def test_a_rule_that_was_just_changed_counts_on_every_node() -> None:
+async def test_a_rule_that_was_just_changed_applies_on_every_node() -> None:
     async with Cluster(access="tokens") as cluster:
         await begin(cluster)
         cluster.network.rule = _only_when_asked
@@ -83,7 +83,7 @@ async def test_a_rule_that_was_just_changed_counts_on_every_node() -> None:
 
 
 @simulated
-async def test_a_node_that_lacks_the_old_commit_catches_up_before_it_judges() -> None:
+async def test_a_node_that_lacks_the_old_commit_catches_up_before_it_checks() -> None:
     async with Cluster(access="tokens", suspect_after_s=60) as cluster:
         await begin(cluster)
         await cluster.read(C)
@@ -112,7 +112,7 @@ async def test_a_node_that_missed_a_new_default_branch_lets_nobody_rewind_it() -
 
 
 @simulated
-async def test_first_pushes_at_once_all_land_though_one_of_them_sets_the_default_branch() -> None:
+async def test_concurrent_first_pushes_all_commit_although_one_sets_the_default_branch() -> None:
     async with Cluster(access="tokens", repository_writes_max=1) as cluster:
         await edit(cluster, {"ada": user("ada", admin=True)})
         await cluster[A].service.create(NAME, by=ADA, head=None, key=None)
@@ -121,7 +121,7 @@ async def test_first_pushes_at_once_all_land_though_one_of_them_sets_the_default
 
 
 @simulated
-async def test_git_is_asked_about_so_many_refs_and_the_client_pushes_the_others_again() -> None:
+async def test_ancestry_checks_per_push_are_limited_and_the_rest_must_be_pushed_again() -> None:
     async with Cluster(access="tokens") as cluster:
         await begin(cluster)
         await edit(cluster, {str(NAME): {"protect": {"refs/heads/*": {}}}})
@@ -133,7 +133,7 @@ async def test_git_is_asked_about_so_many_refs_and_the_client_pushes_the_others_
 
 
 @simulated
-async def test_the_records_of_rights_are_no_protected_tags() -> None:
+async def test_access_records_are_not_treated_as_protected_tags() -> None:
     async with Cluster(access="tokens") as cluster:
         await begin(cluster)
         outcome = await cluster[B].service.edit_access(BOB, {"bob": {"tokens": {"read": None}}})
@@ -141,12 +141,12 @@ async def test_the_records_of_rights_are_no_protected_tags() -> None:
 
 
 def _only_when_asked(sender: NodeId, to: NodeId, message: Message) -> float | None:
-    """What tells C of other nodes' changes is lost."""
+    """Drops the messages that would notify C of other nodes' changes."""
     return None if to == C and isinstance(message, Prepare | Commit | Pong) else 0.001
 
 
-async def test_a_slow_program_keeps_nobody_from_locking_out_who_pushes(tmp_path: Path) -> None:
-    """[it held the turns that packs of access rights need: Busy after 15 s, as long as somebody pushed]"""
+async def test_a_slow_pre_receive_hook_does_not_delay_disabling_the_pusher(tmp_path: Path) -> None:
+    """The hook must not hold the slots that packs of access records need."""
     program, work = tmp_path / "judge", tmp_path / "work"
     program.write_text("#!/bin/sh\nsleep 3\n")
     program.chmod(0o755)

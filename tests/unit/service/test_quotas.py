@@ -23,7 +23,7 @@ WEB = RepositoryName("bob", "web")
 
 
 async def fits(world, name, branch, node=A):
-    """Pushes 10 kB."""
+    """Pushes 10 kB, and returns whether the quota allowed it."""
     commands, pack = [Command(f"refs/heads/{branch}", oid(0), oid(1))], Random(branch).randbytes(10_000)
     outcome = await world[node].service.push(RepositoryName.parse(name), commands, stream(pack), by=ADA)
     assert outcome.kind is OutcomeKind.COMMITTED or "quota exceeded" in outcome.reason, outcome
@@ -72,7 +72,7 @@ async def test_only_a_cluster_admin_changes_a_quota():
         assert (await world.service.delete(WEB, by=BOB, key=None)).kind is OutcomeKind.COMMITTED
 
 
-async def test_a_full_repository_takes_deletions_and_no_bytes(tmp_path, capsys):
+async def test_a_full_repository_accepts_deletions_but_no_new_data(tmp_path, capsys):
     async with site(tmp_path) as here, terminal(here, capsys) as shell:
         await here.create("root/web", {"a": "a"})
         for branch in ("old", "older"):

@@ -1,4 +1,4 @@
-"""A read that waited: for its turn, or for a version. Meanwhile its replica was made again, or set aside."""
+"""Reads whose replica is reloaded or set aside while they wait for a slot or a version."""
 
 import asyncio
 
@@ -16,8 +16,8 @@ COMMITTED = OutcomeKind.COMMITTED
 
 
 @pytest.mark.parametrize("look", [False, True])
-def test_a_read_that_waited_for_its_turn_reads_what_is_there_then(look: bool) -> None:
-    """[its replica was repaired and loaded again meanwhile: a healthy node answered that it is set aside]"""
+def test_a_queued_read_uses_the_current_replica(look: bool) -> None:
+    """If the replica is repaired and reloaded meanwhile, the read must not report that it is set aside."""
 
     @simulated
     async def reads() -> None:
@@ -40,7 +40,7 @@ def test_a_read_that_waited_for_its_turn_reads_what_is_there_then(look: bool) ->
 
 
 async def _outcome(cluster: Cluster, look: bool) -> int:
-    """Version that a read, or a look at what is not there, found."""
+    """Returns the version that a read finds, or 0 after a ``look`` at an absent repository."""
     if not look:
         return (await cluster.read(B)).position.version
     with pytest.raises(RepositoryAbsent):
@@ -52,7 +52,7 @@ async def _outcome(cluster: Cluster, look: bool) -> int:
 def test_a_read_that_waited_for_a_version_is_not_served_by_a_set_aside_replica(
     consistency: Consistency,
 ) -> None:
-    """[for one turn of the event loop: the version was there, and so was the alarm]"""
+    """The version and the alarm arrive in the same iteration of the event loop."""
 
     @simulated
     async def refused() -> None:
@@ -64,7 +64,7 @@ def test_a_read_that_waited_for_a_version_is_not_served_by_a_set_aside_replica(
 
             def added(*args: object) -> None:
                 add(*args)
-                replica.set_aside(SetAside(Cause.HISTORY, "a test"))  # before the reader goes on
+                replica.set_aside(SetAside(Cause.HISTORY, "a test"))  # before the reader resumes
 
             replica._applier.add = added  # type: ignore[method-assign, assignment]
             cluster.network.rule = lambda sender, to, message: 0.04 if type(message).__name__ == "Commit" else 0.001

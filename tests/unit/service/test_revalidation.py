@@ -1,4 +1,4 @@
-"""A load balancer shows a client one node's refs and sends its push to another, which is a moment behind."""
+"""Behind a load balancer, a client may see one node's refs and push to another node that lags slightly."""
 
 import asyncio
 import random
@@ -30,7 +30,7 @@ WHO = {f"GIT_{role}_{what}": "a" for role in ("AUTHOR", "COMMITTER") for what in
 
 
 class Behind:
-    """Three nodes, of which C lacks the newest commit that the client has seen on A. It learns only what it asks for."""
+    """Three nodes. C lacks the newest commit, which the client has seen on A, and learns of changes only by asking."""
 
     def __init__(self, cluster: Cluster, folder: Path) -> None:
         self.cluster = cluster
@@ -64,7 +64,7 @@ class Behind:
         return oid
 
     def thin_pack(self, content: bytes = b"line\n" * 200 + b"one more\n", onto: str = "") -> tuple[str, bytes]:
-        """A commit on top of the one seen, and a pack that has only what is new."""
+        """Returns a new commit on top of the one that the client has seen, and a thin pack with only the new objects."""
         onto = onto or self.seen
         new = self.commit("new", onto, content=content)
         wanted = f"{new}\n^{onto}\n".encode()
@@ -77,7 +77,7 @@ class Behind:
 
 
 def _only_when_asked(sender: NodeId, to: NodeId, message: Message) -> float | None:
-    """What tells C of other nodes' changes is lost."""
+    """Drops the messages that would notify C of other nodes' changes."""
     return None if to == C and isinstance(message, Prepare | Commit | Pong) else 0.001
 
 
@@ -92,14 +92,14 @@ async def node(tmp_path: Path) -> AsyncIterator[Behind]:
 TAKEN = pkt(b"ok refs/heads/x\n")
 
 
-async def test_a_new_branch_at_a_commit_that_is_not_here_yet_is_taken(node: Behind) -> None:
+async def test_a_new_branch_at_a_commit_that_this_node_lacks_is_accepted(node: Behind) -> None:
     answer = await node.push(node.seen, EMPTY_PACK)
     assert TAKEN in answer.body
     assert answer.headers["x-gitquorum-version"] == "3", "one created, one caught up, one pushed"
 
 
 @pytest.mark.parametrize("content", [b"line\n" * 200 + b"one more\n", b"something else\n"], ids=["delta", "links"])
-async def test_a_small_thin_pack_on_a_commit_that_is_not_here_yet_is_looked_at_twice(node: Behind, content: bytes) -> None:
+async def test_a_small_thin_pack_on_a_commit_that_this_node_lacks_is_checked_twice(node: Behind, content: bytes) -> None:
     new, pack = node.thin_pack(content)
     assert TAKEN in (await node.push(new, pack)).body
     assert node.questions == 1
@@ -107,7 +107,7 @@ async def test_a_small_thin_pack_on_a_commit_that_is_not_here_yet_is_looked_at_t
     assert git("rev-parse", "refs/heads/x", cwd=node.store.path(str(NAME))).decode().strip() == new
 
 
-async def test_a_push_that_misses_what_this_node_has_lost_is_judged_again_after_the_repair(
+async def test_a_push_that_needs_objects_this_node_has_lost_is_rechecked_after_the_repair(
     node: Behind, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def repaired(register: Register, said: str, repairs: int) -> bool:
@@ -119,7 +119,7 @@ async def test_a_push_that_misses_what_this_node_has_lost_is_judged_again_after_
     assert node.questions == 0, "the push itself asks nobody"
 
 
-async def test_a_push_to_a_node_that_is_being_repaired_hears_so(node: Behind, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_push_to_a_node_under_repair_gets_that_message(node: Behind, monkeypatch: pytest.MonkeyPatch) -> None:
     said = "alice/project is being repaired on this node; try again in a moment"
 
     async def repairing(register: Register, words: str, repairs: int) -> bool:
@@ -131,7 +131,9 @@ async def test_a_push_to_a_node_that_is_being_repaired_hears_so(node: Behind, mo
     assert f"unpack {said}".encode() in answer.body
 
 
-async def test_before_a_pack_too_large_to_be_kept_the_others_are_asked(node: Behind, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_node_catches_up_before_receiving_a_pack_too_large_to_buffer(
+    node: Behind, monkeypatch: pytest.MonkeyPatch
+) -> None:
     receive, received = node.store.receive, []
 
     async def noted(*arguments: Any, **how: Any) -> Any:
@@ -146,13 +148,13 @@ async def test_before_a_pack_too_large_to_be_kept_the_others_are_asked(node: Beh
     assert len(received) == 1, "git saw it once"
 
 
-async def test_an_honest_small_push_costs_no_question(node: Behind) -> None:
+async def test_a_valid_small_push_needs_no_query(node: Behind) -> None:
     await node.read(NAME, Consistency.LINEARIZABLE)
     assert TAKEN in (await node.push(*node.thin_pack())).body
     assert node.questions == 0
 
 
-async def test_what_is_missing_everywhere_is_refused_after_one_question_each(node: Behind) -> None:
+async def test_objects_missing_on_all_nodes_are_refused_after_one_query_per_push(node: Behind) -> None:
     answer = await node.push("1" * 40, EMPTY_PACK)
     assert b"ng refs/heads/x missing necessary objects\n" in answer.body
     answer = await node.push(*node.thin_pack(onto=node.commit("never pushed")))
@@ -185,8 +187,8 @@ async def test_without_a_majority_the_refusal_says_that_this_node_may_be_behind(
     assert excuse in answer.body.splitlines()[0], "in git's unpack line too"
 
 
-async def test_what_a_failed_look_brought_all_the_same_counts(node: Behind, monkeypatch: pytest.MonkeyPatch) -> None:
-    """It caught up with the push's own history, and ran out of time over a newer change."""
+async def test_a_push_benefits_from_a_catch_up_that_later_timed_out(node: Behind, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The node caught up with the history that the push needs, and then timed out on a newer change."""
 
     async def late(name: RepositoryName, consistency: Consistency) -> Register:
         register: Register = await node.read(name, consistency)
@@ -200,8 +202,8 @@ async def test_what_a_failed_look_brought_all_the_same_counts(node: Behind, monk
 
 @simulated
 @pytest.mark.alone
-async def test_peers_that_say_nothing_cost_one_look_in_all() -> None:
-    """One ref whose pack fails, once more at the look at its tip: the revalidation has no time left."""
+async def test_silent_peers_cost_one_timeout_in_total() -> None:
+    """A push may be revalidated for its pack and again for its tip. Both share one time limit."""
     async with Cluster() as cluster:
         await cluster.create(A)
         register = await cluster.read(A)
@@ -217,7 +219,7 @@ async def test_peers_that_say_nothing_cost_one_look_in_all() -> None:
 
 @pytest.mark.parametrize("more", [0, 1])
 @simulated
-async def test_a_pack_is_kept_whole_up_to_what_a_message_carries_and_streams_beyond(more: int) -> None:
+async def test_a_pack_is_buffered_up_to_the_inline_limit_and_streamed_beyond_it(more: int) -> None:
     async with Cluster() as cluster:
         await cluster.create(A)
         store, received = cluster[A].store, []

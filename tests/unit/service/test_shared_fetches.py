@@ -1,4 +1,4 @@
-"""Fetches share answers, wait for their turns in order and are told so; a reader that is too slow holds up nobody."""
+"""Identical fetches share a response, queued fetches get progress reports, and a slow reader delays no other."""
 
 import asyncio
 from collections.abc import AsyncGenerator, Callable, Hashable
@@ -24,11 +24,11 @@ from tests.kit.runtime import simulated
 
 PIECE_BYTES = 64 * 1024
 MANY = 4 * MEMORY_BYTES // PIECE_BYTES
-"""Pieces of an answer that does not fit into memory."""
+"""The number of pieces in a response that does not fit into memory."""
 
 
 class Git:
-    """``git upload-pack``: each gives ``pieces``, all different, every one after ``takes_s``."""
+    """A fake ``git upload-pack``. Each run yields ``pieces`` distinct pieces, one every ``takes_s`` seconds."""
 
     def __init__(self, pieces: int = 3, takes_s: float = 0.0, breaks_at: int | None = None) -> None:
         self.pieces = pieces
@@ -58,7 +58,7 @@ def whole(git: Git) -> bytes:
 
 
 class Node(FakeObjects):
-    """A disk with its fetches, and the spools that they made."""
+    """A fake store with its fetches, which records the spools that they create."""
 
     def __init__(self, turns: int, room: int = 1 << 40) -> None:
         super().__init__()
@@ -76,12 +76,12 @@ class Node(FakeObjects):
 
     @property
     def left(self) -> int:
-        """Spools that are not closed."""
+        """The number of spools that are still open."""
         return sum(not spool.closed for spool in self.spools)
 
 
 async def read(reader: AnswerReader, every_s: float = 0.0) -> bytes:
-    """All of it but the words, with a pause behind every piece."""
+    """Returns the whole response without its progress reports, pausing after every piece."""
     came = []
     try:
         async for each in reader:
@@ -97,12 +97,12 @@ def reading(reader: AnswerReader, every_s: float = 0.0) -> "asyncio.Task[bytes]"
     return asyncio.create_task(read(reader, every_s))
 
 
-# ---------------------------------------------------------------- the same question
+# ---------------------------------------------------------------- identical requests
 
 
 @pytest.mark.parametrize("pieces", [3, MANY])
 @simulated
-async def test_forty_eight_who_ask_the_same_cost_one_git(pieces: int) -> None:
+async def test_forty_eight_identical_fetches_run_one_git(pieces: int) -> None:
     node, git = Node(turns=1), Git(pieces, takes_s=0.01)
     tasks = []
     for _ in range(48):
@@ -113,7 +113,7 @@ async def test_forty_eight_who_ask_the_same_cost_one_git(pieces: int) -> None:
 
 
 @simulated
-async def test_who_stops_reading_is_not_noticed_by_those_who_asked_the_same() -> None:
+async def test_a_stalled_reader_does_not_affect_others_of_the_same_response() -> None:
     node, git = Node(turns=1), Git(MANY)
     stalled = node.fetch("same", git)
     await anext(stalled)
@@ -155,7 +155,7 @@ async def test_an_answer_is_kept_for_a_minute_if_it_was_asked_for_twice() -> Non
 
 
 @simulated
-async def test_an_answer_that_broke_off_is_given_to_nobody_else() -> None:
+async def test_a_failed_response_is_not_reused() -> None:
     node, broken, git = Node(turns=1), Git(breaks_at=2, takes_s=1.0), Git()
     tasks = [reading(node.fetch("same", broken)) for _ in range(3)]
     for task in tasks:
@@ -166,7 +166,7 @@ async def test_an_answer_that_broke_off_is_given_to_nobody_else() -> None:
 
 
 @simulated
-async def test_nobody_joins_what_has_lost_its_beginning(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_response_whose_beginning_was_discarded_cannot_be_joined(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(shared_fetches, "ALONE_BYTES_MAX", 2 * MEMORY_BYTES)
     node, git = Node(turns=4), Git(MANY, takes_s=0.01)
     first = reading(node.fetch("same", git), every_s=0.01)
@@ -177,7 +177,7 @@ async def test_nobody_joins_what_has_lost_its_beginning(monkeypatch: pytest.Monk
 
 
 @simulated
-async def test_what_is_kept_makes_room_for_what_is_read(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_cached_responses_are_evicted_to_make_room_for_active_ones(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(shared_fetches, "STORED_BYTES_MAX", 5 * MEMORY_BYTES)
     node, git = Node(turns=1), Git(MANY)
     for key in ("a", "b", "c"):
@@ -194,8 +194,8 @@ class FullSpool(FakeSpool):
 
 
 @simulated
-async def test_who_stops_reading_keeps_no_room_that_others_need(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Else a few clients that trickle take the spool away from everybody, for as long as they like."""
+async def test_a_stalled_reader_holds_no_spool_space_that_others_need(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Otherwise a few slow clients could occupy the spool indefinitely."""
     monkeypatch.setattr(shared_fetches, "STORED_BYTES_MAX", 10 * MEMORY_BYTES)
     node = Node(turns=16)
     stalled = [node.fetch(key, Git(MANY)) for key in "ab"]
@@ -215,7 +215,7 @@ async def test_who_stops_reading_keeps_no_room_that_others_need(monkeypatch: pyt
 
 
 @simulated
-async def test_a_disk_without_room_makes_answers_slower_and_not_wrong(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_full_disk_makes_responses_slower_but_not_wrong(monkeypatch: pytest.MonkeyPatch) -> None:
     git = Git(MANY)
     for node in (Node(turns=1, room=0), Node(turns=1)):
         monkeypatch.setattr(node, "spool", FullSpool)
@@ -223,11 +223,11 @@ async def test_a_disk_without_room_makes_answers_slower_and_not_wrong(monkeypatc
         assert set(await asyncio.gather(*tasks)) == {whole(git)}
 
 
-# ---------------------------------------------------------------- turns
+# ---------------------------------------------------------------- queueing
 
 
 @simulated
-async def test_who_waits_hears_how_many_are_before_him_and_is_served_in_order() -> None:
+async def test_queued_fetches_get_their_position_and_are_served_in_order() -> None:
     node, git = Node(turns=1), Git(pieces=3, takes_s=4.0)
     served: list[int] = []
     words: list[list[int]] = [[], [], []]
@@ -248,7 +248,7 @@ async def test_who_waits_hears_how_many_are_before_him_and_is_served_in_order() 
 
 
 @simulated
-async def test_who_waits_for_a_check_of_the_repository_has_no_turn_meanwhile() -> None:
+async def test_a_fetch_that_waits_for_a_repository_check_holds_no_slot() -> None:
     node = Node(turns=1)
     checked = reading(node.fetches.fetch("a", Git(), ready=lambda: asyncio.sleep(1)))
     await asyncio.sleep(0)
@@ -258,8 +258,8 @@ async def test_who_waits_for_a_check_of_the_repository_has_no_turn_meanwhile() -
 
 
 @simulated
-async def test_the_order_of_those_who_wait_is_found_once_a_second(monkeypatch: pytest.MonkeyPatch) -> None:
-    """For each of 2,000 it took more time than there is."""
+async def test_the_queue_order_is_computed_once_a_second(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Computing it for each of 2,000 waiting fetches would overload the node."""
     order, found = shared_fetches.Turns._order, list[float]()
 
     def counted(turns: shared_fetches.Turns) -> object:
@@ -282,7 +282,7 @@ async def test_the_order_of_those_who_wait_is_found_once_a_second(monkeypatch: p
 
 
 @simulated
-async def test_a_turn_is_waited_for_for_very_long_and_not_for_ever() -> None:
+async def test_the_wait_for_a_slot_is_long_but_bounded() -> None:
     node = Node(turns=1)
     endless = reading(node.fetch("a", Git(takes_s=10 * WAIT_S)))
     with pytest.raises(Busy, match="no turn came free within 60 minutes"):
@@ -293,7 +293,7 @@ async def test_a_turn_is_waited_for_for_very_long_and_not_for_ever() -> None:
 
 
 @simulated
-async def test_who_hangs_up_ends_his_git_or_leaves_the_queue() -> None:
+async def test_a_client_that_hangs_up_ends_its_git_or_leaves_the_queue() -> None:
     node, git = Node(turns=1), Git(takes_s=1.0)
     first, second = reading(node.fetch("a", git)), reading(node.fetch("b", git))
     unread = node.fetch("c", git)
@@ -349,7 +349,7 @@ async def test_a_slow_reader_that_nobody_waits_for_is_left_alone() -> None:
 
 
 @simulated
-async def test_the_slow_give_way_and_who_keeps_the_pace_does_not() -> None:
+async def test_slow_readers_are_evicted_and_steady_ones_are_not() -> None:
     node, git = Node(turns=3, room=0), Git(MANY)
     unread = node.fetch("unread", git)
     trickling = reading(node.fetch("trickling", git), every_s=1.5 * PIECE_BYTES / PACE_BYTES_PER_S)
@@ -367,7 +367,7 @@ async def test_the_slow_give_way_and_who_keeps_the_pace_does_not() -> None:
 
 
 def at(kib_per_s: float) -> float:
-    """How long a reader of this speed takes for a piece."""
+    """Returns the seconds that a reader of this speed takes for one piece."""
     return PIECE_BYTES / 1024 / kib_per_s
 
 
@@ -400,7 +400,7 @@ async def test_a_slow_reader_stays_while_nobody_waits_for_long() -> None:
 
 
 @simulated
-async def test_who_reads_quickly_keeps_his_turn_however_long_others_wait(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_fast_reader_keeps_its_slot_however_long_others_wait(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(shared_fetches, "STRICTER_S", 1.0)
     node, git = Node(turns=1, room=0), Git(10 * MANY)
     quick = reading(node.fetch("quick", git), at(600))
@@ -411,7 +411,7 @@ async def test_who_reads_quickly_keeps_his_turn_however_long_others_wait(monkeyp
 
 
 @simulated
-async def test_who_has_just_stopped_counts_as_slow_soon() -> None:
+async def test_a_reader_that_has_just_stopped_soon_counts_as_slow() -> None:
     node, git = Node(turns=1, room=0), Git(MANY)
     quick_at_first = node.fetch("a", git)
     for _ in range(20):
@@ -422,7 +422,7 @@ async def test_who_has_just_stopped_counts_as_slow_soon() -> None:
 
 
 @simulated
-async def test_who_reads_the_same_too_slowly_is_let_go_by_the_others() -> None:
+async def test_a_slow_reader_of_a_shared_response_is_dropped() -> None:
     node, git = Node(turns=1, room=0), Git(MANY)
     stalled = node.fetch("same", git)
     await anext(stalled)

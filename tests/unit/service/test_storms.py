@@ -1,4 +1,4 @@
-"""Two hundred pushes at once against small limits: everybody is answered, nothing grows, and afterwards all is as before."""
+"""Two hundred concurrent pushes against small limits: all are answered, nothing leaks, and latency recovers."""
 
 import asyncio
 import statistics
@@ -48,7 +48,7 @@ async def latency(cluster: Cluster, first: int) -> float:
 @pytest.mark.parametrize("repositories", [1, 50])
 @pytest.mark.parametrize("votes_s", [0.001, 0.7], ids=["quick votes", "slow votes"])
 @simulated
-async def test_a_storm_of_pushes_is_answered_to_the_last_one_and_leaves_nothing(repositories: int, votes_s: float) -> None:
+async def test_every_push_of_a_storm_is_answered_and_nothing_is_left_behind(repositories: int, votes_s: float) -> None:
     async with Cluster(**LIMITS) as cluster:
         await cluster.create(A)
         names = [NAME, *(repository(number) for number in range(1, repositories))]
@@ -109,7 +109,7 @@ async def test_a_storm_on_one_repository_does_not_keep_another_from_a_push_or_a_
 
 
 @simulated
-async def test_a_storm_of_reads_is_answered_to_the_last_one() -> None:
+async def test_every_read_of_a_storm_is_answered() -> None:
     async with Cluster(reads_max=8, repository_reads_max=4, reads_waiting_max=40, turn_wait_s=1.0) as cluster:
         await cluster.create(A)
         await cluster.settle(1)
@@ -128,7 +128,7 @@ async def test_a_storm_of_reads_is_answered_to_the_last_one() -> None:
 
 @pytest.mark.slow
 @simulated
-async def test_repetitions_to_a_peer_that_is_silent_stay_within_the_budget() -> None:
+async def test_retries_to_a_silent_peer_stay_within_the_budget() -> None:
     """Three hundred repositories in doubt at once, each asking again twice a second, would be 1,200 messages a second."""
     async with Cluster(writes_max=1000) as cluster:
         names = [repository(number) for number in range(300)]
@@ -147,8 +147,7 @@ async def test_repetitions_to_a_peer_that_is_silent_stay_within_the_budget() -> 
 
 @simulated
 async def test_a_push_whose_replica_is_reloaded_while_it_waits_for_its_turn_is_answered() -> None:
-    """As a repair does. It was submitted to the object that had been closed, which answers nobody: its client, and the turn it
-    held, waited for ever."""
+    """A repair reloads the replica. A push submitted to the closed one would wait, and hold its slot, for ever."""
     async with Cluster(repository_writes_max=1, turn_wait_s=5.0) as cluster:
         await cluster.create(A)
         cluster.network.rule = lambda sender, to, message: 0.5 if isinstance(message, Prepare) else 0.001
@@ -165,8 +164,8 @@ async def test_a_push_whose_replica_is_reloaded_while_it_waits_for_its_turn_is_a
 
 
 @simulated
-async def test_who_asks_for_a_replica_while_it_is_loaded_anew_gets_the_new_one() -> None:
-    """[one loaded beside a write of the old one misses what that write commits, and nobody ever tells it]"""
+async def test_a_request_for_a_replica_during_a_reload_gets_the_new_one() -> None:
+    """A replica loaded while the old one still writes would never learn what that write commits."""
     async with Cluster() as cluster:
         await cluster.create(A)
         replicas, old = registry(cluster[A].runtime), await cluster[A].replica()
@@ -183,8 +182,8 @@ async def test_who_asks_for_a_replica_while_it_is_loaded_anew_gets_the_new_one()
 
 
 @simulated
-async def test_a_closed_replica_refuses_at_once_whoever_still_holds_it() -> None:
-    """A node that begins to rejoin closes them all; who had just been given one must not wait for its answer for ever."""
+async def test_a_closed_replica_refuses_requests_immediately() -> None:
+    """A rejoin closes all replicas. A caller that has just obtained one must not wait for its answer for ever."""
     async with Cluster() as cluster:
         await cluster.create(A)
         replica, runtime = await cluster[A].replica(), cluster[A].runtime

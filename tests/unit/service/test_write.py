@@ -1,4 +1,4 @@
-"""Pushes, creations and deletions through whole nodes: what clients hear, and what a failing disk, peer or client changes."""
+"""Pushes, creations and deletions on full nodes: their outcomes, and the effect of a failing disk, peer or client."""
 
 import asyncio
 import gc
@@ -23,7 +23,7 @@ from tests.kit.runtime import MAIN, NAME, A, B, C, Cluster, oid, simulated, stre
 
 COMMITTED, ABORTED, UNKNOWN, REJECTED = OutcomeKind.COMMITTED, OutcomeKind.ABORTED, OutcomeKind.UNKNOWN, OutcomeKind.REJECTED
 LONGEST_S = 2.0 + 0.6 + 0.1
-"""Deadline, time for an abort, and a little."""
+"""The longest that a write may take: the deadline, the time for an abort, and a small margin."""
 
 
 @simulated
@@ -54,7 +54,7 @@ async def test_the_default_branch_moves_and_the_old_one_can_be_deleted() -> None
     async with Cluster() as cluster:
         await cluster.create()
         topic = RefName("refs/heads/topic")
-        await cluster.push(A, 1, ref=topic)  # an only branch becomes the default
+        await cluster.push(A, 1, ref=topic)  # the first branch becomes the default
         await cluster.push(B, 2)
         assert (await cluster.push(B, 0, 1, ref=topic)).kind is REJECTED
         set_head = cluster[C].service.set_head
@@ -88,7 +88,7 @@ async def test_nothing_is_promised_or_voted_before_it_is_durable() -> None:
                     holders = [
                         each for each in records if position in (each.committed, each.in_doubt and each.in_doubt.position)
                     ]
-                    if len(holders) < 2:  # J1: a commit says that a quorum has the change
+                    if len(holders) < 2:  # a commit asserts that a quorum has the change (J1)
                         broken.append(f"{sender} sends {message}")
             return 0.003
 
@@ -104,7 +104,7 @@ async def test_nothing_is_promised_or_voted_before_it_is_durable() -> None:
 
 
 @simulated
-async def test_both_machines_hear_of_every_version_once_and_in_order(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_both_state_machines_get_every_version_once_and_in_order(monkeypatch: pytest.MonkeyPatch) -> None:
     from node.protocol.coordinator import Coordinator
     from node.protocol.voter import Voter
 
@@ -239,7 +239,7 @@ async def test_a_change_that_cannot_be_applied_at_once_is_applied_later() -> Non
 
 
 @simulated
-async def test_a_fault_of_ours_while_a_change_is_applied_is_tried_again_too() -> None:
+async def test_a_change_is_also_retried_after_a_bug_in_applying_it() -> None:
     async with Cluster() as cluster:
         await cluster.create(A)
         await cluster.settle(3)
@@ -256,7 +256,7 @@ async def test_a_fault_of_ours_while_a_change_is_applied_is_tried_again_too() ->
 
 
 @simulated
-async def test_a_disk_that_goes_on_refusing_sets_the_replica_aside_until_it_starts_again() -> None:
+async def test_a_persistently_failing_disk_sets_the_replica_aside_until_restart() -> None:
     async with Cluster() as cluster:
         await cluster.create(A)
         cluster[B].store.failures["apply"] = DiskFailed("disk failure: input/output error")
@@ -289,7 +289,7 @@ async def test_a_push_is_answered_when_its_own_node_cannot_apply_it() -> None:
 
 
 @simulated
-async def test_a_client_that_goes_away_leaves_a_push_that_ends_by_itself() -> None:
+async def test_a_push_completes_after_its_client_disconnects() -> None:
     async with Cluster() as cluster:
         await cluster.create(A)
         cluster.network.rule = lambda sender, to, message: 0.2
@@ -305,7 +305,7 @@ async def test_a_client_that_goes_away_leaves_a_push_that_ends_by_itself() -> No
 
 
 @simulated
-async def test_a_request_whose_record_cannot_be_kept_was_never_submitted() -> None:
+async def test_a_request_whose_record_cannot_be_stored_is_never_submitted() -> None:
     async with Cluster() as cluster:
         await cluster.create(A)
 
@@ -391,7 +391,7 @@ async def test_racing_pushes_to_one_ref_have_one_winner_each_round() -> None:
 
 @simulated
 async def test_the_cost_of_a_push_grows_with_its_refs_and_not_with_their_square() -> None:
-    """A draft that searched all refs for each new one took 1.2 s of the loop, on every node, for 5,000 refs."""
+    """Searching all refs for each new one would block every node's event loop for over a second at 5,000 refs."""
     async with Cluster() as cluster:
         await cluster.create(A)
 
@@ -402,7 +402,7 @@ async def test_the_cost_of_a_push_grows_with_its_refs_and_not_with_their_square(
             assert outcome.kind is COMMITTED
             return time.thread_time() - began
 
-        gc.disable()  # a collection costs what all tests before this one left behind
+        gc.disable()  # a collection would add the cost of earlier tests' garbage
         try:
             few, many = await cost(1000), await cost(8000)
         finally:
@@ -412,7 +412,7 @@ async def test_the_cost_of_a_push_grows_with_its_refs_and_not_with_their_square(
 
 
 @simulated
-async def test_shutdown_answers_who_still_waits_and_ends_every_task() -> None:
+async def test_shutdown_answers_waiting_clients_and_ends_every_task() -> None:
     async with Cluster() as cluster:
         await cluster.create(A)
         cluster.network.rule = lambda sender, to, message: None if isinstance(message, Prepare) else 0.001
@@ -449,7 +449,7 @@ async def test_a_local_read_never_waits() -> None:
 
 
 def _fail(cluster: Cluster, node: NodeId, op: str, error: Exception) -> None:
-    """From now on ``node``'s journal fails whenever it is to write that."""
+    """Makes every later write of the operation ``op`` fail in ``node``'s journal."""
     journal = cluster[node].journal
     write: Any = journal.write
     kinds = {"PromiseOp": PromiseOp, "AcceptOp": AcceptOp, "CommitOp": CommitOp}

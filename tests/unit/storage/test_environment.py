@@ -1,4 +1,4 @@
-"""A broken environment is named, and never counts as damaged data."""
+"""A problem with the environment is reported as such, and never counts as damaged data."""
 
 import errno
 import os
@@ -80,7 +80,7 @@ for step in range(200):
 
 @pytest.mark.parametrize("resource", ["memory", "descriptors"])
 async def test_starts_that_run_out_of_a_resource_keep_the_journal(data, resource):
-    """Each start gets a little more, until one succeeds."""
+    """Each start gets a little more of the resource, until one succeeds."""
     refused = subprocess.check_output([sys.executable, "-c", STARVED, data, resource], text=True)  # noqa: ASYNC221
     assert int(refused) > 2
     journal = SqliteJournal.open(data, node=ME, cluster="test")

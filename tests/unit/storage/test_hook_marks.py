@@ -1,4 +1,4 @@
-"""The file of marks: nothing that happens to it holds back an event."""
+"""The file of webhook delivery marks. Damage to it never blocks an event."""
 
 import sqlite3
 from contextlib import closing

@@ -1,4 +1,4 @@
-"""The worker threads: bounded, ended by ``close``, and honest about cancellations and errors."""
+"""The worker threads: their limit, their shutdown, and how they pass on cancellations and errors."""
 
 import asyncio
 import errno
@@ -24,7 +24,7 @@ async def test_many_jobs_share_few_threads(threads: Threads) -> None:
     assert 1 <= len(set(names)) <= 2
 
 
-async def test_an_error_of_the_system_is_a_refusal_and_others_stay_what_they_are(threads: Threads) -> None:
+async def test_an_os_error_becomes_a_refusal_and_other_errors_pass_unchanged(threads: Threads) -> None:
     def full() -> None:
         raise OSError(errno.ENOSPC, "no space", "/a/path")
 
@@ -34,7 +34,7 @@ async def test_an_error_of_the_system_is_a_refusal_and_others_stay_what_they_are
         await threads.run(divmod, 1, 0)
 
 
-async def test_a_caller_of_finish_is_cancelled_when_the_work_has_ended(threads: Threads) -> None:
+async def test_a_caller_of_finish_is_cancelled_only_after_the_work_has_ended(threads: Threads) -> None:
     go = threading.Event()
 
     async def call() -> None:

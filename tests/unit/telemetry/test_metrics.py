@@ -1,4 +1,4 @@
-"""The table of metrics agrees with the code that counts."""
+"""The table of metrics agrees with the code that records them."""
 
 import re
 from pathlib import Path

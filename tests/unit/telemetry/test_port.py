@@ -59,7 +59,7 @@ async def test_endless_headers_end_the_connection(number: int) -> None:
     assert await say(number, b"GET /metrics HTTP/1.1\r\nX: " + b"a" * 100_000) == (0, b"")
 
 
-async def test_silent_clients_keep_no_scrape_out_and_are_ended(number: int, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_silent_clients_block_no_scrape_and_are_disconnected(number: int, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(port, "CONNECTION_S", 2.0)
     silent = [Client(*await asyncio.open_connection("127.0.0.1", number)) for _ in range(3 * port.CONNECTIONS_MAX)]
     assert (await say(number, b"GET /metrics HTTP/1.1\r\n\r\n"))[0] == 200
@@ -86,7 +86,7 @@ async def test_scrapes_of_one_second_share_one_text(tmp_path: Path, monkeypatch:
 
 
 async def test_a_disk_that_hangs_delays_a_scrape_only_a_moment(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """W2."""
+    """A scrape waits only briefly for the disk, and then omits its metrics (W2)."""
     hangs, looks = threading.Event(), []
     monkeypatch.setattr(scrapes, "hardware", lambda folder: (looks.append(1), hangs.wait(30), [])[2])
     monkeypatch.setattr(scrapes, "DISK_WAIT_S", 0.05)

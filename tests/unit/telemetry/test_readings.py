@@ -1,4 +1,4 @@
-"""What a node's gauges say while things go wrong, on simulated time."""
+"""What a node's metrics report during faults, in simulated time."""
 
 import asyncio
 from pathlib import Path
@@ -20,7 +20,7 @@ def figures(cluster: Cluster, node: NodeId = A) -> Figures:
 
 
 @simulated
-async def test_a_node_that_is_well_says_so_also_after_an_idle_hour() -> None:
+async def test_a_healthy_node_reports_health_even_after_an_idle_hour() -> None:
     async with Cluster() as cluster:
         await cluster.create()
         await cluster.push(A, 1)
@@ -44,8 +44,8 @@ async def test_scrapes_ask_nobody_and_do_not_wake_an_idle_node() -> None:
 
 
 @simulated
-async def test_a_node_that_is_cut_off_says_how_old_it_may_be() -> None:
-    """W2. It knows of nothing that it lacks, and not who may do what."""
+async def test_a_partitioned_node_reports_how_stale_it_may_be() -> None:
+    """It knows of no missing change, but cannot confirm that its data or access rights are current (W2)."""
     async with Cluster(access="tokens") as cluster:
         cluster.network.cut = {frozenset((A, B)), frozenset((A, C))}
         await asyncio.sleep(100)
@@ -116,7 +116,7 @@ async def test_a_peer_without_its_broker_still_answers_heartbeats() -> None:
 
 @simulated
 async def test_an_alarm_is_counted_without_the_name_of_its_repository() -> None:
-    """W3."""
+    """Metrics do not contain repository names by default (W3)."""
     async with Cluster() as cluster:
         await cluster.create()
         (await cluster[A].replica()).alarm("a test says so", set_aside=False)
@@ -128,7 +128,7 @@ async def test_an_alarm_is_counted_without_the_name_of_its_repository() -> None:
 
 
 @simulated
-async def test_sizes_are_counted_only_for_a_scrape_and_named_only_by_wish() -> None:
+async def test_sizes_are_measured_only_for_a_scrape_and_named_only_if_configured() -> None:
     async with Cluster(metrics_names=True) as cluster:
         count = usage.PAGE + 5
         for number in range(count):
@@ -154,7 +154,7 @@ async def test_sizes_are_counted_only_for_a_scrape_and_named_only_by_wish() -> N
 
 
 @simulated
-async def test_the_scrub_shows_when_it_last_looked() -> None:
+async def test_the_scrub_reports_the_time_of_its_last_pass() -> None:
     async with Cluster(scrub_interval_s=1000) as cluster:
         await cluster.create()
         before = figures(cluster)("looked_timestamp_seconds")
@@ -163,7 +163,7 @@ async def test_the_scrub_shows_when_it_last_looked() -> None:
 
 
 @simulated
-async def test_writes_and_votes_are_counted_also_votes_after_the_answer() -> None:
+async def test_writes_and_votes_are_counted_including_votes_after_the_answer() -> None:
     async with Cluster() as cluster:
         await cluster.create()
         cluster.network.rule = lambda sender, to, message: 0.3 if sender == C and isinstance(message, Vote) else 0.001
@@ -204,7 +204,7 @@ async def test_a_no_is_counted_by_the_coordinator_and_logged_by_the_voter() -> N
 
 
 @simulated
-async def test_a_full_gate_shows_who_runs_who_waits_and_who_was_refused() -> None:
+async def test_a_full_limiter_reports_running_waiting_and_refused_requests() -> None:
     async with Cluster(writes_max=1, writes_waiting_max=4) as cluster:
         await cluster.create()
         cluster.network.rule = lambda sender, to, message: 0.2
@@ -227,7 +227,7 @@ async def test_a_disk_that_has_failed_is_shown() -> None:
 
 
 @simulated
-async def test_the_end_of_the_certificate_is_shown_if_there_is_one(tmp_path: Path) -> None:
+async def test_the_certificate_expiry_is_reported_if_there_is_a_certificate(tmp_path: Path) -> None:
     certificate, key = certify(tmp_path)
     async with Cluster((A,), tls_certificate=certificate, tls_key=key) as cluster, Cluster((A,)) as plain:
         ends_at = x509.load_pem_x509_certificate(certificate.read_bytes()).not_valid_after_utc

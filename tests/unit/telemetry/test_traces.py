@@ -99,7 +99,7 @@ def test_a_traceparent_that_is_not_valid_is_no_link(header: str) -> None:
     assert link_of(f"01{CLIENT[2:]}-more") == link_of(CLIENT)
 
 
-async def test_all_that_went_wrong_or_was_slow_is_sent_and_a_share_of_the_rest(jaeger: Receiver) -> None:
+async def test_all_failed_or_slow_transactions_are_sent_and_a_share_of_the_rest(jaeger: Receiver) -> None:
     notable = [ABORTED, replace(ABORTED, outcome=OutcomeKind.UNKNOWN), replace(COMMITTED, phases_ms={"queue": 1001.0})]
     async with sending(jaeger.url, share=0.1) as sender:
         for number in range(300):
@@ -122,7 +122,7 @@ async def test_a_vote_that_came_after_the_answer_is_in_the_trace(jaeger: Receive
     assert [attributes(span)["gitquorum.disk_ms"] for span in jaeger.spans() if span.name == "vote of node-3"] == [298]
 
 
-async def test_what_finds_no_room_while_the_receiver_hangs_is_dropped_and_counted(jaeger: Receiver) -> None:
+async def test_traces_that_overflow_while_the_receiver_hangs_are_dropped_and_counted(jaeger: Receiver) -> None:
     jaeger.answers.clear()
     async with sending(jaeger.url) as sender:
         sender.add(ABORTED)
@@ -135,7 +135,7 @@ async def test_what_finds_no_room_while_the_receiver_hangs_is_dropped_and_counte
 
 
 @pytest.mark.parametrize("trouble", ["status 503", "status 307", "no answer"])
-async def test_what_is_not_taken_is_counted_and_logged_once(
+async def test_traces_that_are_not_accepted_are_counted_and_logged_once(
     jaeger: Receiver, monkeypatch: pytest.MonkeyPatch, trouble: str
 ) -> None:
     if trouble == "no answer":

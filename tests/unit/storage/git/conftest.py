@@ -12,7 +12,7 @@ from node.storage.git.store import DiskObjects
 
 @pytest.fixture
 async def objects(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[DiskObjects]:
-    monkeypatch.setattr(repacker, "NICE", 0)  # beside other tests its git would take seconds
+    monkeypatch.setattr(repacker, "NICE", 0)  # at low priority, git would take seconds next to other tests
     store = DiskObjects(tmp_path / "data", GitLimits(warm_max=0, free_bytes_min=0))
     yield store
     await store.close()

@@ -1,5 +1,5 @@
-"""One object for every message of ``git fsck`` that a push can cause, pushed through the real intake: the table in docs/git.md
-of what is taken and what is refused must be right. A message that the git here does not know yet is tried when it does."""
+"""Checks the table of accepted and refused objects in docs/git.md, by pushing one object for each ``git fsck`` message
+that a push can cause. Messages that the installed git does not know are skipped."""
 
 import re
 import subprocess
@@ -57,7 +57,7 @@ OBJECT, TYPE, NAME, TAGGER = b"object " + good.oid.encode(), b"type commit", b"t
 COMMITTER = b"committer " + WHO
 
 OBJECTS: dict[str, list[Thing]] = {
-    # who and when
+    # identities and dates
     "badDate": by(b"A <a@example.org> yesterday +0000"),
     "badDateOverflow": by(b"A <a@example.org> 18446744073709551615 +0000"),
     "badEmail": by(b"A <a@example.org 1700000000 +0000"),
@@ -121,7 +121,7 @@ OBJECTS: dict[str, list[Thing]] = {
 
 
 def documented() -> Iterator[tuple[str, str]]:
-    """(message, what happens here) of the table in docs/git.md."""
+    """Yields (message, outcome) for each message in the table in docs/git.md."""
     page = (ROOT / "docs" / "git.md").read_text()
     _, _, section = page.partition("## Object checks")
     for line in section.partition("\n## ")[0].splitlines():
@@ -132,7 +132,7 @@ def documented() -> Iterator[tuple[str, str]]:
 
 
 def known() -> list[str]:
-    """The messages that git here can give."""
+    """Returns the fsck messages that the installed git knows."""
     listed = subprocess.run(["git", "help", "--config"], env=GIT_ENVIRONMENT, capture_output=True, text=True, check=True).stdout
     found = re.findall(r"^fsck\.(\w+)$", listed, re.MULTILINE)
     return [message for message in found if message != "skipList"]
@@ -142,7 +142,7 @@ TABLE = dict(documented())
 KNOWN = known()
 
 
-def test_the_table_has_every_message_once_and_an_object_for_each_that_can_come() -> None:
+def test_the_table_lists_every_message_once_and_each_possible_one_has_an_object() -> None:
     assert len(list(documented())) == len(TABLE)
     assert set(KNOWN) - set(TABLE) == set()
     assert set(TABLE.values()) == {TAKEN, REFUSED, NEVER}
@@ -151,10 +151,10 @@ def test_the_table_has_every_message_once_and_an_object_for_each_that_can_come()
 
 
 @pytest.mark.parametrize("message", [message for message in KNOWN if message in OBJECTS])
-async def test_a_push_fares_as_the_table_says(tmp_path: Path, message: str) -> None:
+async def test_a_push_is_accepted_or_refused_as_the_table_says(tmp_path: Path, message: str) -> None:
     pack = pack_of(file, root, good, *OBJECTS[message])
     said = strict_git(tmp_path, pack)
-    unnoticed = not said and TABLE[message] == TAKEN  # git up to 2.37 knows badFilemode and never says it
+    unnoticed = not said and TABLE[message] == TAKEN  # git up to 2.37 knows badFilemode but never reports it
     assert unnoticed or f" {message}: " in said or any(words in said for words in ALREADY), said
     store = DiskObjects(tmp_path / "data", GitLimits(warm_max=0, free_bytes_min=0))
     try:
@@ -175,11 +175,11 @@ ALREADY = (
     "is a tree, not a blob",
     "did not receive expected object",
 )
-"""What ``index-pack`` says of an object that it cannot read, or whose link leads nowhere, before it comes to the message."""
+"""Errors that ``index-pack`` reports for an unreadable object or a broken link, before it reaches the fsck check."""
 
 
 def strict_git(folder: Path, pack: bytes) -> str:
-    """What git says if nothing is ignored: the object is one for its message."""
+    """Returns git's errors when no check is ignored, to confirm that the object triggers its message."""
     subprocess.run(["git", "init", "--quiet", "--bare", "strict.git"], cwd=folder, env=GIT_ENVIRONMENT, check=True)
     command = ["git", "-c", "core.bigFileThreshold=16m", "index-pack", "--stdin", "--strict=extraHeaderEntry=warn"]
     done = subprocess.run(command, cwd=folder / "strict.git", env=GIT_ENVIRONMENT, input=pack, capture_output=True, check=False)

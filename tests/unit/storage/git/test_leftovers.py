@@ -1,4 +1,4 @@
-"""What a crash leaves behind goes at start, and nothing else does."""
+"""Startup removes the files that a crash leaves behind, and nothing else."""
 
 import asyncio
 from collections.abc import AsyncIterator
@@ -46,13 +46,13 @@ async def test_leftovers_are_removed_counted_and_the_repository_is_untouched(obj
     assert sum((await objects.cleanup.remove_leftovers({used})).values()) == 0
 
 
-async def test_namesakes_are_found_whatever_their_capitals(objects: DiskObjects) -> None:
+async def test_namesakes_are_found_regardless_of_case(objects: DiskObjects) -> None:
     for name in ("alice/Project", "Alice/pROJECT", "alice/other"):
         await created(objects, RepositoryName.parse(name))
     assert sorted(await objects.cleanup.namesakes(NAME.key)) == ["Alice/pROJECT", "alice/Project"]
 
 
-async def test_what_is_remembered_of_repositories_is_bounded(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_cached_state_about_repositories_is_bounded(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("node.storage.git.repositories.REMEMBERED_MAX", 2)
     monkeypatch.setattr("node.storage.git.locations.REMEMBERED_MAX", 2)
     objects, things = DiskObjects(tmp_path / "data", GitLimits(warm_max=0, free_bytes_min=0)), history()
@@ -68,7 +68,7 @@ async def test_what_is_remembered_of_repositories_is_bounded(tmp_path: Path, mon
         await objects.close()
 
 
-async def test_what_is_not_ours_is_left_alone(objects: DiskObjects, tmp_path: Path) -> None:
+async def test_foreign_files_are_left_alone(objects: DiskObjects, tmp_path: Path) -> None:
     data = tmp_path / "data"
     (data / "journal.db").write_text("truth")
     (data / "keys" / "private").mkdir(parents=True)
@@ -80,7 +80,7 @@ async def test_what_is_not_ours_is_left_alone(objects: DiskObjects, tmp_path: Pa
     assert (data / "notes" / "bad name.git").is_dir()
 
 
-def test_the_disk_keeps_the_port(objects: DiskObjects) -> None:
-    """mypy reads this: ``DiskObjects`` is an ``ObjectStore``."""
+def test_the_disk_store_implements_the_object_store_port(objects: DiskObjects) -> None:
+    """The assignment makes mypy check that ``DiskObjects`` is an ``ObjectStore``."""
     store: ObjectStore = objects
     assert store.free_bytes() > 0

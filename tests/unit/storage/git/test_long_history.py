@@ -61,6 +61,6 @@ async def test_a_real_history_reaches_a_second_node_whole(tmp_path: Path) -> Non
 
 
 def packed_by_git(source: Path) -> bytes:
-    """What a client would send of everything."""
+    """Returns the pack that a client would send to push everything."""
     command = ["git", "-C", str(source), "pack-objects", "--revs", "--all", "--stdout", "-q"]
     return subprocess.run(command, input=b"", stdout=subprocess.PIPE, env=GIT_ENVIRONMENT, check=True).stdout

@@ -1,4 +1,4 @@
-"""The git processes of a node have one limit on their memory together: the largest ends, and the others go on."""
+"""A node's git processes share one memory limit. When it is exceeded, the largest is killed and the others continue."""
 
 import asyncio
 import os
@@ -28,7 +28,7 @@ def _often(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def holder(git: Git, mib: int) -> Spawned:
-    """A small process whose child holds the memory, as ``upload-pack`` and ``pack-objects`` do."""
+    """Starts a small process whose child holds the memory, as ``upload-pack`` and ``pack-objects`` do."""
     program = f"import sys; held = b'x' * {mib * MIB}; print(flush=True); sys.stdin.read()"
     spawned = git.spawn(["-c", '"$0" -c "$1"; true', sys.executable, program], {}, git.home, binary="/bin/sh")
     assert spawned.process.stdout is not None
@@ -37,7 +37,7 @@ def holder(git: Git, mib: int) -> Spawned:
     return spawned
 
 
-def test_the_largest_ends_when_the_sum_is_too_much_and_the_watch_ends_with_the_last(tmp_path: Path) -> None:
+def test_the_largest_process_is_killed_over_the_limit_and_the_watcher_ends_with_the_last(tmp_path: Path) -> None:
     threads = Threads(1)
     git = Git(tmp_path, GitLimits(memory_together_bytes_max=150 * MIB), threads)
     before = set(threading.enumerate())
@@ -58,7 +58,7 @@ def test_the_largest_ends_when_the_sum_is_too_much_and_the_watch_ends_with_the_l
     assert not watch.is_alive()
 
 
-async def test_a_push_and_a_fetch_that_are_ended_hear_why(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_killed_push_or_fetch_reports_the_lack_of_memory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     roomy = DiskObjects(tmp_path, GitLimits(warm_max=0, free_bytes_min=0))
     value = await filled(roomy)
     await roomy.close()
@@ -88,7 +88,9 @@ async def test_a_push_and_a_fetch_that_are_ended_hear_why(tmp_path: Path, monkey
 
 
 @pytest.mark.parametrize(("said", "limited"), [("max\n", False), (f"{64 * MIB}\n", True)])
-def test_a_container_has_its_limit(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, said: str, limited: bool) -> None:
+def test_the_memory_limit_of_a_container_is_respected(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, said: str, limited: bool
+) -> None:
     (tmp_path / "memory.max").write_text(said)
     monkeypatch.setattr(memory, "CONTAINER_LIMITS", (tmp_path / "memory.max", tmp_path / "absent"))
     assert (machine_bytes() == 64 * MIB) is limited

@@ -1,4 +1,4 @@
-"""K4 on one disk: the steps that take a pack out of a repository, beside git and beside changes that need it again."""
+"""The steps that remove an obsolete pack, concurrently with git and with changes that need the pack again (K4)."""
 
 import asyncio
 import os
@@ -26,7 +26,7 @@ REPOSITORY = str(NAME)
 
 
 class Joined:
-    """A repository with an index over all packs, in which one pack has replaced the others."""
+    """A repository with a multi-pack index, in which one pack has replaced the others."""
 
     def __init__(self, objects: DiskObjects, before: Register, after: Register) -> None:
         assert objects.obsolete_packs is not None
@@ -56,7 +56,7 @@ async def joined(objects: DiskObjects) -> Joined:
     return Joined(objects, before, after)
 
 
-async def test_each_step_leaves_a_repository_that_is_whole_and_not_suspected(joined: Joined) -> None:
+async def test_each_step_leaves_the_repository_intact_and_not_suspected(joined: Joined) -> None:
     objects = joined.objects
     for step in (lambda: joined.obsolete_packs.leave_out(REPOSITORY, joined.old), joined.hide, joined.delete):
         await step()
@@ -66,7 +66,7 @@ async def test_each_step_leaves_a_repository_that_is_whole_and_not_suspected(joi
     assert pack_files(joined.folder) == files_of(joined.after)
 
 
-async def test_the_age_of_a_hidden_pack_counts_from_then_whatever_happens_to_its_links(joined: Joined, tmp_path: Path) -> None:
+async def test_the_age_of_a_hidden_pack_counts_from_hiding_regardless_of_its_links(joined: Joined, tmp_path: Path) -> None:
     base = f"{joined.folder}/objects/pack/{joined.first.name}"
     os.utime(f"{base}.idx", (0, 0))
     os.link(f"{base}.idx", tmp_path / "staged")
@@ -100,7 +100,7 @@ async def test_a_pack_stays_while_the_index_over_all_packs_names_it(joined: Join
     assert joined.old <= await joined.shown()
 
 
-async def test_the_regular_rewrite_of_that_index_does_not_take_strays_back(joined: Joined) -> None:
+async def test_the_regular_index_rewrite_does_not_readd_obsolete_packs(joined: Joined) -> None:
     await joined.obsolete_packs.leave_out(REPOSITORY, joined.old)
     register = joined.after
     for number in range(NEW_PACKS):
@@ -110,14 +110,14 @@ async def test_the_regular_rewrite_of_that_index_does_not_take_strays_back(joine
     assert named_in_index(joined.folder) == set(register.packs)
 
 
-async def test_a_pack_stays_if_it_is_needed_at_the_last_moment_or_nobody_knows(joined: Joined) -> None:
+async def test_a_pack_stays_if_it_is_needed_at_the_last_moment_or_its_use_is_unknown(joined: Joined) -> None:
     await joined.hide(needed=None)
     assert joined.old <= await joined.shown()
     await joined.hide(needed={joined.first.name})
     assert await joined.shown() == {*joined.after.packs, joined.first.name}
 
 
-async def test_a_pack_stays_that_a_change_has_found_in_the_repository(joined: Joined) -> None:
+async def test_a_pack_stays_if_a_change_has_found_it_in_the_repository(joined: Joined) -> None:
     change = change_of(joined.after, packs=[joined.first])
     assert await joined.objects.missing(change) == ()
     await joined.hide()
@@ -132,10 +132,8 @@ async def test_a_change_that_is_placed_already_keeps_no_pack(joined: Joined) -> 
     assert await joined.shown() == set(joined.after.packs)
 
 
-async def test_a_change_that_looks_during_a_removal_does_not_rely_on_it(
-    joined: Joined, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """It looks after the choice, and before the files go. Its pack is placed before they do, too."""
+async def test_a_change_does_not_rely_on_a_pack_that_is_being_removed(joined: Joined, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The change looks for its pack after it was chosen for removal, and is applied before the files are removed."""
     began, go_on = threading.Event(), threading.Event()
 
     def stalled(folder: Path) -> set[str]:
@@ -166,7 +164,7 @@ async def test_a_hidden_pack_that_is_pushed_again_is_not_deleted(joined: Joined)
     assert not await joined.objects.checker.suspicion(REPOSITORY)
 
 
-async def test_it_waits_for_a_git_that_began_before_and_for_no_later_one(joined: Joined) -> None:
+async def test_removal_waits_for_earlier_git_processes_but_not_for_later_ones(joined: Joined) -> None:
     large = blob(bytes(4 * 1024**2))
     await pushed(joined.objects, joined.after, pack_of(large), {"refs/tags/large": large.oid}, "large")
     earlier, later = (joined.objects.reader.export(REPOSITORY, Export("blob", large.oid)) for _ in range(2))
@@ -180,7 +178,7 @@ async def test_it_waits_for_a_git_that_began_before_and_for_no_later_one(joined:
         await asyncio.wait_for(waiting, 60)
 
 
-async def test_no_pack_goes_while_fsck_runs(joined: Joined, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_no_pack_is_removed_while_fsck_runs(joined: Joined, monkeypatch: pytest.MonkeyPatch) -> None:
     await joined.obsolete_packs.leave_out(REPOSITORY, joined.old)
     go_on = threading.Event()
     monkeypatch.setattr("node.storage.git.verify.verify_objects", lambda *_: go_on.wait(10))

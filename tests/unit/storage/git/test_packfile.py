@@ -1,4 +1,4 @@
-"""Packs are read as git reads them (O2); one that somebody damages meanwhile is an error, and does not end the process."""
+"""Packs are read as git reads them (O2). Damage during a read raises an error and does not crash the process."""
 
 import os
 from pathlib import Path
@@ -14,7 +14,7 @@ from tests.cluster.harness import git
 
 @pytest.fixture
 def base(tmp_path: Path) -> Path:
-    """A pack with commits, trees, files, and tags of which most are deltas."""
+    """Returns the base path of a pack with commits, trees, blobs and tags. Most of the tags are deltas."""
     git("init", "--quiet", cwd=tmp_path)
     for number in range(5):
         (tmp_path / f"file-{number}").write_bytes(os.urandom(300))
@@ -26,7 +26,7 @@ def base(tmp_path: Path) -> Path:
     return index.with_suffix("")
 
 
-def test_types_and_targets_are_those_that_git_says(base: Path) -> None:
+def test_types_and_tag_targets_match_git(base: Path) -> None:
     said = git("cat-file", "--batch-all-objects", "--batch-check=%(objectname) %(objecttype) %(deltabase)", cwd=base.parent)
     objects = [line.split() for line in said.out.splitlines()]
     assert sum(kind == "tag" and delta != "0" * 40 for _, kind, delta in objects) >= 2
@@ -53,7 +53,7 @@ def test_a_file_emptied_while_it_is_read_is_damage_and_does_not_end_the_process(
 
 
 @pytest.mark.parametrize("suffix", [".idx", ".pack"])
-def test_what_a_damaged_pack_holds_is_missing_to_a_push(base: Path, suffix: str) -> None:
+def test_objects_in_a_damaged_pack_count_as_missing_for_a_push(base: Path, suffix: str) -> None:
     tip = Oid(git("rev-parse", "v1", cwd=base.parent).out.strip())
     path = base.with_name(base.name + suffix)
     path.chmod(0o644)
@@ -63,7 +63,7 @@ def test_what_a_damaged_pack_holds_is_missing_to_a_push(base: Path, suffix: str)
         assert objects.examine([update]) == ((), {update.ref: "missing necessary objects"})
 
 
-def test_a_delta_whose_sizes_never_end_is_not_read_on() -> None:
-    """[a pack of 1 KB cost the node a minute]"""
+def test_a_delta_with_an_endless_size_is_refused() -> None:
+    """Parsing the size without a limit would let a 1 KB pack occupy the node for a minute."""
     with pytest.raises(MalformedPack):
         delta_sizes(b"\xff" * 3000 + b"\1\1")

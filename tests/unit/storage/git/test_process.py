@@ -1,4 +1,4 @@
-"""Processes of git: what they see, what limits them, that none outlives its owner; and fetches that stream."""
+"""Git subprocesses: their environment, limits and termination, and streamed fetches."""
 
 import asyncio
 import os
@@ -42,12 +42,12 @@ async def objects(tmp_path: Path) -> AsyncIterator[DiskObjects]:
 def alive(pid: int) -> bool:
     try:
         return Path(f"/proc/{pid}/stat").read_text().split(") ")[1][0] != "Z"
-    except (FileNotFoundError, ProcessLookupError):  # the latter when it ends between the opening and the reading
+    except (FileNotFoundError, ProcessLookupError):  # the latter if it exits between open and read
         return False
 
 
 def shell(git: Git, script: str, folder: Path) -> Spawned:
-    """git running a shell, as an alias may."""
+    """Starts git with an alias that runs a shell script."""
     environment = git.environment({"alias.run": f"!{script}"}, {})
     return git.spawn(["run"], environment, folder)
 
@@ -61,7 +61,7 @@ async def output(git: Git, script: str, folder: Path) -> str:
     return text.decode()
 
 
-async def test_the_environment_is_ours_alone(git: Git, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_git_inherits_nothing_from_the_environment(git: Git, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("GIT_DIR", "/somewhere")
     monkeypatch.setenv("GIT_SSH_COMMAND", "evil")
     monkeypatch.setenv("LD_PRELOAD", "")
@@ -75,7 +75,7 @@ async def test_the_environment_is_ours_alone(git: Git, tmp_path: Path, monkeypat
 
 @pytest.mark.parametrize("name", ["shallow", "info/grafts", "objects/info/commit-graph"])
 async def test_no_file_of_another_program_cuts_history_short(git: Git, objects: DiskObjects, name: str) -> None:
-    """[after one ``git fetch --depth`` in the folder every clone had a part of its commits, and said nothing]"""
+    """Otherwise one ``git fetch --depth`` in the folder would silently truncate the history of every clone."""
     value = await filled(objects)
     folder, tip = objects.path(value.name), value.refs[MAIN].oid
     (folder / name).parent.mkdir(exist_ok=True)
@@ -84,7 +84,7 @@ async def test_no_file_of_another_program_cuts_history_short(git: Git, objects: 
 
 
 async def test_limits_are_set_before_anything_is_fed(git: Git, tmp_path: Path) -> None:
-    """git forks nothing before it has read something, so what it starts inherits them."""
+    """git forks nothing before it has read input, so its children inherit the limits."""
     async with await git.start(lambda: shell(git, "read line", tmp_path)) as process:
         pid = process.spawned.process.pid
         assert resource.prlimit(pid, resource.RLIMIT_DATA) == (300 * MIB, 300 * MIB)
@@ -92,8 +92,8 @@ async def test_limits_are_set_before_anything_is_fed(git: Git, tmp_path: Path) -
         assert resource.prlimit(pid, resource.RLIMIT_CORE) == (0, 0)
 
 
-async def test_the_end_takes_the_children_too_even_those_that_ignore_it(git: Git, tmp_path: Path) -> None:
-    """[git died, and a child that does not hear the signal went on for ever]"""
+async def test_ending_git_also_kills_children_that_ignore_sigterm(git: Git, tmp_path: Path) -> None:
+    """Otherwise such a child would outlive git and run for ever."""
     deaf = "sh -c 'trap \"\" TERM; echo $$; exec sleep 1000'"
     process = await git.start(lambda: shell(git, f"trap : TERM; echo $$; {deaf} & read x; wait; wait", tmp_path))
     pids: list[int] = []
@@ -124,7 +124,7 @@ async def test_a_start_that_is_cancelled_leaves_no_process(git: Git, tmp_path: P
     assert [spawned.process.returncode is not None for spawned in started] == [True]
 
 
-async def test_input_that_git_does_not_want_blocks_nobody(git: Git, tmp_path: Path) -> None:
+async def test_input_that_git_does_not_read_blocks_nothing(git: Git, tmp_path: Path) -> None:
     async with await git.start(lambda: shell(git, "exec <&-; echo done", tmp_path)) as process:
         assert await process.read() == b"done\n"
         for _ in range(100):
@@ -140,7 +140,7 @@ async def test_a_slow_reader_holds_git_back(git: Git, tmp_path: Path) -> None:
         assert len(process._reader._buffer) < MIB  # type: ignore[attr-defined]
 
 
-def test_errors_of_the_disk_are_said_without_paths() -> None:
+def test_git_errors_are_reported_without_paths() -> None:
     text = "error: object 12ab: hasDotgit: contains '.git'\nfatal: cannot open '/srv/data/.quarantine/x/pack/tmp_1': No"
     assert git_words(text) == "object 12ab: hasDotgit: contains '.git'; cannot open tmp_1: No"
     assert git_words("") == ""
@@ -165,7 +165,7 @@ async def test_an_os_error_in_a_thread_is_a_refusal() -> None:
         ("", ""),
     ],
 )
-def test_only_a_git_protocol_header_becomes_one(text: str, safe: str) -> None:
+def test_only_a_valid_git_protocol_header_is_passed_on(text: str, safe: str) -> None:
     assert safe_protocol(text) == safe
 
 
@@ -182,7 +182,7 @@ async def test_the_beginning_of_a_fetch_is_held_back(objects: DiskObjects, monke
     assert (await chunks_of(answer)).endswith(b"0000"), "git had read all of it before the first piece left"
 
 
-async def test_what_git_cannot_answer_is_told_with_its_answer(objects: DiskObjects) -> None:
+async def test_a_failed_fetch_reports_the_error_and_output_of_git(objects: DiskObjects) -> None:
     await created(objects)
     for request, said, answer in (
         (b"zzzz", "protocol error: bad line length character: zzzz", b""),
@@ -196,7 +196,7 @@ async def test_what_git_cannot_answer_is_told_with_its_answer(objects: DiskObjec
 async def test_a_running_node_makes_its_own_folders_again(
     objects: DiskObjects, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Who removes a large data directory is not done with it when the node has begun again in it."""
+    """The deletion of a large data directory may still be running when the node has restarted in it."""
     monkeypatch.setattr(store_module, "FREE_S", 0.0)
     things = history(1, os.urandom(MIB))
     data = objects.path(str(NAME)).parents[1]
@@ -213,7 +213,7 @@ async def test_a_running_node_makes_its_own_folders_again(
     (tmp_path / "aside").rename(data)
 
 
-async def test_an_absent_repository_is_said_before_anything_starts(objects: DiskObjects) -> None:
+async def test_an_absent_repository_is_reported_before_git_starts(objects: DiskObjects) -> None:
     with pytest.raises(RepositoryAbsent):
         await anext(objects.reader.upload_pack(str(NAME), protocol="version=2", request=b"0000"))
 
@@ -252,7 +252,7 @@ def _children() -> list[int]:
 def test_a_git_that_would_ignore_the_limits_is_refused_at_the_start(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, script: str, reason: str
 ) -> None:
-    """Before 2.31 git knows no GIT_CONFIG_COUNT."""
+    """Git before 2.31 does not support GIT_CONFIG_COUNT."""
     (tmp_path / "git").write_text(f"#!/bin/sh\n{script}\n")
     (tmp_path / "git").chmod(0o755)
     monkeypatch.setenv("PATH", str(tmp_path))

@@ -1,4 +1,4 @@
-"""What is let into a repository, what is refused and with which words, and that a refusal leaves nothing behind."""
+"""Which packs a repository accepts, the messages for those that it refuses, and that a refusal leaves nothing behind."""
 
 import asyncio
 import os
@@ -63,7 +63,7 @@ def oids_of(received: quarantine.ReceivedObjects) -> set[str]:
 
 
 async def refusal(objects: DiskObjects, pack: bytes, shallow: tuple[Oid, ...] = ()) -> str:
-    earlier = set(left_in_quarantine(objects))  # a thread may still be removing the folder of a push that was taken
+    earlier = set(left_in_quarantine(objects))  # a thread may still be removing the folder of an accepted push
     with pytest.raises(PackRefused) as refused:
         await receive(objects, pack, shallow=shallow)
     assert set(left_in_quarantine(objects)) <= earlier
@@ -71,7 +71,7 @@ async def refusal(objects: DiskObjects, pack: bytes, shallow: tuple[Oid, ...] = 
     return str(refused.value)
 
 
-async def test_a_small_pack_is_carried_inline_with_checksums_that_hold(objects: DiskObjects) -> None:
+async def test_a_small_pack_is_carried_inline_with_valid_checksums(objects: DiskObjects) -> None:
     things = history(2)
     async with await receive(objects, pack_of(*things)) as received:
         (pack,), (inline,) = received.packs, received.inline
@@ -97,7 +97,7 @@ async def test_a_large_pack_is_staged_by_promote_and_nothing_stays_in_quarantine
     assert len(list(stage.iterdir())) == 2
 
 
-async def test_git_tells_a_rewound_branch_from_one_that_goes_on(objects: DiskObjects) -> None:
+async def test_git_distinguishes_a_rewind_from_a_fast_forward(objects: DiskObjects) -> None:
     first = history(3)
     oldest, *_, newest = (thing for thing in first if thing.kind == 1)
     await pushed(objects, await created(objects), pack_of(*first), {MAIN: newest.oid}, "one")
@@ -112,7 +112,7 @@ async def test_git_tells_a_rewound_branch_from_one_that_goes_on(objects: DiskObj
         assert await received.descends(newest.oid, child.oid) is None, "it was never pushed"
 
 
-async def test_a_program_that_judges_a_push_has_its_time(
+async def test_a_pre_receive_hook_has_a_time_limit(
     objects: DiskObjects, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(hook, "HOOK_S", 0.3)
@@ -152,7 +152,7 @@ async def test_a_push_of_no_objects_makes_no_pack(objects: DiskObjects) -> None:
         ),
     ],
 )
-async def test_spoiled_packs_are_refused_in_gits_words(objects: DiskObjects, spoil, words: str) -> None:  # type: ignore[no-untyped-def]
+async def test_corrupt_packs_are_refused_with_the_message_of_git(objects: DiskObjects, spoil, words: str) -> None:  # type: ignore[no-untyped-def]
     text = await refusal(objects, spoil(pack_of(*history())))
     assert any(word in text for word in words.split("|")), text
 
@@ -174,8 +174,8 @@ async def test_hostile_gitmodules_is_refused(objects: DiskObjects) -> None:
     assert "gitmodules" in await refusal(objects, pack_of(file, root, commit(root)))
 
 
-async def test_objects_that_are_nowhere_are_missed(objects: DiskObjects) -> None:
-    """With this, and since objects enter only here, direct links are connectivity (docs/design.md)."""
+async def test_links_to_missing_objects_are_refused(objects: DiskObjects) -> None:
+    """Since objects enter a repository only this way, checking direct links proves connectivity (docs/design.md)."""
     file, root, tip = history()
     child = commit(root, tip)
     for held, missing in (((root, tip), file), ((file, tip), root), ((file, root, child), tip)):
@@ -232,7 +232,7 @@ async def test_a_delta_bomb_in_a_large_pack_meets_the_limit_on_memory(tmp_path: 
     earlier = resource.getrusage(resource.RUSAGE_CHILDREN).ru_maxrss  # the largest child of any test before
     assert "ut of memory" in await refusal(store, pack)
     await store.close()
-    ours = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss  # counts for a child too, until it is git
+    ours = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss  # also counts for a forked child until it executes git
     assert resource.getrusage(resource.RUSAGE_CHILDREN).ru_maxrss <= max(600 * 1024, 1.1 * ours, earlier)
 
 
@@ -243,7 +243,7 @@ async def test_what_a_small_pack_inflates_to_is_bounded(tmp_path: Path) -> None:
 
 
 @pytest.mark.slow
-async def test_a_zlib_bomb_is_taken_with_bounded_memory(tmp_path: Path) -> None:
+async def test_a_zlib_bomb_is_accepted_with_bounded_memory(tmp_path: Path) -> None:
     """408 kB that inflate to 400 MiB: git hashes it as it streams by, in a fraction of the memory."""
     store = DiskObjects(tmp_path / "data", GitLimits(warm_max=0, free_bytes_min=0, memory_bytes_max=200 * MIB))
     stream = zlib.compressobj(9)
@@ -270,7 +270,7 @@ async def test_a_pack_above_the_size_limit_is_refused_while_it_comes(tmp_path: P
     await store.close()
 
 
-async def test_a_nearly_full_disk_takes_nothing(tmp_path: Path) -> None:
+async def test_a_nearly_full_disk_accepts_nothing(tmp_path: Path) -> None:
     store = DiskObjects(tmp_path / "data", GitLimits(free_bytes_min=1 << 62))
     with pytest.raises(DiskRefused, match="disk full"):
         await receive(store, pack_of(*history()))
@@ -307,7 +307,7 @@ async def test_a_cancelled_push_ends_its_git_and_leaves_nothing(objects: DiskObj
     assert len(_children()) == len(children) - 1
 
 
-async def test_large_packs_wait_for_a_turn_then_hear_busy_and_small_ones_pass(
+async def test_large_packs_wait_for_a_slot_and_time_out_while_small_ones_pass(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(quarantine, "TURN_WAIT_S", 0.05)
@@ -331,9 +331,7 @@ async def test_large_packs_wait_for_a_turn_then_hear_busy_and_small_ones_pass(
     await store.close()
 
 
-async def test_a_large_pack_that_trickles_gives_up_its_turn_to_those_who_wait(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_a_slow_large_pack_loses_its_slot_to_waiting_pushes(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(quarantine, "PACE_GRACE_S", 0.1)
     monkeypatch.setattr(quarantine, "PACE_BYTES_PER_S", 1024**3)
     store = DiskObjects(tmp_path / "data", GitLimits(warm_max=0, free_bytes_min=0, pushes_max=1))
@@ -400,7 +398,7 @@ async def test_examine_knows_what_git_would_refuse(objects: DiskObjects) -> None
     assert len(refused) == 4
 
 
-async def test_tags_of_tags_end_somewhere(objects: DiskObjects) -> None:
+async def test_the_depth_of_nested_tags_is_limited(objects: DiskObjects) -> None:
     things = history()
     for number in range(40):
         things.append(tag(things[-1], b"v%d" % number))
@@ -431,7 +429,7 @@ async def test_a_warm_process_sees_what_was_applied_after_it_started(tmp_path: P
 
 
 async def test_a_warm_process_serves_any_repository_and_sees_only_that_one(tmp_path: Path) -> None:
-    """G1: a link to another repository's objects is as missing as one to nowhere."""
+    """A link to an object of another repository counts as missing (G1)."""
     store, other = DiskObjects(tmp_path / "data", GitLimits(free_bytes_min=0)), RepositoryName("alice", "other")
     register = await created(store)
     await created(store, other)
@@ -478,7 +476,7 @@ async def test_a_push_needs_a_second_git_only_if_the_warm_one_missed_objects(tmp
         return index(process, pack)
 
     monkeypatch.setattr(index_pack.IndexPack, "index", counted)
-    if blind:  # G2
+    if blind:  # simulates a git that lists its packs at startup (G2)
         monkeypatch.setattr(index_pack.IndexPack, "point", lambda process, repository: None)
     more = history(1, b"more\n", things[-1])
     await pushed(store, register, pack_of(*more), {MAIN: more[-1].oid}, "two")
@@ -500,7 +498,7 @@ async def test_warm_processes_are_few_end_when_idle_and_leave_nothing(tmp_path: 
     await store.close()
 
 
-async def test_close_ends_what_is_warm(tmp_path: Path) -> None:
+async def test_close_ends_the_warm_processes(tmp_path: Path) -> None:
     store = DiskObjects(tmp_path / "data", GitLimits(free_bytes_min=0))
     before = len(_children())
     register = await created(store)
@@ -526,17 +524,19 @@ async def test_a_warm_process_that_died_is_not_used(tmp_path: Path) -> None:
     await store.close()
 
 
-async def test_the_commits_of_a_push_say_that_a_branch_goes_on(objects: DiskObjects, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_fast_forward_is_detected_from_the_pushed_commits_without_git(
+    objects: DiskObjects, monkeypatch: pytest.MonkeyPatch
+) -> None:
     *_, root, old = first = history()
     await pushed(objects, await created(objects), pack_of(*first), {MAIN: old.oid}, "one")
     child = commit(root, old)
     grandchild = commit(root, child)
-    monkeypatch.delattr(quarantine, "descends")  # no process
+    monkeypatch.delattr(quarantine, "descends")  # so that no git process can be used
     async with await receive(objects, pack_of(child, grandchild)) as received:
         assert await received.descends(old.oid, grandchild.oid) is True
 
 
-async def test_only_what_git_takes_for_a_parent_is_one(objects: DiskObjects) -> None:
+async def test_only_a_real_parent_header_counts_as_a_parent(objects: DiskObjects) -> None:
     *_, root, old = first = history()
     await pushed(objects, await created(objects), pack_of(*first), {MAIN: old.oid}, "one")
     line, honest = b"parent %b\n" % old.oid.encode(), commit(root, old)

@@ -1,4 +1,4 @@
-"""K2 on one disk: git repacks exactly the chosen packs, and the check refuses everything else."""
+"""Git repacks exactly the chosen packs, and verification refuses any other result (K2)."""
 
 import os
 import zlib
@@ -76,8 +76,8 @@ async def test_a_pack_with_an_object_too_few_or_too_many_is_refused(
         await objects.repacker.check(REPOSITORY, await offered(objects, tmp_path, *things, extra), replaced)
 
 
-async def test_a_right_index_for_wrong_content_is_refused(objects: DiskObjects, tmp_path: Path) -> None:
-    """Every checksum fits, and the index lists the right names. Only git finds that a file is another one."""
+async def test_a_plausible_index_for_wrong_content_is_refused(objects: DiskObjects, tmp_path: Path) -> None:
+    """All checksums match and the index lists the right names. Only git detects that a blob's content differs."""
     register, things = await with_pushes(objects, 2)
     _, index = indexed(tmp_path, pack_of(*things, level=zlib.Z_NO_COMPRESSION))
     content = pack_of(blob(b"jello\n0"), *things[1:], level=zlib.Z_NO_COMPRESSION)
@@ -88,7 +88,7 @@ async def test_a_right_index_for_wrong_content_is_refused(objects: DiskObjects, 
         await objects.repacker.check(REPOSITORY, await staged(objects, lie, content, index), register.needs(0).packs)
 
 
-async def test_damaged_packs_are_neither_joined_nor_believed(objects: DiskObjects, tmp_path: Path) -> None:
+async def test_damaged_packs_are_neither_repacked_nor_trusted(objects: DiskObjects, tmp_path: Path) -> None:
     register, things = await with_pushes(objects, 3)
     first, second, third = register.needs(0).packs
     packs = objects.path(REPOSITORY) / "objects" / "pack"

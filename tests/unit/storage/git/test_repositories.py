@@ -1,4 +1,4 @@
-"""Repositories on disk: what git reads there is the register, whatever was there before and wherever a crash came."""
+"""A repository on disk matches its register, regardless of its earlier content and of crashes."""
 
 import asyncio
 import os
@@ -51,7 +51,7 @@ async def objects(tmp_path: Path) -> AsyncIterator[DiskObjects]:
 
 
 def agree(objects: DiskObjects, value: Register) -> None:
-    """Disk and register say the same, and git has nothing to complain about."""
+    """Asserts that the disk matches the register, and that git fsck finds no error."""
     folder = objects.path(value.name)
     assert refs_by_git(folder) == refs_of(value)
     assert git("-C", folder, "symbolic-ref", "HEAD").strip() == value.head
@@ -66,7 +66,7 @@ async def apply(objects: DiskObjects, before: Register, change: Change, packs: t
 
 
 async def with_commits(objects: DiskObjects, count: int = 3) -> tuple[Register, list[Oid]]:
-    """A repository whose main is the last of ``count`` commits."""
+    """Creates a repository with ``count`` commits on main. Returns its register and the commits."""
     things = history(count)
     value = await pushed(objects, await created(objects), pack_of(*things), {MAIN: things[-1].oid}, "first")
     return value, [thing.oid for thing in things if thing.kind == 1]
@@ -191,7 +191,7 @@ async def test_peeled_tags_are_written_for_git(objects: DiskObjects) -> None:
         lambda folder: (folder / "refs" / "heads" / "link").symlink_to("/etc/passwd"),
     ],
 )
-async def test_materialise_repairs_whatever_is_there(objects: DiskObjects, spoil: Callable[[Path], Any]) -> None:
+async def test_materialise_repairs_any_damage_to_refs_and_config(objects: DiskObjects, spoil: Callable[[Path], Any]) -> None:
     value, _ = await with_commits(objects)
     spoil(objects.path(FOLDER))
     await objects.materialise(value)
@@ -245,7 +245,7 @@ async def test_a_crash_after_any_step_of_apply_is_healed_by_applying_again(
             agree(objects, after)
 
 
-async def test_bytes_that_a_power_cut_took_are_written_again(objects: DiskObjects) -> None:
+async def test_bytes_lost_in_a_power_cut_are_written_again(objects: DiskObjects) -> None:
     before = await created(objects)
     things = history()
     async with await receive(objects, pack_of(*things)) as received:
@@ -325,10 +325,10 @@ async def test_a_failed_sync_is_not_forgotten(objects: DiskObjects, monkeypatch:
     assert objects.path(FOLDER) / "config" in synced
 
 
-async def test_a_sync_waits_for_the_one_that_has_taken_what_was_touched(
+async def test_a_sync_waits_for_a_concurrent_sync_of_the_same_files(
     objects: DiskObjects, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """A repair syncs beside the node's own syncs: what is noted as durable after either must be."""
+    """A repair syncs concurrently with the node's own syncs. When either returns, the files must be durable."""
     await created(objects)
     begun, go_on = threading.Event(), threading.Event()
 
@@ -349,7 +349,7 @@ async def test_a_sync_waits_for_the_one_that_has_taken_what_was_touched(
         await asyncio.gather(first, second)
 
 
-async def test_a_deleted_repository_goes_and_may_come_again(objects: DiskObjects, tmp_path: Path) -> None:
+async def test_a_deleted_repository_is_removed_and_can_be_created_again(objects: DiskObjects, tmp_path: Path) -> None:
     value, _ = await with_commits(objects)
     gone = await apply(objects, value, deletion(value))
     assert not objects.path(FOLDER).exists()
@@ -376,12 +376,12 @@ async def test_symbolic_links_are_not_followed_out(objects: DiskObjects, tmp_pat
 
 
 @pytest.mark.parametrize("name", ["../x", "a/../b", ".quarantine/x", "a", "a/b/c", "a/.git", "a/b.lock", ""])
-async def test_bad_names_are_no_paths(objects: DiskObjects, name: str) -> None:
+async def test_invalid_names_are_refused_as_paths(objects: DiskObjects, name: str) -> None:
     with pytest.raises(BadRepositoryName):
         objects.path(name)
 
 
-async def test_size_is_known_and_absence_is_said(objects: DiskObjects) -> None:
+async def test_the_size_is_reported_and_an_absent_repository_raises(objects: DiskObjects) -> None:
     with pytest.raises(RepositoryAbsent):
         await objects.reader.size_bytes(FOLDER)
     await with_commits(objects)
@@ -402,7 +402,7 @@ def refs_by_git_bytes(folder: Path) -> dict[RefName, str]:
     return {RefName(ref): oid for ref, oid in refs_by_git(folder).items()}
 
 
-async def test_many_packs_get_one_index_and_stay_whole(objects: DiskObjects, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_many_packs_get_one_index_and_stay_intact(objects: DiskObjects, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(store_module, "NEW_PACKS", 4)
     value, parent = await created(objects), None
     for number in range(9):

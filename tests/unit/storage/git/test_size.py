@@ -1,4 +1,4 @@
-"""Files larger than the memory that a git process may use: pushed, served and looked at; changed, in twice their size."""
+"""Files larger than git's memory limit can be pushed, served and checked. A delta needs twice the file's size."""
 
 import os
 from pathlib import Path
@@ -42,7 +42,7 @@ def committed(file: Thing, *parents: Thing) -> tuple[Thing, Thing]:
 
 
 def changed(old: Thing) -> tuple[Thing, bytes]:
-    """The file with a word at its end, and the delta as which stock git sends it."""
+    """Returns the file with a word appended, and the delta that stock git would send for it."""
     size = len(old.content)
     steps = range(0, size, MIB)  # a copy: four bytes of offset, three of size
     copies = b"".join(b"\xff" + at.to_bytes(4, "little") + min(MIB, size - at).to_bytes(3, "little") for at in steps)
@@ -50,14 +50,14 @@ def changed(old: Thing) -> tuple[Thing, bytes]:
 
 
 async def served(objects: DiskObjects, tip: Oid) -> int:
-    """Bytes of a clone."""
+    """Returns the size of a clone in bytes."""
     request = pkt_line(f"want {tip} side-band-64k ofs-delta\n".encode()) + b"0000" + pkt_line(b"done\n")
     answer = objects.reader.upload_pack(str(NAME), protocol="", request=request)
     return sum([len(chunk) async for chunk in answer])
 
 
 @pytest.mark.slow
-async def test_a_file_larger_than_the_limit_on_memory_is_pushed_served_and_looked_at(tmp_path: Path) -> None:
+async def test_a_file_larger_than_the_memory_limit_is_pushed_served_and_checked(tmp_path: Path) -> None:
     objects = store(tmp_path, 32)
     file = blob(os.urandom(48 * MIB))
     root, tip = committed(file)

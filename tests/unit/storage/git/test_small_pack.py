@@ -1,4 +1,4 @@
-"""G3: reading a pack on the event loop is bounded."""
+"""Reading a pack on the event loop takes bounded work (G3)."""
 
 import pytest
 
@@ -10,7 +10,7 @@ SOURCE = blob(b"0123456789")
 
 
 def repeated(count):
-    """A delta that copies one byte so many times."""
+    """Returns a delta that copies one byte ``count`` times."""
     return ref_delta(SOURCE, varint(10) + varint(count) + b"\x90\x01" * count)
 
 

@@ -1,4 +1,4 @@
-"""The stage: what is kept for changes that are not applied yet, checked, bounded, and let go of at the right moment."""
+"""The stage holds the packs of unapplied changes: how they are verified, bounded and released."""
 
 import asyncio
 import os
@@ -46,7 +46,7 @@ async def small(source: DiskObjects) -> tuple[PackRef, InlinePack]:
 
 
 class Holder:
-    """A peer that has one large pack, and counts what it is asked for."""
+    """A peer that has one large pack, and records the requests for it."""
 
     def __init__(self, pack: bytes, index: bytes) -> None:
         self.content = (pack, index)
@@ -107,8 +107,8 @@ async def test_a_small_pack_with_a_wrong_checksum_is_refused(objects: DiskObject
     assert objects.inline([pack]) == ()
 
 
-async def test_checksums_that_agree_do_not_hide_a_pack_that_is_none(objects: DiskObjects, source: DiskObjects) -> None:
-    """Signed by nobody's mistake but the sender's: the trailers of pack and index are looked at too."""
+async def test_matching_checksums_do_not_hide_an_invalid_pack(objects: DiskObjects, source: DiskObjects) -> None:
+    """A faulty sender can sign an invalid pack, so the trailers of the pack and its index are checked too."""
     pack, inline = await small(source)
     other, another = await small_of(source, b"other")
     for packed, index in (
@@ -175,10 +175,10 @@ async def test_a_broken_download_goes_on_where_it_stopped(objects: DiskObjects, 
 
 
 @pytest.mark.parametrize("looked_for", [False, True])
-async def test_a_broken_download_that_nobody_takes_up_goes(
+async def test_an_abandoned_partial_download_is_deleted(
     objects: DiskObjects, source: DiskObjects, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, looked_for: bool
 ) -> None:
-    """K3: it may have a password."""
+    """It may contain a secret that garbage collection is meant to remove (K3)."""
     monkeypatch.setattr(stage_module, "UNPROPOSED_S", 0.2)
     monkeypatch.setattr(stage_module, "REAP_S", 0.0)
     value, (pack, holder) = await created(objects), await large(source)
@@ -191,7 +191,7 @@ async def test_a_broken_download_that_nobody_takes_up_goes(
     await until(lambda: not os.listdir(tmp_path / "data" / ".stage"), every_s=0.01)
 
 
-async def test_a_download_that_was_taken_up_keeps_its_part(
+async def test_a_resumed_download_keeps_its_partial_file(
     objects: DiskObjects, source: DiskObjects, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(stage_module, "UNPROPOSED_S", 0.2)
@@ -245,7 +245,7 @@ async def test_fewer_bytes_than_were_named_are_refused(objects: DiskObjects, sou
         await objects.stage_downloaded(pack, holder.read)
 
 
-async def test_a_download_that_came_out_wrong_is_thrown_away_and_starts_anew(
+async def test_a_corrupt_download_is_discarded_and_starts_again(
     objects: DiskObjects, source: DiskObjects, tmp_path: Path
 ) -> None:
     pack, holder = await large(source)
@@ -314,7 +314,7 @@ async def test_discard_spares_what_another_change_needs(
 async def test_a_small_pack_leaves_memory_a_while_after_its_change(
     objects: DiskObjects, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """[they stayed until they were 64 MiB]"""
+    """Otherwise small packs would stay in memory until they reached 64 MiB."""
     monkeypatch.setattr(stage_module, "CONDEMNED_S", -1.0)
     monkeypatch.setattr(stage_module, "REAP_S", 0.0)
     value = await created(objects)
@@ -326,10 +326,10 @@ async def test_a_small_pack_leaves_memory_a_while_after_its_change(
     assert not objects.inline(received.packs)
 
 
-async def test_a_value_that_is_written_whole_releases_the_changes_up_to_it(
+async def test_writing_a_whole_value_releases_the_changes_up_to_it(
     objects: DiskObjects, source: DiskObjects, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """[after a rejoin or a snapshot their packs stayed on the stage until the next start, replaced or deleted ones too]"""
+    """Otherwise, after a rejoin or a snapshot, even replaced or deleted packs would stay staged until the next start."""
     monkeypatch.setattr(stage_module, "CONDEMNED_S", -1.0)
     monkeypatch.setattr(stage_module, "REAP_S", 0.0)
     values, packs = [await created(objects)], []
@@ -357,7 +357,7 @@ async def test_open_pack_of_a_repository_whose_creation_has_not_arrived_finds_no
     assert await objects.reader.open_pack("", pack, False, 0) is None
 
 
-async def test_open_pack_knows_what_is_not_here(objects: DiskObjects, source: DiskObjects) -> None:
+async def test_open_pack_returns_none_for_an_absent_pack(objects: DiskObjects, source: DiskObjects) -> None:
     pack, _ = await large(source)
     assert await objects.reader.open_pack(str(NAME), pack, False, 0) is None
 
@@ -404,7 +404,7 @@ async def test_two_pushes_of_one_transaction_do_not_share_a_folder(objects: Disk
     await received.discard()
 
 
-async def test_a_look_that_fails_leaves_an_accepted_change_its_pack(objects: DiskObjects, source: DiskObjects) -> None:
+async def test_a_cancelled_lookup_leaves_an_accepted_change_its_pack(objects: DiskObjects, source: DiskObjects) -> None:
     value, (pack, holder) = await created(objects), await large(source)
     await objects.stage_downloaded(pack, holder.read)
     change = moved(value, {}, [pack], "accepted")

@@ -1,4 +1,4 @@
-"""Who touched a repository: whatever this program writes raises no suspicion, whatever anybody else does to a file names it."""
+"""The stat cache reports every file that another program changes in a repository, and none that the node writes."""
 
 import asyncio
 import os
@@ -31,7 +31,7 @@ async def trusted(objects: DiskObjects, name: str) -> None:
     assert await objects.checker.suspicion(name) == NONE
 
 
-async def test_what_this_program_writes_is_no_suspicion(objects: DiskObjects) -> None:
+async def test_writes_by_the_node_raise_no_suspicion(objects: DiskObjects) -> None:
     value = await filled(objects)
     await trusted(objects, value.name)
     for number in range(40):
@@ -50,7 +50,7 @@ async def test_what_this_program_writes_is_no_suspicion(objects: DiskObjects) ->
     assert await objects.checker.suspicion(value.name) == NONE
 
 
-async def test_nobody_is_suspected_while_it_is_being_written_to(objects: DiskObjects) -> None:
+async def test_a_repository_is_not_suspected_while_it_is_being_written(objects: DiskObjects) -> None:
     value = await filled(objects)
     await trusted(objects, value.name)
     seen: list[Suspicion] = []
@@ -81,7 +81,7 @@ def flipped(path: Path) -> None:
 
 
 def replaced(path: Path) -> None:
-    """By a copy with its times, as a backup does."""
+    """Replaces the file with a copy that has the same times, as a backup tool does."""
     shutil.copy2(path, path.with_name("copy"))
     path.with_name("copy").replace(path)
 
@@ -120,7 +120,7 @@ async def test_a_file_that_changes_what_git_reads_is_named_and_removed(objects: 
 
 
 @pytest.mark.parametrize("name", [".", "objects/pack", "refs"])
-async def test_a_folder_that_is_closed_or_gone_is_damage_and_is_repaired(objects: DiskObjects, name: str) -> None:
+async def test_an_unreadable_or_missing_folder_is_damage_and_is_repaired(objects: DiskObjects, name: str) -> None:
     value = await filled(objects)
     await objects.materialise(value)  # nothing is left in refs
     await trusted(objects, value.name)

@@ -1,4 +1,4 @@
-"""The scrub's eyes on a real repository: the bytes of the files this program writes, and what a repair makes of them."""
+"""The scrub's checks on a real repository: which damage to its files is detected, and how it is repaired."""
 
 import shutil
 from collections.abc import AsyncIterator, Callable
@@ -35,14 +35,14 @@ def flipped(path: Path, offset: int) -> bytes:
     return before
 
 
-async def test_a_repository_that_is_as_the_register_says_has_nothing_to_be_found(objects: DiskObjects) -> None:
+async def test_a_repository_that_matches_its_register_has_no_findings(objects: DiskObjects) -> None:
     value = await filled(objects)
     assert await objects.checker.verify_refs(value) == []
     assert await objects.checker.verify_objects(value.name) is None
 
 
 @pytest.mark.parametrize("name", ["HEAD", "config", "refs/heads/new", "refs/heads/b03"])
-async def test_every_byte_of_a_small_file_counts_and_is_written_again(objects: DiskObjects, name: str) -> None:
+async def test_a_flip_of_any_byte_of_a_small_file_is_detected_and_repaired(objects: DiskObjects, name: str) -> None:
     value = await filled(objects)
     path = objects.path(value.name) / name
     for offset in range(len(path.read_bytes())):
@@ -55,7 +55,7 @@ async def test_every_byte_of_a_small_file_counts_and_is_written_again(objects: D
     assert refs_by_git(objects.path(value.name)) == refs_of(value)
 
 
-async def test_bytes_of_packed_refs_count_but_old_values_that_loose_refs_override(objects: DiskObjects) -> None:
+async def test_damage_to_packed_refs_is_detected_unless_a_loose_ref_overrides_it(objects: DiskObjects) -> None:
     value = await filled(objects)
     folder = objects.path(value.name)
     path = folder / "packed-refs"
@@ -77,7 +77,7 @@ async def test_bytes_of_packed_refs_count_but_old_values_that_loose_refs_overrid
     assert await objects.checker.verify_refs(value) == []
 
 
-async def test_a_name_that_is_no_text_any_more_is_told_in_words_that_can_be_kept(objects: DiskObjects) -> None:
+async def test_a_ref_name_with_invalid_utf8_is_reported_in_encodable_text(objects: DiskObjects) -> None:
     value = await filled(objects)
     path = objects.path(value.name) / "packed-refs"
     content = path.read_bytes()
@@ -124,7 +124,7 @@ HARMS = [_ghost, _gone, _link, _folder, _no_refs, _shallow, _alternates, shutil.
 
 
 @pytest.mark.parametrize("harm", HARMS, ids=lambda harm: harm.__name__)
-async def test_whatever_stands_there_is_found_and_made_right(objects: DiskObjects, harm: Callable[[Path], None]) -> None:
+async def test_wrong_or_missing_files_are_detected_and_repaired(objects: DiskObjects, harm: Callable[[Path], None]) -> None:
     value = await filled(objects)
     folder = objects.path(value.name)
     harm(folder)
@@ -187,7 +187,7 @@ async def test_a_pack_or_index_that_was_changed_is_fetched_again_even_if_it_is_s
     assert "error" not in git("-C", objects.path(value.name), "fsck", "--strict", "--full")
 
 
-async def test_a_missing_pack_and_what_refs_lead_to_nothing_are_found(objects: DiskObjects) -> None:
+async def test_a_missing_pack_and_dangling_refs_are_detected(objects: DiskObjects) -> None:
     value = await filled(objects)
     path, index = pack_here(objects, value)
     ref = ref_of(path, index)
@@ -217,7 +217,7 @@ async def test_the_index_over_all_packs_is_checked_and_made_again(objects: DiskO
 async def test_what_was_not_synced_yet_is_synced_before_it_is_rescued(
     objects: DiskObjects, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """[only packed-refs was: a power cut left the rescued repository without its last packs]"""
+    """Otherwise a power cut could leave the rescued repository without its last packs."""
     value = await filled(objects)
     folder = objects.path(value.name)
     files = {path.relative_to(folder) for path in folder.rglob("*.pack")} | {Path("HEAD"), Path("objects/pack"), Path()}
@@ -230,7 +230,7 @@ async def test_what_was_not_synced_yet_is_synced_before_it_is_rescued(
 async def test_the_sync_of_a_repository_includes_a_pack_that_replaced_a_damaged_one(
     objects: DiskObjects, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """[the folder was synced at once, and where that failed, the next look found the pack whole and believed it]"""
+    """If the pack were synced separately and that failed, the next check would find it intact and trust it."""
     value = await filled(objects)
     path, index = pack_here(objects, value)
     ref, whole = ref_of(path, index), {False: path.read_bytes(), True: index.read_bytes()}
@@ -260,7 +260,7 @@ async def test_a_rescued_repository_keeps_all_it_had_out_of_service(objects: Dis
 
 
 @pytest.mark.parametrize("which", [0, 1])
-async def test_a_small_pack_is_whole_only_if_both_its_files_are(objects: DiskObjects, which: int) -> None:
+async def test_a_small_pack_is_intact_only_if_both_its_files_are(objects: DiskObjects, which: int) -> None:
     value = await filled(objects)
     files = pack_here(objects, value)
     ref, path = ref_of(*files), files[which]

@@ -1,4 +1,4 @@
-"""A journal that cannot be marked as closed keeps its log. Without the log, the next start would take it for damaged."""
+"""A journal that cannot be marked as closed keeps its log. Without the log, the next start would treat it as damaged."""
 
 import errno
 import sqlite3

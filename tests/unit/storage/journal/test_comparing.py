@@ -72,7 +72,7 @@ async def test_the_stored_tree_answers_like_one_in_memory_after_changes_and_a_st
         "UPDATE tree_sums SET leaves = leaves + 1 WHERE length(prefix) = 1",
     ],
 )
-async def test_a_damaged_tree_is_noticed_by_a_question_and_made_again(journal: SqliteJournal, sql: str) -> None:
+async def test_a_damaged_tree_is_detected_by_a_query_and_rebuilt(journal: SqliteJournal, sql: str) -> None:
     root, prefixes = await grown(journal), ["", *"0123456789abcdef"]
     await damage(journal, sql)
     with pytest.raises(StorageError, match="hash tree is damaged"):
@@ -95,7 +95,7 @@ async def test_a_damaged_bookmark_counts_as_none(journal: SqliteJournal) -> None
     assert await journal.followed.bookmark(ME) == Bookmark()
 
 
-async def test_lacking_are_positions_that_are_higher_different_or_unknown(journal: SqliteJournal) -> None:
+async def test_lacking_returns_positions_that_are_higher_different_or_unknown(journal: SqliteJournal) -> None:
     other = Digest("f" * 64)
     lacked = [Summary(FIRST.repository, Position(version, other)) for version in (1, 2)]
     lacked.append(Summary(RepoId("o/new"), FIRST.position))
@@ -104,8 +104,8 @@ async def test_lacking_are_positions_that_are_higher_different_or_unknown(journa
 
 
 @pytest.mark.parametrize("rot", ["promised_round = 7", "repository = 'o/s0'"])
-async def test_a_record_that_rots_in_a_sealed_file_is_never_believed(journal: SqliteJournal, tmp_path: Path, rot: str) -> None:
-    """R4: a row under another key must not pass for a promise that was never given."""
+async def test_a_corrupt_record_in_a_sealed_file_is_never_trusted(journal: SqliteJournal, tmp_path: Path, rot: str) -> None:
+    """A row whose key is corrupted must not look like a promise that was never given (R4)."""
     await journal.close()
     file = tmp_path / FOLDER_NAME / FILE_NAME
     with closing(sqlite3.connect(file)) as db, db:
@@ -124,10 +124,10 @@ async def test_a_record_that_rots_in_a_sealed_file_is_never_believed(journal: Sq
     assert not last.integrity.untouched, "a journal with known damage is not sealed"
 
 
-async def test_a_stop_breaks_off_the_scrubs_question_and_seals_the_file(
+async def test_a_stop_interrupts_the_query_of_the_scrub_and_seals_the_file(
     journal: SqliteJournal, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """With a million repositories such a question takes minutes, and so does the check of an unsealed file."""
+    """With a million repositories, that query takes minutes, and so does the check of an unsealed file."""
     begun, ended = threading.Event(), threading.Event()
 
     def long_check(db: sqlite3.Connection, rest_s: float) -> str:

@@ -1,4 +1,4 @@
-"""Handovers, labels and departures in the journal, and in the fake that stands for it."""
+"""Handovers, labels and departures in the SQLite journal and in its in-memory fake."""
 
 from dataclasses import replace
 
@@ -65,7 +65,7 @@ async def test_voters_and_label_are_stored_as_the_register_has_them(journal):
     assert register.labeled == 7
 
 
-async def test_a_departure_leaves_only_a_promise_and_the_way_to_the_voters(journal):
+async def test_a_departure_leaves_only_a_promise_and_the_new_voters(journal):
     ref, inline = pack(1)
     pushed = await write(journal, update(await write(journal, create()), "push", point(), packs=(ref,)), packs=[inline])
     last = await write(journal, handover((await write(journal, upload(pushed, "upload", 1))).position, MEMBERS, WITH_ME))

@@ -50,7 +50,7 @@ def open_(data_dir: Path, **settings: Any) -> SqliteJournal:
 
 @pytest.fixture
 async def journal(tmp_path: Path) -> AsyncIterator[SqliteJournal]:
-    """Notes are never written on their own account here, only along with something else."""
+    """Yields a journal whose deferred notes are written only along with another write."""
     journal = open_(tmp_path, linger_s=LONG_S)
     yield journal
     await journal.close()
@@ -62,7 +62,7 @@ async def promise_all(journal: SqliteJournal, number: int, round_: int = 1) -> l
 
 
 class ConcurrencyLimiter:
-    """Keeps the writer thread busy until it is opened, so that what is written meanwhile has to wait together."""
+    """Blocks the writer thread until it is opened, so that later writes queue up together."""
 
     def __init__(self, journal: SqliteJournal) -> None:
         self._open, self.entered = threading.Event(), threading.Event()
@@ -83,7 +83,7 @@ async def closed_gate(journal: SqliteJournal) -> ConcurrencyLimiter:
 
 
 async def submitted() -> None:
-    """Every task that was made has come to its first wait."""
+    """Yields to the event loop until every new task has reached its first wait."""
     for _ in range(5):
         await asyncio.sleep(0)
 
@@ -114,7 +114,7 @@ async def test_an_answer_that_changes_nothing_costs_no_fsync(journal: SqliteJour
     assert journal.commits == 1
 
 
-async def test_notes_ride_along_and_never_cost_a_push_an_fsync(journal: SqliteJournal) -> None:
+async def test_notes_are_written_with_other_writes_and_cost_a_push_no_fsync(journal: SqliteJournal) -> None:
     first = create()
     second = update(first, "t-2", point())
     record = TransactionRecord(TxnId("t-1"), REPO, "create", ME, "tester", 1, OutcomeKind.COMMITTED)
@@ -214,7 +214,7 @@ async def test_a_full_disk_refuses_the_batch_and_the_journal_goes_on_when_there_
 
 
 class FailingConnection(sqlite3.Connection):
-    """Reports an I/O error when it is told to, as SQLite does when fsync fails."""
+    """Raises an I/O error on commit while ``fails`` is set, as SQLite does when fsync fails."""
 
     fails = False
 
@@ -251,10 +251,10 @@ async def test_after_a_failed_fsync_every_later_write_is_refused_with_the_reason
 
 
 @pytest.mark.parametrize(("code", "ends"), [(sqlite3.SQLITE_IOERR_FSYNC, True), (sqlite3.SQLITE_FULL, False)])
-async def test_an_error_while_the_log_is_copied_back_ends_all_writes_unless_the_disk_is_full(
+async def test_a_checkpoint_error_stops_all_writes_unless_the_disk_is_full(
     journal: SqliteJournal, monkeypatch: pytest.MonkeyPatch, code: int, ends: bool
 ) -> None:
-    """SQLite's own checkpoints keep it to themselves."""
+    """SQLite's automatic checkpoints would swallow the error."""
 
     def fail(db: sqlite3.Connection, *, erase: bool) -> None:
         error = sqlite3.OperationalError("a test")
@@ -268,7 +268,7 @@ async def test_an_error_while_the_log_is_copied_back_ends_all_writes_unless_the_
     assert bool(journal.failed) is ends
 
 
-async def test_a_bug_in_a_write_is_its_callers_and_the_writer_lives_on(journal: SqliteJournal) -> None:
+async def test_a_bug_in_a_write_fails_only_its_caller_and_the_writer_continues(journal: SqliteJournal) -> None:
     def bug(db: sqlite3.Connection) -> None:
         db.execute("INSERT INTO refs VALUES ('o/r', 'refs/heads/x', 'half', NULL, 0)")
         raise ZeroDivisionError
@@ -387,7 +387,7 @@ async def test_a_damaged_journal_is_kept_aside_and_the_node_has_to_rejoin(tmp_pa
 
 
 @pytest.mark.parametrize("column", ["repository", "promised_round", "digest", "sum"])
-async def test_a_damaged_acceptor_record_is_amnesia_at_start(tmp_path: Path, column: str) -> None:
+async def test_a_damaged_acceptor_record_forces_a_rejoin_at_startup(tmp_path: Path, column: str) -> None:
     journal = open_(tmp_path)
     await journal.write(commit(create()), at_ms=1)
     await journal.write(promise(ballot(3), RepoId("o/other")), at_ms=1)
@@ -468,7 +468,7 @@ asyncio.run(main())
 
 @pytest.fixture
 def other(tmp_path: Path) -> Any:
-    """A process that writes to the journal and tells of every acknowledged commit."""
+    """Starts a process that writes to the journal and prints every acknowledged commit."""
     process = subprocess.Popen([sys.executable, "-c", WRITER, str(tmp_path)], stdout=subprocess.PIPE, text=True)
     yield process
     process.kill()
@@ -518,7 +518,7 @@ async def test_a_second_process_is_refused_by_a_line_that_names_the_first_and_wh
     assert time.monotonic() - start < 5, "the kernel has dropped the dead process's lock"
 
 
-async def test_j1_a_commit_that_may_come_later_travels_with_the_next_write(journal: SqliteJournal) -> None:
+async def test_j1_a_deferred_commit_is_written_with_the_next_write(journal: SqliteJournal) -> None:
     later = journal.write(commit(create()), at_ms=1, later=True)
     await asyncio.sleep(0.05)
     assert (later.done(), journal.commits) == (False, 0)
@@ -526,7 +526,7 @@ async def test_j1_a_commit_that_may_come_later_travels_with_the_next_write(journ
     assert (later.done(), record.committed.version, journal.commits) == (True, 1, 1)
 
 
-async def test_j1_it_is_written_alone_after_a_moment_and_when_the_journal_is_closed(tmp_path: Path) -> None:
+async def test_j1_a_deferred_commit_is_written_alone_after_a_delay_or_on_close(tmp_path: Path) -> None:
     journal, first = open_(tmp_path, linger_s=0.05), create()
     await asyncio.wait_for(journal.write(commit(first), at_ms=1, later=True), 5)
     await journal.close()
@@ -536,7 +536,7 @@ async def test_j1_it_is_written_alone_after_a_moment_and_when_the_journal_is_clo
     assert (await last)[1].committed.version == 2
 
 
-async def test_j2_on_a_full_disk_it_stays_first_and_reads_go_on(journal: SqliteJournal) -> None:
+async def test_j2_on_a_full_disk_a_deferred_commit_stays_first_and_reads_continue(journal: SqliteJournal) -> None:
     first = create()
     await journal.write(commit(first), at_ms=1)
     large = update(first, "t1", *(point(f"refs/heads/{number}") for number in range(2000)))
@@ -548,14 +548,14 @@ async def test_j2_on_a_full_disk_it_stays_first_and_reads_go_on(journal: SqliteJ
         await journal.write(following, at_ms=1)
     assert len(await journal.history(REPO, 0, 10)) == 1
     with pytest.raises(DiskRefused, match="disk full"):
-        await journal.load(REPO, MEMBERS)  # J3
+        await journal.load(REPO, MEMBERS)  # a replica is not reloaded while its commit is queued (J3)
     assert not later.done()
     db.execute("PRAGMA max_page_count = 1000000")
     assert (await journal.write(following, at_ms=1))[0] is (await later)[0] is WriteVerdict.DONE
 
 
 @pytest.mark.parametrize("question", ["history", "find", "load", "repositories", "summaries", "records"])
-async def test_j3_a_question_is_answered_after_the_commits_that_are_queued(journal: SqliteJournal, question: str) -> None:
+async def test_j3_a_query_is_answered_after_the_queued_commits(journal: SqliteJournal, question: str) -> None:
     later = journal.write(commit(create()), at_ms=1, later=True)
     await {
         "history": lambda: journal.history(REPO, 0, 10),

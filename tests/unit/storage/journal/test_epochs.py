@@ -1,5 +1,4 @@
-"""What a journal remembers of epochs (R4), on SQLite and in memory: its own, its member record, and those of the other
-nodes."""
+"""What a journal stores about its own epoch, its membership and its peers' epochs (R4), in SQLite and in memory."""
 
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable
@@ -40,7 +39,7 @@ async def open_(request: pytest.FixtureRequest, tmp_path: Path) -> AsyncIterator
     await opened[-1].close()
 
 
-async def test_every_start_is_counted_and_has_a_name_of_its_own(open_: Open) -> None:
+async def test_every_start_is_counted_and_has_a_unique_id(open_: Open) -> None:
     first = (await open_()).epochs.epoch
     second = (await open_()).epochs.epoch
     assert (first.boot, second.boot) == (1, 2)
@@ -59,8 +58,8 @@ async def test_every_durable_write_of_a_record_is_counted_once(open_: Open) -> N
     assert (journal.epochs.epoch.writes, journal.epochs.epoch.writes_at_boot) == (3, 3)
 
 
-async def test_a_mark_written_again_undoes_a_clearing_that_nobody_waited_for(open_: Open) -> None:
-    """[the write was made all the same, memory said that the mark stood, and it was not written again]"""
+async def test_rewriting_the_rejoin_mark_undoes_a_cancelled_clear(open_: Open) -> None:
+    """A cancelled clear still reaches the disk, so the mark must be rewritten even if memory says that it is set."""
     journal = await open_()
     await journal.mark_rejoining("lost", 6)
     await journal.epochs.keep_attempt(2)
@@ -74,7 +73,7 @@ async def test_a_mark_written_again_undoes_a_clearing_that_nobody_waited_for(ope
     assert (record.state, record.reason, record.since_ms, record.tried) == (MemberState.REJOINING, "lost", 6, 2)
 
 
-async def test_a_journal_is_new_until_it_is_a_members_and_keeps_the_first_reason_to_rejoin(open_: Open) -> None:
+async def test_a_journal_is_new_until_founded_and_keeps_the_first_reason_to_rejoin(open_: Open) -> None:
     journal = await open_()
     assert journal.epochs.member_record.state is MemberState.NEW
     await journal.epochs.found(("a", "b"), 5)
@@ -95,7 +94,7 @@ async def test_a_journal_is_new_until_it_is_a_members_and_keeps_the_first_reason
     assert journal.epochs.incarnations == ((B, 4),)  # what others had granted is known here again
 
 
-async def test_an_incarnation_is_granted_to_one_life_only(open_: Open) -> None:
+async def test_an_incarnation_is_granted_to_only_one_requester(open_: Open) -> None:
     journal = await open_()
     assert await journal.epochs.enrol(B, 0, "") == Enrolment(False, 1)
     assert await journal.epochs.enrol(B, 2, "one") == Enrolment(True, 2)
@@ -108,7 +107,7 @@ async def test_an_incarnation_is_granted_to_one_life_only(open_: Open) -> None:
     assert journal.epochs.incarnations == ((B, 4),)
 
 
-async def test_a_grant_counts_as_a_write_so_that_others_notice_a_journal_that_has_lost_it(open_: Open) -> None:
+async def test_a_grant_counts_as_a_write_so_that_peers_can_detect_its_loss(open_: Open) -> None:
     journal = await open_()
     before = journal.epochs.epoch.writes
     await journal.epochs.enrol(B, 2, "one")
@@ -128,13 +127,13 @@ async def test_what_was_seen_of_others_is_remembered(open_: Open) -> None:
     assert journal.epochs.seen == {B: epoch}
 
 
-def test_a_life_is_stored_with_the_names_of_the_journals_format() -> None:
+def test_an_epoch_is_stored_with_the_field_names_of_the_journal_format() -> None:
     epoch = JournalEpoch(1, "j", 2, "x", 7, writes_at_boot=5)
     text = '{"incarnation":1,"journal":"j","boot":2,"nonce":"x","writes":7,"began":5,"lost":false}'
     assert (epoch_to_text(epoch), epoch_from_text(text)) == (text, epoch)
 
 
-async def test_records_are_listed_in_order_those_only_promised_too(open_: Open) -> None:
+async def test_records_are_listed_in_order_including_those_only_promised(open_: Open) -> None:
     journal = await open_()
     other, third = type(REPO)("bob/a"), type(REPO)("bob/b")
     await journal.write(promise(ballot(7), third), at_ms=1)
@@ -152,7 +151,7 @@ async def test_records_are_listed_in_order_those_only_promised_too(open_: Open) 
     assert (last[0].voters, last[0].promised, last[0].committed.version) == (MEMBERS, ballot(7), 0)
 
 
-async def test_a_record_taken_over_is_kept_with_its_packs(open_: Open) -> None:
+async def test_a_restored_record_is_stored_with_its_packs(open_: Open) -> None:
     journal = await open_()
     await journal.write(commit(create()), at_ms=1)
     reference, inline = pack(1)

@@ -1,4 +1,4 @@
-"""What the scrub finds in a journal on disk, kind by kind, and that repairing it leaves nothing to be found."""
+"""Each kind of damage that the scrub finds in a journal on disk, and that its repair leaves the journal intact."""
 
 import sqlite3
 from collections.abc import AsyncIterator, Awaitable, Callable
@@ -39,7 +39,7 @@ async def journal(tmp_path: Path) -> AsyncIterator[SqliteJournal]:
     await journal.close()
 
 
-async def test_who_is_set_aside_is_found_by_cause(journal: SqliteJournal) -> None:
+async def test_set_aside_replicas_are_listed_by_cause(journal: SqliteJournal) -> None:
     assert await journal.integrity.aside() == []
     await journal.set_aside(REPO, SetAside(Cause.INTERNAL_ERROR, "a test"))
     assert await journal.integrity.aside() == [REPO]
@@ -47,7 +47,7 @@ async def test_who_is_set_aside_is_found_by_cause(journal: SqliteJournal) -> Non
     assert await journal.integrity.aside(Cause.DAMAGED) == []
 
 
-async def test_only_what_a_replica_was_known_to_be_set_aside_for_is_ended(journal: SqliteJournal) -> None:
+async def test_a_replica_is_readmitted_only_for_the_expected_reason(journal: SqliteJournal) -> None:
     assert await journal.integrity.take_back(REPO, None) is None
     await journal.set_aside(REPO, SetAside(Cause.DAMAGED, "a pack"))
     assert await journal.integrity.take_back(REPO, None) == SetAside(Cause.DAMAGED, "a pack")
@@ -118,7 +118,7 @@ KINDS: list[tuple[str, DamagedPart, int, Repair]] = [
 ]
 
 
-async def test_a_journal_that_is_whole_has_nothing_to_be_found(journal: SqliteJournal) -> None:
+async def test_an_intact_journal_has_no_findings(journal: SqliteJournal) -> None:
     assert await found(journal) == []
     assert await journal.integrity.verify_database(0.0) == ""
     assert await journal.integrity.keys("", 10) == [REPO]
@@ -136,7 +136,7 @@ async def test_what_is_damaged_is_found_and_repaired(
     assert await found(journal) == []
     assert await journal.integrity.verify_database(0.0) == ""
     after = await dumped(journal)
-    if part is not PART.VALUE:  # its marks fall to nothing: the view is looked at again
+    if part is not PART.VALUE:  # a value repair resets the synced version, so the repository is checked again
         assert after == before
     loaded = await journal.load(REPO, MEMBERS)
     assert loaded.register == value()
@@ -152,10 +152,10 @@ async def test_what_is_damaged_is_found_and_repaired(
         (TWO_DIGESTS, TWO_DIGESTS),
     ],
 )
-async def test_a_row_that_is_repaired_stays_set_aside_for_what_it_was(
+async def test_a_repaired_row_keeps_its_reason_for_being_set_aside(
     journal: SqliteJournal, before: SetAside | None, after: SetAside
 ) -> None:
-    """[whatever it had been, it was "damaged" then, and taken back]"""
+    """If every reason became "damaged", the scrub would readmit a divergent replica."""
     if before:
         await journal.set_aside(REPO, before)
     await damage(journal, "UPDATE registers SET head = 'refs/heads/maim'")
@@ -163,7 +163,7 @@ async def test_a_row_that_is_repaired_stays_set_aside_for_what_it_was(
     assert (await journal.load(REPO, MEMBERS)).aside == after
 
 
-async def test_a_reason_that_cannot_be_read_is_taken_for_the_hardest(
+async def test_an_unreadable_reason_is_treated_as_the_most_severe(
     journal: SqliteJournal,
 ) -> None:
     await damage(journal, "UPDATE registers SET aside = 'DAMAGEE', aside_detail = CAST(x'ff41' AS TEXT)")
@@ -186,14 +186,14 @@ async def dumped(journal: SqliteJournal) -> Any:
     }
 
 
-async def test_a_damaged_acceptor_record_is_the_only_thing_said_and_is_never_repaired(journal: SqliteJournal) -> None:
+async def test_a_damaged_acceptor_record_is_the_only_finding_and_is_never_repaired(journal: SqliteJournal) -> None:
     await damage(journal, "UPDATE registers SET promised_round = 7, head = 'x'")
     assert await found(journal) == [(PART.RECORD, 0)]
     with pytest.raises(Exception, match="acceptor record"):
         await journal.integrity.repair_value(value())
 
 
-async def test_a_row_under_a_key_that_nobody_has_is_found_and_dropped(journal: SqliteJournal) -> None:
+async def test_a_row_under_an_unknown_key_is_found_and_dropped(journal: SqliteJournal) -> None:
     await damage(journal, "UPDATE refs SET repository = 'alkce/project'")
     assert "alkce/project" in await journal.integrity.verify_database(0.0)
     await journal.integrity.reindex()
@@ -206,7 +206,7 @@ async def test_value_is_not_repaired_from_a_history_that_grew_meanwhile(journal:
     assert not await journal.integrity.repair_value(old)
 
 
-async def test_long_histories_are_looked_at_in_pieces(journal: SqliteJournal, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_long_histories_are_checked_in_pieces(journal: SqliteJournal, monkeypatch: pytest.MonkeyPatch) -> None:
     from node.storage.journal import verify as journal_verify
 
     monkeypatch.setattr(journal_verify, "HISTORY_STEP", 1)

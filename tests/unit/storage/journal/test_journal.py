@@ -1,4 +1,4 @@
-"""What every journal must do: the same claims for the one on disk (closed and opened again at will) and the one in memory."""
+"""The journal's contract, tested on the SQLite journal (which is closed and reopened) and on the in-memory one."""
 
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable
@@ -47,7 +47,7 @@ TRANSACTIONS_MAX = 5
 
 
 class Bench:
-    """A journal that can be restarted, and shorthand for what is asked of it most."""
+    """A journal that can be restarted, with shorthands for the most common calls."""
 
     def __init__(self, open_: Callable[[], Awaitable[SqliteJournal | MemoryJournal]]) -> None:
         self._open = open_
@@ -186,7 +186,7 @@ async def test_sizes_and_removals_of_large_files_are_counted(bench: Bench) -> No
     assert await bench.journal.sizes([REPO]) == {REPO: 0}
 
 
-async def test_a_commit_twice_is_repeated_ahead_is_moved_and_beside_is_divergent(bench: Bench) -> None:
+async def test_an_out_of_order_commit_is_repeated_moved_or_divergent(bench: Bench) -> None:
     first = create()
     second = update(first, "t-2", point(new=5))
     third = update(second, "t-3", point(new=6, old=5))
@@ -245,7 +245,7 @@ async def test_a_deleted_repository_keeps_its_voters_and_can_be_created_again(be
 
 
 async def test_a_claim_that_lands_between_check_and_write_refuses_the_late_accept(bench: Bench) -> None:
-    """The record is read again inside the transaction, though both wait for the same one."""
+    """The record is reread inside the transaction, even if both writes share that transaction."""
     seen = (await bench.load()).record
     assert seen.promised == NO_BALLOT
     claim = bench.journal.write(promise(ballot(5)), at_ms=1)
@@ -271,8 +271,8 @@ async def test_the_first_alarm_stays_and_a_promise_does_not_clear_it(bench: Benc
     assert (await bench.load(RepoId("bob/other"))).aside is None
 
 
-async def test_an_alarm_that_no_repair_ends_takes_the_place_of_one_that_a_repair_ends() -> None:
-    """[a divergence found on a damaged replica was kept nowhere: the scrub took that back, and it voted with the divergence]"""
+async def test_a_more_severe_alarm_replaces_a_less_severe_one() -> None:
+    """A divergence found on a damaged replica must be recorded, or the scrub would readmit it and let it vote."""
     kinds = tuple(SetAside(cause, "for a reason") for cause in (Cause.DAMAGED, Cause.INTERNAL_ERROR, Cause.HISTORY))
     for first, second in product(kinds, repeat=2):
         kept = max(first, second, key=kinds.index)
@@ -358,7 +358,7 @@ async def test_small_packs_stay_until_their_change_is_committed_and_synced(bench
     assert await bench.journal.packs_in_use() == set(), "the accepted record still names it, but the repository has it (O4)"
 
 
-async def test_small_packs_go_when_the_change_that_named_them_is_replaced(bench: Bench) -> None:
+async def test_small_packs_are_deleted_when_their_change_is_replaced(bench: Bench) -> None:
     first = create()
     ref, inline = pack(1)
     change = update(first, "t-2", point(), packs=(ref,))
@@ -388,7 +388,7 @@ async def test_a_pack_that_two_repositories_name_stays_until_both_let_it_go(benc
 
 
 async def test_packs_that_come_with_a_commit_are_kept_too(bench: Bench) -> None:
-    """Catch-up: the change was never accepted here."""
+    """During catch-up, a node commits changes that it never accepted."""
     first = create()
     ref, inline = pack(1)
     change = update(first, "t-2", point(), packs=(ref,))
@@ -410,7 +410,7 @@ def record(number: int, outcome: OutcomeKind | None = OutcomeKind.COMMITTED) -> 
     )  # fmt: skip
 
 
-async def test_a_transaction_is_seen_at_once_survives_and_the_newest_word_on_it_counts(bench: Bench) -> None:
+async def test_a_transaction_is_visible_at_once_survives_a_restart_and_keeps_its_latest_state(bench: Bench) -> None:
     bench.journal.keep_transaction(record(1, None))
     assert await bench.journal.transaction(TxnId("t-1")) == record(1, None)
     await bench.restart()

@@ -57,7 +57,7 @@ async def test_a_kill_before_the_commit_leaves_the_old_format(tmp_path):
     assert await reopened(tmp_path, FINAL) == FINAL
 
 
-async def test_a_damaged_level_is_not_believed_and_can_be_written_again(tmp_path):
+async def test_a_damaged_level_is_not_trusted_and_can_be_written_again(tmp_path):
     await reopened(tmp_path, FINAL)
     sql(tmp_path, "UPDATE level SET active = 66")
     assert (await reopened(tmp_path)).active == 1

@@ -1,4 +1,4 @@
-"""K7: old history is compressed, never deleted. Every question has the answer that it had before."""
+"""Old history is compressed but never deleted, and every query returns the same result as before (K7)."""
 
 import asyncio
 import sqlite3
@@ -34,9 +34,9 @@ def chain(count: int) -> list[Change]:
 
 CHANGES = chain(12)
 UNPROVEN = CHANGES[5]
-"""It has no certificate."""
+"""The change that has no certificate."""
 ALL = [(1, 4), (5, 8)]
-"""Version 12 is the newest, so 9 to 12 make no block."""
+"""The version ranges of all blocks. Version 12 is the newest, so 9 to 12 form no block."""
 
 
 def entry(change: Change) -> HistoryEntry:
@@ -74,7 +74,7 @@ async def answers(journal: SqliteJournal) -> list[Any]:
     ]
 
 
-async def test_every_answer_is_as_before(journal: SqliteJournal) -> None:
+async def test_every_query_returns_the_same_after_compression(journal: SqliteJournal) -> None:
     before = await answers(journal)
     assert await journal.integrity.compressible("", 10) == [REPO]
     assert await compress(journal, REPO) == ALL
@@ -135,7 +135,7 @@ async def test_a_certificate_that_comes_while_a_block_is_made_is_kept(journal: S
     assert (await journal.history(REPO, 5, 1))[0].certificate == certificate(UNPROVEN)
 
 
-async def test_a_damaged_row_gets_into_no_block(journal: SqliteJournal) -> None:
+async def test_a_damaged_row_is_never_compressed(journal: SqliteJournal) -> None:
     await damage(journal, "UPDATE history SET committed_at_ms = 0 WHERE version = 2")
     with pytest.raises(JournalDamaged):
         await compress(journal, REPO)
@@ -172,8 +172,8 @@ async def test_a_forgotten_repository_leaves_no_block(journal: SqliteJournal) ->
     assert await spans(journal) == []
 
 
-async def test_skipped_history_is_compressed_when_it_has_come(journal: SqliteJournal) -> None:
-    """K10."""
+async def test_skipped_history_is_compressed_once_it_is_downloaded(journal: SqliteJournal) -> None:
+    """History that a snapshot skipped is filled in later (K10)."""
     changes, register = chain(21), Register(REPO, MEMBERS)
     for change in changes:
         register = register.applied(change)

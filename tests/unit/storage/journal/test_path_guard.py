@@ -1,6 +1,4 @@
-"""A journal whose files are no longer at their paths: what is written into it was written for nobody, and nobody is told that
-it was written. What lies there instead is left alone, and not believed.
-"""
+"""If the journal's files are moved or overwritten, no write is acknowledged, and their replacements are not trusted."""
 
 import asyncio
 import os
@@ -78,7 +76,7 @@ def replace_log(data: Path, old: Path) -> None:
 
 
 def link(data: Path, old: Path) -> None:
-    """The very files of the journal, in another folder."""
+    """Moves the data directory, and hard-links the same files into a new one."""
     rename(data, old)
     shutil.copytree(data.with_name("aside"), data, copy_function=os.link)
 
@@ -92,7 +90,7 @@ def overwrite_log(data: Path, old: Path) -> None:
 
 
 def cut_log(data: Path, old: Path) -> None:
-    """To its first frame: the file is longer than what is in use of it."""
+    """Truncates the log to its first frame, because the file is longer than the part that is in use."""
     os.truncate(data / f"{DATABASE}-wal", 32 + 24 + 4096)
 
 
@@ -112,7 +110,7 @@ STRIKES: list[Strike] = [
 
 
 async def lived(tmp_path: Path) -> tuple[SqliteJournal, Path, Path]:
-    """A journal that is open, its data directory, and a copy that lacks what was promised last."""
+    """Returns an open journal, its data directory, and a copy that lacks the last promise."""
     data, old = tmp_path / "data", tmp_path / "old"
     journal = await asyncio.to_thread(open_, data)
     await journal.epochs.found((journal.identity.journal,), 1)
@@ -139,7 +137,7 @@ async def test_nothing_is_promised_on_a_journal_that_cannot_be_read_again(tmp_pa
 
 
 @pytest.mark.parametrize("strike", STRIKES)
-async def test_it_is_noticed_though_nobody_writes(tmp_path: Path, strike: Strike) -> None:
+async def test_the_loss_is_detected_even_without_a_write(tmp_path: Path, strike: Strike) -> None:
     journal, data, old = await lived(tmp_path)
     await journal.look()
     assert not journal.gone
@@ -150,7 +148,7 @@ async def test_it_is_noticed_though_nobody_writes(tmp_path: Path, strike: Strike
 
 
 @pytest.mark.parametrize("strike", STRIKES)
-async def test_what_lies_at_its_path_now_is_left_alone(tmp_path: Path, strike: Strike) -> None:
+async def test_files_now_at_the_path_of_the_journal_are_left_alone(tmp_path: Path, strike: Strike) -> None:
     journal, data, old = await lived(tmp_path)
     strike(data, old)
     before = contents(data) if data.exists() else {}
@@ -159,19 +157,19 @@ async def test_what_lies_at_its_path_now_is_left_alone(tmp_path: Path, strike: S
 
 
 def checkpoint(journal: SqliteJournal) -> "asyncio.Future[list[tuple[int, ...]]]":
-    """As SQLite does by itself from time to time: what was promised until then is in the database's file only."""
+    """Runs a checkpoint, as SQLite does periodically. Earlier promises are then only in the database file."""
     return alone(journal, "PRAGMA wal_checkpoint(RESTART)")
 
 
 async def closed_copy(data: Path, old: Path) -> SqliteJournal:
-    """Made while the node was stopped: there is no log beside it."""
+    """Copies the database while the journal is closed and has no log. Returns the reopened journal."""
     await (await asyncio.to_thread(open_, data)).close()
     shutil.copy(data / DATABASE, old)
     return await asyncio.to_thread(open_, data)
 
 
 async def backed_up(data: Path, old: Path) -> SqliteJournal:
-    """By SQLite's own backup of the running node, as ``docs/backup.md`` has it."""
+    """Copies the open journal with SQLite's backup API, as described in ``docs/backup.md``. Returns the journal."""
     journal = await asyncio.to_thread(open_, data)
     await promised(journal, 1)
     with closing(sqlite3.connect(old)) as copy, closing(sqlite3.connect(data / DATABASE)) as db:
@@ -181,10 +179,10 @@ async def backed_up(data: Path, old: Path) -> SqliteJournal:
 
 @pytest.mark.parametrize("idle", [False, True])
 @pytest.mark.parametrize("copied", [closed_copy, backed_up])
-async def test_an_older_database_under_a_log_that_is_whole_is_noticed(
+async def test_an_older_database_under_an_intact_log_is_detected(
     tmp_path: Path, copied: Callable[[Path, Path], Awaitable[SqliteJournal]], idle: bool
 ) -> None:
-    """The log goes on counting writes, and the next start would believe both."""
+    """The log keeps counting writes, so the next start would otherwise trust both files."""
     data, old = tmp_path / "data", tmp_path / "old"
     journal = await copied(data, old)
     await promised(journal, 2)
@@ -204,7 +202,7 @@ async def test_an_older_database_under_a_log_that_is_whole_is_noticed(
 
 @pytest.mark.parametrize("killed", [False, True])
 @pytest.mark.parametrize("copied", [closed_copy, backed_up])
-async def test_an_older_database_under_a_log_that_is_whole_is_amnesia_at_the_next_start(
+async def test_an_older_database_under_an_intact_log_forces_a_rejoin_at_startup(
     tmp_path: Path, copied: Callable[[Path, Path], Awaitable[SqliteJournal]], killed: bool
 ) -> None:
     """The count of writes is in the log, so the other nodes would notice nothing either."""
@@ -223,8 +221,8 @@ async def test_an_older_database_under_a_log_that_is_whole_is_amnesia_at_the_nex
     await following.close()
 
 
-async def test_a_log_is_not_copied_back_over_an_older_database(tmp_path: Path) -> None:
-    """The copy would then have the newest stamp, and lack what an earlier log had brought."""
+async def test_a_log_is_not_checkpointed_into_an_older_database(tmp_path: Path) -> None:
+    """The copy would then have the newest stamp, but lack the writes of an earlier log."""
     data, old = tmp_path / "data", tmp_path / "old"
     journal = await closed_copy(data, old)
     await promised(journal, 2)
@@ -236,10 +234,8 @@ async def test_a_log_is_not_copied_back_over_an_older_database(tmp_path: Path) -
     assert (data / DATABASE).read_bytes() == old.read_bytes()
 
 
-async def test_a_log_that_is_copied_back_again_and_again_is_no_older_copy(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """While the scrub reads, and the file is written again. Killed at any moment, it is believed."""
+async def test_repeated_checkpoints_are_not_mistaken_for_an_older_copy(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """With concurrent scrub reads and VACUUM, a copy of the files taken after any write is still trusted."""
     monkeypatch.setattr(wal_guard, "CHECKPOINT_PAGES", 20)
     monkeypatch.setattr(wal_guard, "RETRY_PAGES", 5)
     data = tmp_path / "data"
@@ -260,8 +256,8 @@ async def test_a_log_that_is_copied_back_again_and_again_is_no_older_copy(
     await journal.close()
 
 
-async def test_a_log_that_somebody_else_copies_back_is_no_older_copy(tmp_path: Path) -> None:
-    """After the node could not, because it was read. The database then has a stamp that was meant for it earlier."""
+async def test_an_external_checkpoint_is_not_mistaken_for_an_older_copy(tmp_path: Path) -> None:
+    """A reader blocks the node's checkpoint and then runs its own, which gives the database an earlier stamp."""
     journal, data, _ = await lived(tmp_path)
     with closing(sqlite3.connect(data / DATABASE, isolation_level=None)) as reader:
         reader.execute("BEGIN")
@@ -280,7 +276,7 @@ async def test_a_log_that_somebody_else_copies_back_is_no_older_copy(tmp_path: P
     await following.close()
 
 
-async def test_a_journal_that_is_at_its_path_is_never_said_to_be_gone(tmp_path: Path) -> None:
+async def test_a_journal_that_stays_in_place_is_never_reported_as_gone(tmp_path: Path) -> None:
     journal, data, _ = await lived(tmp_path)
     for statement in ("PRAGMA wal_checkpoint(TRUNCATE)", "VACUUM", "PRAGMA wal_checkpoint(TRUNCATE)"):
         await alone(journal, statement)
@@ -294,7 +290,7 @@ async def test_a_journal_that_is_at_its_path_is_never_said_to_be_gone(tmp_path: 
 
 
 async def test_nothing_is_promised_on_a_log_that_was_emptied(tmp_path: Path) -> None:
-    """It would lie behind a hole, where no start looks for it."""
+    """The write would follow a hole in the log, where recovery would not find it."""
     journal, data, _ = await lived(tmp_path)
     os.truncate(data / f"{DATABASE}-wal", 0)
     with pytest.raises(StorageError, match="was overwritten while"):
@@ -303,10 +299,8 @@ async def test_nothing_is_promised_on_a_log_that_was_emptied(tmp_path: Path) -> 
     await journal.close()
 
 
-async def test_files_that_are_back_at_once_were_out_of_sight_all_the_same(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """Else the journal would have failed for good, and somebody would have to start the node again."""
+async def test_files_that_reappear_immediately_still_count_as_gone(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Otherwise the journal would stay failed until the node was restarted manually."""
     journal, _, _ = await lived(tmp_path)
     answers = ["it was removed", ""]
     monkeypatch.setattr(writer(journal), "_moved", lambda: answers.pop(0))
@@ -316,8 +310,8 @@ async def test_files_that_are_back_at_once_were_out_of_sight_all_the_same(
     await journal.close()
 
 
-async def test_a_full_disk_is_no_older_copy(tmp_path: Path) -> None:
-    """A write that was counted and rolled back: the next transaction finds as many as there were."""
+async def test_a_full_disk_is_not_mistaken_for_an_older_copy(tmp_path: Path) -> None:
+    """A write is counted and then rolled back, so the next transaction finds the earlier count."""
     journal, _, _ = await lived(tmp_path)
 
     def refuse(db: sqlite3.Connection) -> None:
@@ -335,7 +329,7 @@ async def test_a_full_disk_is_no_older_copy(tmp_path: Path) -> None:
     await journal.close()
 
 
-# ---------------------------------------------------------------- the next one
+# ---------------------------------------------------------------- reopening
 
 
 @pytest.fixture
@@ -345,7 +339,7 @@ def hurry(monkeypatch: pytest.MonkeyPatch) -> None:
 
 @pytest.mark.usefixtures("hurry")
 @pytest.mark.parametrize("strike", STRIKES)
-async def test_the_next_one_believes_nothing_that_it_finds(tmp_path: Path, strike: Strike) -> None:
+async def test_the_reopened_journal_trusts_nothing_that_it_finds(tmp_path: Path, strike: Strike) -> None:
     journal, data, old = await lived(tmp_path)
     strike(data, old)
     await journal.look()
@@ -357,7 +351,7 @@ async def test_the_next_one_believes_nothing_that_it_finds(tmp_path: Path, strik
 
 
 @pytest.mark.usefixtures("hurry")
-async def test_the_very_files_that_were_out_of_sight_are_believed(tmp_path: Path) -> None:
+async def test_the_same_files_are_trusted_when_they_return(tmp_path: Path) -> None:
     journal, data, old = await lived(tmp_path)
     rename(data, old)
     with pytest.raises(StorageError, match="was removed"):
@@ -369,7 +363,7 @@ async def test_the_very_files_that_were_out_of_sight_are_believed(tmp_path: Path
     await following.close()
 
 
-async def test_the_same_files_are_not_believed_if_an_older_copy_was_written_into_them(tmp_path: Path) -> None:
+async def test_the_same_files_are_not_trusted_if_an_older_copy_was_written_into_them(tmp_path: Path) -> None:
     data, old = tmp_path / "data", tmp_path / "old"
     journal = await closed_copy(data, old)
     await promised(journal, 2)
@@ -384,7 +378,9 @@ async def test_the_same_files_are_not_believed_if_an_older_copy_was_written_into
 
 
 @pytest.mark.usefixtures("hurry")
-async def test_without_a_disk_it_waits_and_says_for_what(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_reopening_waits_for_a_disk_and_reports_what_it_waits_for(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     journal, data, old = await lived(tmp_path)
     remove(data, old)
     await journal.look()
@@ -403,7 +399,7 @@ async def test_without_a_disk_it_waits_and_says_for_what(tmp_path: Path, monkeyp
     await following.close()
 
 
-def test_a_folder_where_a_disk_was_mounted_is_no_place(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_unmounted_mount_point_is_not_accepted_as_the_disk(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     database = tmp_path / "disk" / "data" / DATABASE
     database.parent.mkdir(parents=True)
     for path in (database, Path(f"{database}-wal")):
@@ -419,7 +415,7 @@ def test_a_folder_where_a_disk_was_mounted_is_no_place(tmp_path: Path, monkeypat
     assert place.wanting() == f"a disk: nothing is mounted at {tmp_path / 'disk'}"
 
 
-# ---------------------------------------------------------------- killed first
+# ---------------------------------------------------------------- restarting
 
 
 @pytest.mark.parametrize("place", [FOLDER_NAME, str(DATABASE), f"{DATABASE}-wal"])

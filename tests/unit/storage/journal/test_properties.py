@@ -1,4 +1,4 @@
-"""Laws of the journal over random histories, checked against the plainest model there is."""
+"""Properties of the journal over random histories, checked against a simple model."""
 
 import asyncio
 import tempfile
@@ -29,7 +29,7 @@ REPOSITORIES = [RepoId("o/a"), RepoId("o/b")]
 
 
 async def on_both(*checks: Check) -> None:
-    """Run each check in turn, on a journal on disk that is closed and opened between them, and on one in memory."""
+    """Runs each check on a SQLite journal, which is reopened between checks, and on an in-memory one."""
     memory = MemoryJournal(ME)
     with tempfile.TemporaryDirectory() as folder:
         for check in checks:
@@ -53,7 +53,7 @@ def requests(draw: st.DrawFn, txn: str) -> Request:
 
 @st.composite
 def histories(draw: st.DrawFn) -> list[Change]:
-    """Any order of creation, updates, deletion and creation again; the journal asks nothing about old values."""
+    """Generates any sequence of creations, updates and deletions. The journal does not check old ref values."""
     changes: list[Change] = []
     base, exists = ORIGIN, False
     for number in range(draw(st.integers(1, 8))):
@@ -102,7 +102,7 @@ def test_the_value_loaded_is_the_fold_of_all_committed_changes(history: list[Cha
 
 
 def candidates() -> list[Change]:
-    """A small world of changes, rivals at each version, over which random operations run."""
+    """Returns a small set of changes, with rivals at each version, for the random operations to use."""
     changes = []
     for repository in REPOSITORIES:
         first, rival = (create(f"t-{repository[-1]}-{n}", repository=repository) for n in range(2))
@@ -175,7 +175,7 @@ async def perform(journal: Journal, op: Op, known: AcceptorRecord) -> tuple[obje
 
 
 async def everything(journal: Journal) -> object:
-    """All that can be asked."""
+    """Returns the results of all of the journal's queries."""
     loaded = [await journal.load(name, MEMBERS) for name in REPOSITORIES]
     return (
         loaded,
@@ -190,6 +190,6 @@ async def everything(journal: Journal) -> object:
     )
 
 
-def test_the_small_world_reaches_every_kind_of_change() -> None:
+def test_the_candidates_cover_every_kind_of_change() -> None:
     assert {change.kind for change in CANDIDATES} == set(ChangeKind)
     assert any(u.old == ZERO_OID for change in CANDIDATES for r in change.requests for u in r.updates)

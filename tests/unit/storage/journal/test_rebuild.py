@@ -1,4 +1,4 @@
-"""A journal's file with damaged pages that making its indexes again does not repair: written again, or given up for good."""
+"""A journal with damaged pages that reindexing cannot repair is rebuilt, or else abandoned."""
 
 import asyncio
 import sqlite3
@@ -40,7 +40,7 @@ def opened(data_dir: Path) -> SqliteJournal:
 
 
 def spoil(data_dir: Path, table: str, offset: int, content: bytes) -> None:
-    """Bytes of the table's first page, as a disk does it."""
+    """Overwrites bytes in the table's root page, as a disk fault would."""
     path = data_dir / FOLDER_NAME / FILE_NAME
     with closing(sqlite3.connect(path)) as db:
         (page,) = db.execute("SELECT rootpage FROM sqlite_schema WHERE name = ?", (table,)).fetchone()
@@ -51,7 +51,7 @@ def spoil(data_dir: Path, table: str, offset: int, content: bytes) -> None:
 
 
 def repairable(data_dir: Path) -> None:
-    """[REINDEX left it, the node rejoined into the same file, was a member, and rejoined again at every pass]"""
+    """Damages a page so that only a rebuild repairs it. After a mere REINDEX, the node would rejoin on every pass."""
     spoil(data_dir, "transactions", 5, b"\x00\x01\xff\xff")
 
 
@@ -62,9 +62,7 @@ async def test_a_stop_between_the_verdict_and_the_repair_does_not_seal_the_file(
     assert not is_sealed(tmp_path / FOLDER_NAME / FILE_NAME)
 
 
-async def test_pages_that_reindex_leaves_damaged_are_written_anew_under_the_mark(
-    tmp_path: Path, journal: SqliteJournal
-) -> None:
+async def test_pages_that_reindex_leaves_damaged_are_rebuilt_during_a_rejoin(tmp_path: Path, journal: SqliteJournal) -> None:
     repairable(tmp_path)
     await journal.integrity.reindex()
     assert "page" in await journal.integrity.verify_database(0.0)
@@ -88,7 +86,7 @@ async def test_pages_that_reindex_leaves_damaged_are_written_anew_under_the_mark
 async def test_a_file_beyond_repair_ends_all_writes_and_the_next_start_keeps_it_aside(
     tmp_path: Path, journal: SqliteJournal, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """[what a start looks at need not see what the scrub saw]"""
+    """The startup check may miss damage that the scrub has found."""
     monkeypatch.setattr(journal_rebuild, "verify_database", lambda db, rest_s: "still wrong")
     await journal.mark_rejoining("damaged", 1)
     waiting = asyncio.create_task(journal.integrity.rebuild())
@@ -111,15 +109,15 @@ async def test_a_file_beyond_repair_ends_all_writes_and_the_next_start_keeps_it_
 
 async def test_pages_that_cannot_be_read_are_given_up(tmp_path: Path, journal: SqliteJournal) -> None:
     spoil(tmp_path, "registers", 12, b"\x00\x00")  # the first cell pointer of an inner page
-    await alone(journal, "PRAGMA shrink_memory")  # it holds the page as it was
+    await alone(journal, "PRAGMA shrink_memory")  # drops the cached copy of the page
     await journal.mark_rejoining("damaged", 1)
     with pytest.raises(StorageError):
         await journal.integrity.rebuild()
     assert "started again" in journal.failed
 
 
-async def test_a_schema_that_is_no_text_any_more_is_damage_too(tmp_path: Path, journal: SqliteJournal) -> None:
-    """[Python cannot read SQLite's words about it, and every start ended in that]"""
+async def test_a_schema_with_invalid_utf8_is_damage_too(tmp_path: Path, journal: SqliteJournal) -> None:
+    """Python cannot decode SQLite's error message about it, which must not make every start fail."""
     assert "schema" not in await journal.integrity.verify_database(0.0)
     path = tmp_path / FOLDER_NAME / FILE_NAME
     whole = path.read_bytes()
@@ -138,12 +136,12 @@ async def test_a_schema_that_is_no_text_any_more_is_damage_too(tmp_path: Path, j
         await again.close()
 
 
-async def test_it_is_done_under_the_mark_only(journal: SqliteJournal) -> None:
+async def test_a_rebuild_requires_the_rejoin_mark(journal: SqliteJournal) -> None:
     with pytest.raises(StorageError, match="rejoining only"):
         await journal.integrity.rebuild()
 
 
-async def test_what_waits_beside_it_is_written_before_and_after(journal: SqliteJournal) -> None:
+async def test_an_exclusive_job_runs_between_the_writes_queued_around_it(journal: SqliteJournal) -> None:
     order: list[str] = []
 
     def note(name: str) -> None:
@@ -157,7 +155,9 @@ async def test_what_waits_beside_it_is_written_before_and_after(journal: SqliteJ
     assert order == ["one True", "alone False", "two True"]
 
 
-async def test_the_end_of_the_node_ends_it(tmp_path: Path, journal: SqliteJournal, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_closing_the_journal_interrupts_an_exclusive_job(
+    tmp_path: Path, journal: SqliteJournal, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(group_commit, "PROGRESS_OPS", 100)
     endless = "WITH RECURSIVE n (i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n) SELECT count(*) FROM n"
     running = asyncio.ensure_future(writer(journal).alone(lambda db: db.execute(endless).fetchone()))
@@ -173,8 +173,8 @@ async def test_the_end_of_the_node_ends_it(tmp_path: Path, journal: SqliteJourna
         await again.close()
 
 
-async def test_one_that_waits_when_the_node_ends_is_not_begun(tmp_path: Path, journal: SqliteJournal) -> None:
-    """[it was begun, said in the file that it is not whole, and was interrupted: the next start moved the journal aside]"""
+async def test_a_rebuild_still_queued_at_close_is_not_started(tmp_path: Path, journal: SqliteJournal) -> None:
+    """A rebuild first marks the file as incomplete. If it were then interrupted, the next start would discard the journal."""
     began, go_on = Event(), Event()
 
     def slow(_: sqlite3.Connection) -> None:
@@ -204,8 +204,8 @@ async def test_one_that_waits_when_the_node_ends_is_not_begun(tmp_path: Path, jo
         await again.close()
 
 
-async def test_what_it_drops_is_no_longer_told_to_who_follows_this_journal(journal: SqliteJournal) -> None:
-    """[its highest number was told at every heartbeat, and everybody asked at every one for what is not there any more]"""
+async def test_rows_dropped_by_a_rebuild_no_longer_count_in_the_sequence(journal: SqliteJournal) -> None:
+    """Otherwise every heartbeat would announce a dropped row's number, and peers would keep asking for it."""
     assert journal.sequence == 1
     await journal.mark_rejoining("damaged", 1)
     await damage(journal, "UPDATE registers SET sum = sum + 1 WHERE repository = ?", REPO)
@@ -214,7 +214,7 @@ async def test_what_it_drops_is_no_longer_told_to_who_follows_this_journal(journ
     assert journal.sequence == (await journal.summaries(0, 10))[0] == 0
 
 
-async def test_nor_is_what_a_rejoining_node_forgets(journal: SqliteJournal) -> None:
+async def test_rows_forgotten_by_a_rejoin_no_longer_count_in_the_sequence(journal: SqliteJournal) -> None:
     await journal.mark_rejoining("damaged", 1)
     await journal.epochs.forget(REPO)
     assert journal.sequence == (await journal.summaries(0, 10))[0] == 0

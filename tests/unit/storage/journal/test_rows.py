@@ -1,4 +1,4 @@
-"""Row checksums: whatever column of whatever row is changed behind the journal's back, the next read says so."""
+"""Row checksums: the next read detects an outside change to any column of any row."""
 
 import asyncio
 import sqlite3
@@ -46,7 +46,7 @@ def open_(data_dir: Path) -> SqliteJournal:
 
 
 async def filled(data_dir: Path) -> SqliteJournal:
-    """A repository with history, refs, a small pack and a change in doubt; another one with a promise."""
+    """Returns a journal in which one repository has history, refs, a small pack and a change in doubt, and one a promise."""
     journal = open_(data_dir)
     journal.keep_transaction(TransactionRecord(TxnId("t-2"), REPO, "update", ME, "tester", 1))
     for change, packs in ((FIRST, ()), (SECOND, (INLINE,))):
@@ -101,7 +101,7 @@ ALTERATIONS = [
 
 
 def alter(db: sqlite3.Connection, table: str, column: str) -> None:
-    """Another value of the same type, in every row of it: a flipped bit of a number, the last letter of a text."""
+    """Changes the column to another value of the same type, in every row."""
     (kind,) = db.execute("SELECT type FROM pragma_table_info(?) WHERE name = ?", (table, column)).fetchone()
     if kind == "INTEGER":
         done = db.execute(f"UPDATE {table} SET {column} = {column} + 64")
@@ -146,8 +146,8 @@ async def test_a_changed_column_is_damage_and_nothing_is_decided_by_it(
 
 
 @pytest.mark.parametrize(("table", "part"), [("accepted", PART.RECORD), ("refs", PART.REFS)])
-async def test_a_row_that_vanished_is_missed(tmp_path: Path, table: str, part: DamagedPart) -> None:
-    """An accepted change that is not there any more is a vote forgotten, not a vote never given."""
+async def test_a_deleted_row_is_detected(tmp_path: Path, table: str, part: DamagedPart) -> None:
+    """A missing accepted change must count as a forgotten vote, not as a vote that was never given."""
     journal = await filled(tmp_path)
     try:
         await damage(journal, f"DELETE FROM {table}")
@@ -158,7 +158,7 @@ async def test_a_row_that_vanished_is_missed(tmp_path: Path, table: str, part: D
         await journal.close()
 
 
-async def test_a_row_cannot_stand_for_another_repositorys(tmp_path: Path) -> None:
+async def test_a_row_copied_from_another_repository_is_detected(tmp_path: Path) -> None:
     journal = await filled(tmp_path)
     names = ", ".join(column for column in (*RegisterRow._fields[1:], "sum", "value_sum"))
     try:
@@ -200,7 +200,7 @@ async def test_text_that_is_no_utf8_any_more_is_damage_of_its_row(tmp_path: Path
         await journal.close()
 
 
-async def test_a_divergent_digest_is_only_believed_of_a_row_that_is_whole(tmp_path: Path) -> None:
+async def test_a_divergent_digest_is_trusted_only_in_an_intact_row(tmp_path: Path) -> None:
     journal = await filled(tmp_path)
     try:
         await damage(journal, "UPDATE history SET digest = ? WHERE version = 1", "0" * 64)
@@ -211,7 +211,7 @@ async def test_a_divergent_digest_is_only_believed_of_a_row_that_is_whole(tmp_pa
         await journal.close()
 
 
-async def test_a_damaged_record_of_a_transaction_is_as_good_as_none(tmp_path: Path) -> None:
+async def test_a_damaged_transaction_record_counts_as_absent(tmp_path: Path) -> None:
     journal = await filled(tmp_path)
     await journal.close()
     journal = open_(tmp_path)
@@ -223,8 +223,8 @@ async def test_a_damaged_record_of_a_transaction_is_as_good_as_none(tmp_path: Pa
         await journal.close()
 
 
-async def test_an_identity_that_was_changed_is_no_identity(tmp_path: Path) -> None:
-    """The node makes itself a new one, and has to rejoin under it."""
+async def test_an_altered_identity_is_discarded(tmp_path: Path) -> None:
+    """The node creates a new identity, and has to rejoin with it."""
     await (await filled(tmp_path)).close()
     db = sqlite3.connect(tmp_path / FOLDER_NAME / FILE_NAME)
     db.execute("UPDATE identity SET incarnation = 2")
@@ -236,7 +236,7 @@ async def test_an_identity_that_was_changed_is_no_identity(tmp_path: Path) -> No
     await journal.close()
 
 
-def test_no_two_rows_look_alike() -> None:
+def test_different_rows_have_different_checksums() -> None:
     rows: list[tuple[Any, ...]] = [("a", "bc"), ("ab", "c"), ("a", b"bc"), ("a", None, "bc"), (1, "1"), ("1", 1), ("a\udcff",)]
     assert len({row_sum("t", *row) for row in rows} | {row_sum("u", *rows[0])}) == len(rows) + 1
     assert all(-(1 << 63) <= row_sum("t", number) < 1 << 63 for number in range(200)), "SQLite's integers are signed"

@@ -1,4 +1,4 @@
-"""K9, K10 in the journal: a snapshot is one write, and the history that it skips is no damage."""
+"""In the journal, a snapshot is a single write, and the history that it skips does not count as damage (K9, K10)."""
 
 from collections.abc import AsyncIterator
 from itertools import accumulate
@@ -24,7 +24,7 @@ ENTRIES = [HistoryEntry(change, certificate(change), 1) for change in CHANGES]
 
 @pytest.fixture(params=["disk", "memory"])
 async def journal(request: pytest.FixtureRequest, tmp_path: Path) -> AsyncIterator[Journal]:
-    """At version 2, with version 3 in doubt."""
+    """Yields a journal at version 2, with version 3 in doubt."""
     made = SqliteJournal.open(tmp_path, node=ME, cluster="test") if request.param == "disk" else MemoryJournal(ME)
     for entry in ENTRIES[:2]:
         await made.write(commit(entry.change), at_ms=1, certificate=entry.certificate)
@@ -61,7 +61,7 @@ async def test_skipped_history_is_refused_and_is_no_damage(journal: Journal) -> 
     assert await journal.integrity.verify(REPO, 0) == ([], None)
 
 
-async def test_history_is_filled_from_above_and_is_no_news(journal: Journal) -> None:
+async def test_history_is_filled_from_the_newest_end_and_does_not_advance_the_sequence(journal: Journal) -> None:
     await skip_to(journal, 5)
     await skip_to(journal, 9)
     sequence = journal.sequence

@@ -1,4 +1,4 @@
-"""A journal of which a part is missing is not taken for a new one, nor for a whole one."""
+"""A partly missing journal is not mistaken for a new or an intact one."""
 
 import re
 import shutil
@@ -35,7 +35,7 @@ async def written(data_dir: Path, round_: int = 1) -> SqliteJournal:
 
 @pytest.fixture
 async def killed(tmp_path: Path) -> Path:
-    """The files as they are when a node is killed, or the power goes: copied while it runs."""
+    """Returns a copy of a running journal's files, as a kill or a power cut would leave them."""
     running = tmp_path / "running"
     journal = await written(running)
     left = tmp_path / "left"
@@ -58,7 +58,7 @@ async def promised(data_dir: Path) -> Any:
 
 
 async def lost(data_dir: Path) -> str:
-    """Why: what is left is kept, and a journal that has forgotten everything is in its place, to rejoin."""
+    """Asserts that the journal was replaced by an empty one that must rejoin, and returns the reason."""
     journal = open_(data_dir)
     try:
         assert journal.epochs.member_record.state is MemberState.REJOINING
@@ -73,7 +73,7 @@ def kept(data_dir: Path, name: Path) -> bytes:
     return found.read_bytes()
 
 
-async def test_what_a_killed_node_leaves_is_whole(killed: Path) -> None:
+async def test_the_journal_of_a_killed_node_is_intact(killed: Path) -> None:
     assert await promised(with_repository(killed)) == ballot(1)
     assert await promised(killed) == ballot(1)
 
@@ -89,7 +89,7 @@ async def test_a_journal_that_was_closed_needs_no_log(tmp_path: Path) -> None:
     assert await promised(with_repository(tmp_path)) == ballot(1)
 
 
-async def test_the_word_that_it_is_in_use_comes_back_with_every_start(tmp_path: Path) -> None:
+async def test_the_in_use_mark_is_set_again_at_every_start(tmp_path: Path) -> None:
     await (await written(tmp_path)).close()
     journal = await written(tmp_path, 2)
     shutil.copytree(tmp_path, tmp_path / "copy")
@@ -125,8 +125,8 @@ async def test_a_journal_of_zeros_is_refused(killed: Path, with_log: bool) -> No
 
 
 @pytest.mark.parametrize("tail", ["zeros", "half", "noise"])
-async def test_a_torn_tail_of_the_log_takes_only_what_was_not_synced(tmp_path: Path, tail: str) -> None:
-    """The last append was under way when the power went: what came before it was synced, and is there."""
+async def test_a_torn_tail_of_the_log_loses_only_unsynced_writes(tmp_path: Path, tail: str) -> None:
+    """The power fails during the last append. Earlier writes were synced, and survive."""
     running = tmp_path / "running"
     journal = await written(running)
     before = (running / LOG).read_bytes()
@@ -173,7 +173,7 @@ async def test_the_mark_is_in_the_file_itself_not_only_in_its_log(tmp_path: Path
 
 
 async def test_a_journal_that_failed_and_was_closed_starts_again(tmp_path: Path) -> None:
-    """SQLite has copied its log back and removed it, and the word that it is in use could not be taken away."""
+    """SQLite has checkpointed and removed the log, but the in-use mark could not be cleared."""
     journal = await written(tmp_path)
     with_repository(tmp_path)
     journal.fail("a test")
@@ -185,7 +185,7 @@ async def test_a_journal_that_failed_and_was_closed_starts_again(tmp_path: Path)
 async def test_a_start_whose_checkpoint_fails_leaves_a_journal_that_starts(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The word is in the file, and closing the connection removes the log. Found by EIO at the fsync of the checkpoint."""
+    """The checkpoint's fsync fails with EIO. The in-use mark is in the file, and closing the connection removes the log."""
     await (await written(tmp_path)).close()
     mark = journal_whole.mark_in_use
 

@@ -1,4 +1,4 @@
-"""P6: the journal remembers which repositories are not restored yet."""
+"""The journal remembers which repositories are not restored yet (P6)."""
 
 from contextlib import asynccontextmanager
 
@@ -33,7 +33,7 @@ async def test_the_list_survives_a_restart_and_a_damaged_one_makes_the_node_rejo
         assert journal.epochs.member_record.state is MemberState.REJOINING
 
 
-async def test_a_source_reports_its_tombstones_and_never_takes_a_damaged_record_for_none(tmp_path):
+async def test_a_source_reports_tombstones_and_never_reports_a_damaged_record_as_absent(tmp_path):
     moved = Moved(Position(7, digest_of("7")), VoterSet(("node-2",), 1))
     async with opened(tmp_path) as journal:
         for repository in ("a/left", "a/damaged"):

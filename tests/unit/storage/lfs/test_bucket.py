@@ -1,4 +1,4 @@
-"""Large files in a bucket that is killed, slow, full, or damages bytes."""
+"""Large files in a bucket that is down, slow or full, or that corrupts data."""
 
 import asyncio
 import json
@@ -40,14 +40,14 @@ async def cluster(server: Bucket, tmp_path: Path) -> AsyncIterator[Cluster]:
         yield made
 
 
-async def test_every_node_serves_a_file_that_no_node_has(cluster: Cluster, tmp_path: Path) -> None:
+async def test_every_node_serves_a_file_that_only_the_bucket_has(cluster: Cluster, tmp_path: Path) -> None:
     assert (await upload(cluster, A, LOGO)).kind is OutcomeKind.COMMITTED
     assert [await download(cluster, node, LOGO, offset=at) for node, at in ((B, 0), (C, 9))] == [LOGO, LOGO[9:]]
     assert not list(tmp_path.glob("*/.lfs"))
 
 
 @pytest.mark.parametrize("fault", ["killed", "slow", "full", "damages"])
-async def test_an_upload_that_the_bucket_has_not_taken_is_refused(
+async def test_an_upload_that_the_bucket_has_not_stored_is_refused(
     cluster: Cluster, server: Bucket, monkeypatch: pytest.MonkeyPatch, fault: str
 ) -> None:
     monkeypatch.setattr(s3, "SILENCE_S", 0.5)
@@ -58,7 +58,7 @@ async def test_an_upload_that_the_bucket_has_not_taken_is_refused(
     assert (server.fired[fault], len((await cluster.read(A)).files)) == (1, 0)
 
 
-async def test_wrong_bytes_go_neither_in_nor_out(cluster: Cluster, server: Bucket) -> None:
+async def test_corrupt_content_is_neither_stored_nor_served(cluster: Cluster, server: Bucket) -> None:
     server.verifies = False
     with pytest.raises(FileRefused):
         await upload(cluster, A, LOGO, pieces=stream(LOGO[::-1]))

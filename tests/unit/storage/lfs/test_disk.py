@@ -34,10 +34,10 @@ async def nothing() -> Collection[str]:
     return ()
 
 
-async def test_a_file_is_synced_on_its_way_and_before_it_has_its_name(
+async def test_a_file_is_synced_while_it_arrives_and_before_it_is_renamed(
     files: DiskFiles, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """L2."""
+    """Syncing at intervals keeps the final sync within git-lfs's timeout (L2)."""
     synced = []
     monkeypatch.setattr(incoming, "SYNC_BYTES", 250_000)
     monkeypatch.setattr(os, "fsync", lambda descriptor: synced.append(Path(os.readlink(f"/proc/self/fd/{descriptor}"))))
@@ -61,7 +61,7 @@ async def test_wrong_bytes_and_a_failed_sync_leave_nothing(
     assert not [path for path in tmp_path.rglob("*") if path.is_file()]
 
 
-async def test_a_damaged_file_is_never_given_whole_and_stays_until_it_is_replaced(files: DiskFiles, tmp_path: Path) -> None:
+async def test_a_damaged_file_is_never_served_in_full_and_stays_until_it_is_replaced(files: DiskFiles, tmp_path: Path) -> None:
     await put(files)
     (path := next(tmp_path.glob(".lfs/??/*"))).chmod(0o644)
     path.write_bytes(LOGO[::-1])
@@ -78,8 +78,8 @@ async def test_a_damaged_file_is_never_given_whole_and_stays_until_it_is_replace
     assert await chunks_of(files.read(FILE, 5)) == LOGO[5:]
 
 
-async def test_a_file_that_a_vote_has_found_stays_though_the_journal_was_asked_before(files: DiskFiles) -> None:
-    """L1."""
+async def test_a_file_that_a_vote_used_after_the_journal_check_is_not_deleted(files: DiskFiles) -> None:
+    """A file is deleted only if no vote has used it since the journal was checked (L1)."""
     await put(files)
 
     async def overtaken() -> Collection[str]:
