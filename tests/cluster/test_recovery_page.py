@@ -1,5 +1,6 @@
 """The commands of docs/recovery.md work as they are printed, after the accident that their section describes."""
 
+import json
 import os
 import re
 import shutil
@@ -141,8 +142,8 @@ def test_recovery_from_empty_volumes_and_from_backups(operator):
 def test_recovery_from_lost_voters(operator):
     def create_on(*voters):
         for number in range(40):
-            operator.create(name := f"acme/{'-'.join(voters)}-{number}")
-            if all(voter in operator.run(f"gitquorum repo where {name} --json").output for voter in voters):
+            operator.create(name := f"acme/web-{number}")
+            if set(voters) <= set(json.loads(operator.run(f"gitquorum repo where {name} --json").output)["voters"]):
                 return name
         pytest.fail(f"no repository has the voters {voters}")
 
@@ -167,10 +168,12 @@ def test_recovery_from_one_lost_machine(operator):
 @pytest.mark.cluster
 @pytest.mark.slow
 def test_recovery_from_lost_regions(operator):
+    def copies(name):
+        return len(list(operator.home.glob(f"node-*/data/acme/{name}.git/objects/pack/*.pack")))
+
     operator.set_up("--regions us:3,eu:1,asia:1 --delay 1ms")
     operator.create("acme/web")
     operator.create("acme/far", "--home asia")
-    copies = lambda name: len(list(operator.home.glob(f"node-*/data/acme/{name}.git/objects/pack/*.pack")))  # noqa: E731
     wait(lambda: (copies("web"), copies("far")) == (5, 3), 60, "every region has its read replicas")
     operator.run("gitquorum kill node-5 && rm -r .gitquorum/node-5")
     operator.doctor_says("node drain node-5")
