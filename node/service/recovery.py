@@ -118,6 +118,7 @@ class RecoveryService:
         if listing.state == "outpost" and not successor and (report := await self._salvage(job)):
             return report
         if not (job.source.exists or listing.outposts):  # H11: outposts need a home for their refs, even an empty one
+            self._check_drained(stored)
             return await self._give_up(job)
         return await self._continue(job, None)
 
@@ -137,6 +138,13 @@ class RecoveryService:
         if listing is None or (not by_id and listing.state in ("abandoned", "recovering")):
             raise RepositoryAbsent(f"repository {name} does not exist")
         return repository, listing
+
+    def _check_drained(self, stored: Stored) -> None:
+        """A silent voter may have the last copy and only be restarting, unless an operator has drained it."""
+        context = self._context
+        silent = context.peers.heartbeats.unanswering.intersection(stored.voters)
+        if active := ", ".join(sorted(node for node in silent if context.nodes.state(node) == "active")):
+            raise RecoveryRefused(f"no copy of it answers: start {active}, or run 'gitquorum node drain' for each first")
 
     async def _frozen(self, actor: str, stored: Stored, listing: Listing, accept_loss: bool) -> Stored:
         """Makes sure that a repository with a majority takes no more pushes, and that this node has all that it took.

@@ -7,8 +7,8 @@ from unittest.mock import patch
 
 import pytest
 
-from node.command.local import grow, processes
-from node.command.output import Exit
+from node.command.local import grow, processes, replace
+from node.command.output import CommandError, Exit
 from node.maintenance import backfill
 from node.maintenance.repair_sources import Unrepaired
 from node.protocol import snapshot
@@ -91,6 +91,16 @@ def test_a_cluster_that_lost_most_nodes_with_their_keys_gets_them_back(operator)
     assert {each["id"] for each in found["may_lose"]} == {WEB, "gitquorum/access"}
     assert operator.is_healthy()
     assert third.config.read_text().startswith("# my own note\n")
+
+
+def test_an_interrupted_replacement_can_be_run_again(operator):
+    _, second, third = sorted(operator.up(), key=lambda node: node.id)
+    operator.lose(second, third)
+    with patch.object(replace.brokers, "configure", side_effect=CommandError("interrupted")):
+        assert operator.site.run("node", "replace", second.id, third.id, "--yes").code == Exit.FAILED
+    operator.site.must("node", "replace", second.id, third.id, "--yes")
+    operator.follow("cannot rejoin")
+    assert operator.is_healthy()
 
 
 def test_no_loss_is_proposed_while_a_node_can_be_started_and_waiting_commands_end(operator):

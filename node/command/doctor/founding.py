@@ -52,16 +52,23 @@ def _conflict(clusters: Mapping[str, list[str]], reports: _Reports) -> Check:
         count = reports.get(node, {}).get("repositories")
         return node if count is None else f"{node} ({counted(count, 'repository', 'repositories')})"
 
+    ids = {node: each for each, nodes in clusters.items() for node in nodes}
     kept = max(clusters, key=rank)
     found = "; ".join(f"{each} on {', '.join(map(described, nodes))}" for each, nodes in clusters.items())
-    others = [node for each, nodes in clusters.items() if each != kept for node in nodes]
-    fix = (
-        f"if a node runs on the wrong volume, mount the right one and restart it. Otherwise keep cluster {kept}: reset "
-        f"{', '.join(others)}, which keeps the other data aside ({MANUAL}, Two clusters were founded)"
-    )
-    return Check(
-        "cluster", "problem", f"the nodes belong to different clusters: {found}", fix, _resets(others, f"--join {kept}")
-    )
+    others = [node for node in ids if ids[node] != kept]
+    detail = f"the nodes belong to different clusters: {found}"
+    fix = f"if a node runs on the wrong volume, mount the right one and restart it ({MANUAL}, Two clusters were founded)."
+    if any(rank(ids[node])[0] == rank(kept)[0] and _is_in_use(reports.get(node, {})) for node in others):
+        resets = {each: _resets((node for node in ids if ids[node] != each), f"--join {each}") for each in clusters}
+        choices = "; ".join(f"to keep {each}: {' && '.join(commands)}" for each, commands in resets.items())
+        return Check("cluster", "problem", detail, f"{fix} Otherwise choose, because the newer cluster is in use: {choices}")
+    fix += f" Otherwise keep cluster {kept}, and reset {', '.join(others)}, which keeps the other data aside"
+    return Check("cluster", "problem", detail, fix, _resets(others, f"--join {kept}"))
+
+
+def _is_in_use(report: Mapping[str, Any]) -> bool:
+    """Whether the node takes pushes, and stores more than ``gitquorum/access``."""
+    return bool(report.get("write_ready")) and report.get("repositories") not in (0, 1)
 
 
 def _all_empty(nodes: Iterable[str], *, local: bool) -> Check:

@@ -16,6 +16,7 @@ from contextlib import suppress
 from node.access.node_edits import ACTIVE_MIN
 from node.access.records import REGISTER
 from node.access.references import reference
+from node.command.access.records import record
 from node.command.availability import Availability, some
 from node.command.client import NodeSilent
 from node.command.copies import copies
@@ -201,19 +202,25 @@ def _lost_history(cluster: Availability) -> list[Check]:
             holders.items(), key=lambda holder: (holder[1].position.version, holder[0] in holder[1].voters.nodes)
         )
         if holders.keys() >= set(copy.voters.nodes):
-            found.append(_new_history(copy, source))
+            found.append(_new_history(copy, source, cluster.places[source].url))
     return found
 
 
-def _new_history(copy: Copy, source: str) -> Check:
+def _new_history(copy: Copy, source: str, url: str) -> Check:
     detail = f"no node has the whole record of past pushes to {reference(copy.id, copy.name, copy.state)}; its refs are intact"
     if copy.id == REGISTER.key or copy.state not in ("live", "trash"):
         return Check("history", "problem", detail, "bring back a disk that has it, or restore a backup into a new cluster")
     commands = [f"gitquorum repo recover --id {copy.id} --from {source} --accept-loss"]
-    if copy.state == "live":
+    if copy.state == "live" and not _is_archived(url, copy.name):
         commands = [f"gitquorum repo edit {copy.name} --archived", *commands, f"gitquorum repo edit {copy.name} --no-archived"]
     fix = "bring back a disk that has it, or give up the rest of that record and the LFS locks, and begin a new one"
     return Check("history", "problem", detail, fix, tuple(commands))
+
+
+def _is_archived(url: str, name: str) -> bool:
+    with suppress(CommandError, NodeSilent):
+        return bool(record(url, name.lower()).get("archived"))
+    return False
 
 
 def _losses(cluster: Availability, repositories: Sequence[Stored]) -> tuple[Loss, ...]:

@@ -22,6 +22,8 @@ from node.text.files import read_text, read_toml
 
 Member = dict[str, Any]
 
+MADE_BY = "gitquorum node replace"
+
 _TABLE = re.compile(r"^(?=\[)", re.MULTILINE)
 
 
@@ -30,13 +32,14 @@ def replace_nodes(home: Home, names: Sequence[str], output: Output) -> dict[str,
     with home.locked():
         cluster = home.load()
         lost = list(dict.fromkeys(map(cluster.node, names)))
-        if kept := [node.id for node in lost if not is_lost(node)]:
+        interrupted = not all((node.data / ".journal").exists() for node in lost)
+        if kept := [node.id for node in lost if not (is_lost(node) or (interrupted and _is_replacement(node)))]:
             raise CommandError(
                 f"{kept[0]} still has its settings or data; start it with: gitquorum start {kept[0]}", Exit.USAGE
             )
-        if not (others := [node for node in cluster.nodes if node.config.exists()]):
+        if not (others := [node for node in cluster.nodes if node.config.exists() and node not in lost]):
             raise CommandError("no node is left to rejoin from; restore a backup into a new cluster (docs/recovery.md)")
-        up.check_ports(lost)
+        up.check_ports([node for node in lost if not processes.running(node)])
         members = _members(cluster, others)
         for node in lost:
             members[node.id] = _with_new_key(node, members.get(node.id, {"id": node.id, "public_keys": []}))
@@ -55,6 +58,11 @@ def replace_nodes(home: Home, names: Sequence[str], output: Output) -> dict[str,
             _start(node)
     output.progress(f"started {', '.join(node.id for node in lost)} without data; follow the rejoin with: gitquorum doctor")
     return {"replaced": [node.id for node in lost], "restarted": [node.id for node in running]}
+
+
+def _is_replacement(node: NodePlace) -> bool:
+    """Whether this command has written the node's settings."""
+    return node.config.exists() and MADE_BY in read_text(node.config).partition("\n")[0]
 
 
 def _members(cluster: Cluster, others: Sequence[NodePlace]) -> dict[str, Member]:
@@ -114,7 +122,7 @@ def _configure(cluster: Cluster, node: NodePlace, others: Sequence[NodePlace], m
     settings |= {name: port for name, port in ports.items() if name in settings}
     settings |= {"node_id": node.id, "data_dir": node.data.name, "private_key": node.key.name, "existing_cluster": True}
     settings["members"] = [_seen_from(cluster, node, each) for each in members]
-    write_private_text(node.config, settings_toml(settings, "gitquorum node replace"))
+    write_private_text(node.config, settings_toml(settings, MADE_BY))
 
 
 def _start(node: NodePlace) -> None:

@@ -121,6 +121,7 @@ class Reconciler:
             return False
         if (home_id := self._context.catalog.lists.home_id(self._name.key)) != self._home.key:  # home was recovered
             self._home, self._job = RepositoryName.parse(home_id), self._context.entropy.txn_id()
+            self._credentials = Credentials(self._context, self._parts.registry, self._parts.access, self._home.key)
         outpost = await self._open(settings)
         moves = await self._survey(outpost)
         self._require_home()

@@ -122,6 +122,18 @@ async def test_a_repository_without_content_is_given_up_and_its_name_is_free(sta
 
 
 @simulated
+async def test_a_repository_is_not_given_up_while_its_last_voter_is_only_restarting():
+    nodes = node_ids(7)
+    async with stored_on_abc(nodes) as (cluster, _, key):
+        await lose(cluster, A, B, through=D)
+        await cluster.settle(60)
+        await cluster[C].crash()
+        await cluster.settle(3)
+        with pytest.raises(RecoveryRefused, match="no copy of it answers: start node-3"):
+            await recover(cluster, key, D)
+
+
+@simulated
 async def test_the_former_names_of_a_recovered_repository_keep_working():
     async with stored_on_abc() as (cluster, client, key):
         committed(await client.rename(key, "alice/second"))

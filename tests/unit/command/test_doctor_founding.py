@@ -1,0 +1,32 @@
+"""Which cluster doctor advises to keep when two were founded."""
+
+from pathlib import Path
+
+import pytest
+
+from node.command.doctor.founding import one_cluster
+from node.command.local.home import NodePlace
+
+OLD, NEW = "a" * 16, "b" * 16
+
+
+def node(number, cluster, *, peers=2, ready=False, repositories=1):
+    since = "2026-01-01T00:00:00Z" if cluster == OLD else "2026-06-01T00:00:00Z"
+    health = {"cluster_id": cluster, "other_clusters": {}, "standing": "member", "standing_since": since}
+    health |= {"peer_count": peers, "write_ready": ready, "repositories": repositories}
+    return NodePlace(f"node-{number}", 3000 + number, Path()), {"health": health}
+
+
+@pytest.mark.parametrize(
+    ("nodes", "reset"),
+    [
+        pytest.param([node(1, OLD), node(2, NEW, ready=True), node(3, NEW, ready=True)], [2, 3], id="late volumes"),
+        pytest.param([node(1, NEW, peers=0, ready=True, repositories=5), node(2, OLD), node(3, OLD)], [1], id="lone founder"),
+        pytest.param([node(1, OLD), *(node(n, NEW, ready=True, repositories=5) for n in (2, 3))], [], id="both in use"),
+    ],
+)
+def test_the_older_cluster_is_kept_unless_an_equal_one_is_in_use(nodes, reset):
+    (found,) = one_cluster(dict(nodes))
+    assert found.state == "problem"
+    assert found.commands == tuple(f"gitquorum node reset node-{number} --join {OLD} --yes" for number in reset)
+    assert reset or f"gitquorum node reset node-1 --join {NEW} --yes" in found.fix
