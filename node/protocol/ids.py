@@ -12,7 +12,7 @@ NodeId = NewType("NodeId", str)
 """A configured member of the cluster, for example ``node-1``; bound to one journal and one key."""
 
 RepoId = NewType("RepoId", str)
-"""Key of a repository's register: ``owner/name`` in lower case, so names that differ only by case are the same repository."""
+"""A repository's permanent ID: its first name in lower case, with a suffix if that was taken."""
 
 OwnerId = NewType("OwnerId", str)
 """An account or a group, in lower case: the first half of a ``RepoId``."""
