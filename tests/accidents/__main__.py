@@ -1,6 +1,7 @@
 """``python -m tests.accidents --seeds N --from K [--real] [--without FIX]``"""
 
 import argparse
+import signal
 import sys
 import time
 from collections import Counter
@@ -17,6 +18,8 @@ def main():
     parser.add_argument("--story", action="store_true", help="Print everything that was done, and the simulated nodes' log.")
     parser.add_argument("--without", choices=FIXES, help="Take this fix out. The run then succeeds as soon as a seed fails.")
     options = parser.parse_args()
+    for number in (signal.SIGINT, signal.SIGTERM):
+        signal.signal(number, _interrupt)
     if options.without and options.real:
         parser.error("--without works only in the simulation")
     if options.without:
@@ -45,6 +48,11 @@ def _hunt(name, seeds):
             return False
     _say(f"without {name}, no seed fails")
     return True
+
+
+def _interrupt(*_):
+    """Unwinds the running seed, which stops its cluster. A command would catch ``KeyboardInterrupt`` and ``SystemExit``."""
+    raise BaseException("terminated")
 
 
 def _say(text):

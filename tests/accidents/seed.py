@@ -14,6 +14,7 @@ from unittest.mock import patch
 
 from node.command.local.home import SSH_ABOVE, Home
 from tests.accidents.accidents import Accidents
+from tests.accidents.forking import forking
 from tests.accidents.ledger import Ledger
 from tests.accidents.shortcuts import shortcuts
 from tests.accidents.simulation import Simulation
@@ -79,6 +80,7 @@ def local_cluster(*, real=False):
         simulation = None if real else stack.enter_context(Simulation(home).running())
         site = Site(home)
         if real:
+            stack.enter_context(forking())
             stack.callback(site.run, "down")
         yield site, simulation
 

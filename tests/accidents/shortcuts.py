@@ -1,4 +1,4 @@
-"""Saves the time that seeds would spend on parsing and verifying the same things again. No result changes."""
+"""Saves the time that seeds would spend on parsing and verifying the same things again, and on doctor's SSH handshakes."""
 
 import copy
 import gc
@@ -10,6 +10,7 @@ from unittest.mock import patch
 from nacl.signing import VerifyKey
 from pydantic import BaseModel
 
+from node.command.doctor import ssh
 from node.config import PATHS, Config
 from node.text.files import read_toml
 
@@ -33,6 +34,7 @@ def shortcuts(settings):
     gc.set_threshold(100_000)
     try:
         with (
+            patch.object(ssh, "_probe", lambda _: None),
             patch.object(Config, "from_file", from_file),
             patch.object(tomllib, "loads", lambda text, **options: copy.deepcopy(_loads(text, **options))),
             patch.object(VerifyKey, "verify", lambda *arguments: _verify(*arguments)),

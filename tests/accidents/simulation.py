@@ -21,7 +21,6 @@ from api.forwarding.upstream import Upstream
 from api.git.smart_http import SmartHttp
 from node.command import client
 from node.command.doctor import machine as machine_checks
-from node.command.doctor import ssh as ssh_checks
 from node.command.local import account, link, processes, sockets, up
 from node.command.local.link_files import direction_name
 from node.crypto.keys import KeyRefused
@@ -62,7 +61,6 @@ class Simulation:
             account: {"renew": lambda _: None},
             up: {"check_environment": lambda: None},
             machine_checks: {"requirements": list, "server_script": lambda: "rabbitmq-server"},
-            ssh_checks: {"_probe": lambda _: None},
         }
         with ExitStack() as stack:
             for owner, values in replacements.items():
