@@ -1,6 +1,7 @@
 """``python -m tests.accidents --seeds N --from K [--real] [--without FIX]``"""
 
 import argparse
+import gc
 import signal
 import sys
 import time
@@ -28,6 +29,8 @@ def main():
     for seed in range(options.first, options.first + options.seeds):
         report = run(seed, real=options.real, verbose=options.story)
         counts += report.counts
+        gc.collect()
+        gc.freeze()  # what is left now stays, so later collections need not search it
         if options.story or (report.violation and options.real):
             _say("\n".join(report.story))
         failed += [seed] * bool(report.violation)

@@ -13,7 +13,7 @@ from pathlib import Path
 from unittest.mock import patch
 
 from node.command.local.home import SSH_ABOVE, Home
-from tests.accidents.accidents import Accidents
+from tests.accidents.accidents import NOTICED_S, Accidents
 from tests.accidents.forking import forking
 from tests.accidents.ledger import Ledger
 from tests.accidents.shortcuts import shortcuts
@@ -122,7 +122,7 @@ class Seed:
         for name in ("acme/web", "acme/api", "acme/docs")[: chance.randint(2, 3)]:
             self._ledger.create(name, chance.choice(site.nodes))
         accidents.copy_folder(chance.choice(site.nodes))
-        time.sleep(1.0)
+        time.sleep(NOTICED_S)
         if site.nodes[0].region:
             self._have("add_outpost")
         elif first := {1: "grow", 5: "recreate"}.get(len(site.nodes)):

@@ -30,8 +30,7 @@ def shortcuts(settings):
         BaseModel.__init__(config := Config.__new__(Config), **values)
         return config
 
-    thresholds = gc.get_threshold()
-    gc.set_threshold(100_000)
+    gc.disable()
     try:
         with (
             patch.object(ssh, "_probe", lambda _: None),
@@ -41,4 +40,4 @@ def shortcuts(settings):
         ):
             yield
     finally:
-        gc.set_threshold(*thresholds)
+        gc.enable()

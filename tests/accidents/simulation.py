@@ -19,7 +19,7 @@ import structlog
 from api.app import create_app
 from api.forwarding.upstream import Upstream
 from api.git.smart_http import SmartHttp
-from node.command import client
+from node.command import client, waiting
 from node.command.doctor import machine as machine_checks
 from node.command.local import account, link, processes, sockets, up
 from node.command.local.link_files import direction_name
@@ -31,6 +31,8 @@ from tests.kit.asgi import ask
 from tests.kit.runtime import SimulatedLoop
 
 NEVER_S = 1e9
+POLL_S = 0.7
+"""Commands ask less often than usual, because every request costs more than a simulated second of an idle node."""
 
 
 class Simulation:
@@ -59,7 +61,8 @@ class Simulation:
             # These concern only the machine that runs the test.
             sockets: {"is_free": lambda *_: True},
             account: {"renew": lambda _: None},
-            up: {"check_environment": lambda: None},
+            up: {"check_environment": lambda: None, "POLL_S": POLL_S},
+            waiting: {"POLL_S": POLL_S},
             machine_checks: {"requirements": list, "server_script": lambda: "rabbitmq-server"},
         }
         with ExitStack() as stack:
