@@ -506,13 +506,15 @@ def test_a_genuine_message_is_accepted_only_unmodified_and_by_its_receiver(aimed
     cluster, name = aimed
     peer = Forger(cluster, name, key_of=2)
     question = Query(peer.repository)
+    assert peer.send(question, 1) == 403, "its journal is not known to belong to this cluster"
+    peer.take_epoch()
     assert peer.send(question, 1) == 200, "the key is genuine: what follows is refused for its own reason"
     with moving_nothing(cluster, name):
         assert peer.send(question, 3, claiming=1) == 421
         assert peer.send(question, 1, spoil=(b'"repository":"forged', b'"repository":"forger')) == 403
         assert peer.send(question, 1, spoil=(b'"sender":"node-2"', b'"sender":"node-3"')) == 403
         assert peer.send(question, 1, spoil=(b'"sender":"node-2"', b'"sender":"node-9"')) == 403
-        assert peer.send(question, 1, spoil=(b'"incarnation":1', b'"incarnation":2')) == 403
+        assert peer.send(question, 1, spoil=(b'"incarnation":', b'"incarnation":2')) == 403
         assert peer.send(question, 1, spoil=(b'"v":5', b'"v":2')) == 400
         assert peer.post(1, "ping", peer.sealed(question, 1)).status == 400
         elsewhere = Forger(cluster, name, key_of=2, cluster_name="another")
@@ -528,7 +530,10 @@ def test_no_node_accepts_a_commit_without_a_quorum_of_signatures(direct: Cluster
     direct.agree(name)
     base, oid = standing(direct, name)
     liar = Forger(direct, name, key_of=2)
-    assert liar.send(Claim(liar.repository, liar.voters.digest, Ballot(1, liar.me, 0), 1.0), 1) == 409, "from another life"
+    liar.take_epoch()
+    liar.epoch = replace(liar.epoch, incarnation=0)
+    claim = Claim(liar.repository, liar.voters.digest, Ballot(1, liar.me, 0), 1.0)
+    assert liar.send(claim, 1) == 409, "it is from an older epoch"
     liar.take_epoch()
     (made_up,) = (message for message in liar.messages(base, oid) if isinstance(message, Commit))
     with moving_nothing(direct, name):
