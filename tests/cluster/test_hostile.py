@@ -605,6 +605,7 @@ def test_a_bad_name_is_422_and_touches_nothing(rabbitmq: Cluster, bad: str) -> N
         "data",
         "hook.key",
         "key.pem",
+        "key.pem.founding.json",
         "log",
         "node.toml",
         "process.json",
