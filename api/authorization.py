@@ -1,4 +1,4 @@
-"""The authorizer: what every route and every git path needs, and what a client has shown.
+"""Defines the right that each route and git path requires, and checks the client's credential against it.
 
 ``node/access/rules.py`` decides; this file only translates HTTP for it. The decision comes before a body is read or a
 repository is looked up. A route that is not in ``ROUTES`` is refused. Messages between nodes do not pass here: they are signed,
@@ -28,15 +28,15 @@ from node.protocol.names import RepositoryName
 
 
 class On(Enum):
-    """What a right is needed on."""
+    """The kind of target on which a right is required."""
 
     NOTHING = "nothing"
     """Open to every client, with any credential or none."""
     SELF = "self"
-    """Any valid credential will do. The handler, or the service, asks again when it knows what the request is about."""
+    """Any valid credential is enough. The handler or service checks again once it knows the request's target."""
     CLUSTER = "cluster"
     REPOSITORY = "repository"
-    """That the path names."""
+    """The repository named in the path."""
 
 
 class Needs(NamedTuple):
@@ -60,7 +60,7 @@ ROUTES: Mapping[tuple[str, str], Needs] = {
     ("GET", "/problems/{slug}"): EVERYBODY,
     ("GET", "/-/ssh"): EVERYBODY,
     ("GET", "/whoami"): EVERYBODY,
-    ("GET", "/repos"): EVERYBODY,  # that they may read
+    ("GET", "/repos"): EVERYBODY,  # filtered to those that the caller may read
     ("POST", "/repos"): ANYBODY,  # the body names the owner, and the parent of a fork
     ("GET", _ONE): Needs(Right.FETCH, On.REPOSITORY),
     ("GET", f"{_ONE}/refs"): Needs(Right.FETCH, On.REPOSITORY),
@@ -83,19 +83,19 @@ ROUTES: Mapping[tuple[str, str], Needs] = {
     ("PATCH", _ONE): Needs(Right.ADMIN, On.REPOSITORY),
     ("DELETE", _ONE): Needs(Right.ADMIN, On.REPOSITORY),
     ("POST", f"{_ONE}/rename"): Needs(Right.ADMIN, On.REPOSITORY),  # and on both owners
-    ("GET", "/-/trash"): ANYBODY,  # what they may undelete
+    ("GET", "/-/trash"): ANYBODY,  # filtered to those that the caller may undelete
     ("PATCH", "/-/trash"): ADMIN,
     ("POST", "/-/trash/{owner}/{repo}/undelete"): ANYBODY,  # the list names its last owner
     ("DELETE", "/-/trash/{owner}/{repo}"): ANYBODY,
     ("GET", "/transactions/{transaction_id}"): ANYBODY,  # its record names the repository
-    ("GET", "/access"): ANYBODY,  # the records that they may edit
-    ("GET", "/access/log"): ANYBODY,  # changes of these
+    ("GET", "/access"): ANYBODY,  # filtered to the records that the caller may edit
+    ("GET", "/access/log"): ANYBODY,  # filtered to changes of those records
     ("PATCH", "/access"): ANYBODY,  # the body names the records
     ("POST", "/tokens"): ANYBODY,  # the body names the holder
-    ("GET", "/-/quotas/{owner}"): ANYBODY,  # that they may read
-    ("GET", "/hooks"): ANYBODY,  # their own
+    ("GET", "/-/quotas/{owner}"): ANYBODY,  # filtered to what the caller may read
+    ("GET", "/hooks"): ANYBODY,  # filtered to the caller's own
     ("POST", "/hooks"): ANYBODY,  # the body names the repositories
-    ("DELETE", "/hooks/{hook}"): ANYBODY,  # its record names the maker
+    ("DELETE", "/hooks/{hook}"): ANYBODY,  # its record names the creator
     ("POST", "/hooks/{hook}/test"): ANYBODY,
     ("GET", "/-/copies"): ADMIN,
     ("GET", "/-/copies/{owner}/{repo}"): ADMIN,
@@ -132,7 +132,7 @@ ROUTES: Mapping[tuple[str, str], Needs] = {
 }
 
 GIT = {"git-upload-pack": Right.FETCH, "git-receive-pack": Right.WRITE}
-"""By service, for the advertisement and for what follows it."""
+"""The right that each git service requires, both for the advertisement and for the requests that follow it."""
 
 NOT_FORWARDED = frozenset({f"{_ONE}/voters", f"{_ONE}/outposts", f"{_ONE}/outposts/{{region}}"})
 """Routes of a repository that need no copy of it."""
@@ -140,13 +140,13 @@ ON_VOTERS = frozenset({f"{_ONE}/replicas", f"{_ONE}/sweep"})
 """Reads that a read replica cannot answer."""
 
 PROBES = frozenset({"/livez", "/readyz", "/health", "/whoami"})
-"""Asked all the time, by every command too, and about no repository."""
+"""Routes that concern no repository and are requested constantly, including by every command."""
 
 log = structlog.get_logger(__name__)
 
 
 class Authorizer:
-    """A dependency of every REST route: lets a request in, and leaves ``by`` and ``who`` in its state."""
+    """Authorizes a request and stores ``by`` and ``who`` in its state. Every REST route depends on it."""
 
     def __init__(
         self, access: Callable[[], AccessControl], rate_limiter: RateLimiter, routes: Mapping[tuple[str, str], Needs] = ROUTES
@@ -217,7 +217,7 @@ async def admitted(
 
 
 def note(access: AccessControl, who: Who, what: str, repository: str, scope: Scope, *, reads: bool) -> None:
-    """Log what no history has: who reads a repository that is not public. And whatever an operator does."""
+    """Logs every operator request, and reads of non-public repositories, which no history records."""
     if access.open:
         return
     if who.holder == CLUSTER or (reads and repository and not access.snapshot.repository(repository).public):
@@ -236,7 +236,7 @@ async def visitor(access: AccessControl, credential: Credential) -> Who:
     """Identifies the caller of an open route: the holder of a valid credential, or ``ANONYMOUS``.
 
     Raises:
-        AccessRefused: what was shown is not valid, or this node does not know.
+        AccessRefused: the credential is invalid, or this node cannot verify it.
     """
     decision = await access.decide(credential, Right.FETCH, SELF)
     if decision.answer is Ruling.UNIDENTIFIED and credential == Credential():
@@ -265,14 +265,14 @@ def by(request: Request) -> Credential:
 
 
 def named(request: Request) -> RepositoryName:
-    """The repository in the path: resolved if the route needs a right on it. The other routes take ids."""
+    """Returns the repository in the path, resolved if the route requires a right on it. Other routes take IDs."""
     resolved: RepositoryName | None = getattr(request.state, "name", None)
     return resolved or RepositoryName.parse("{owner}/{repo}".format_map(request.path_params))
 
 
 def client_of(access: AccessControl, who: Who, scope: Scope) -> str:
-    """For fair turns: an account, a repository's token, or an anonymous client's address. An open cluster uses no address: all
-    its clients are anonymous and on this machine."""
+    """Returns the key for fair scheduling: an account, a repository's token, or an anonymous client's address. An open cluster
+    uses no address, because all its clients are anonymous and on this machine."""
     address = scope.get("client")
     return rules.client_of(who.name) or (address[0] if address and not access.open else "")
 
@@ -312,7 +312,7 @@ def secret_of(given: Iterable[str], *, basic: bool = False) -> str:
 
 
 def refusal(decision: Decision) -> Problem:
-    """What a client is told. A repository that the client may not read appears not to exist."""
+    """Converts a refusal to the client's error. A repository that the client may not read appears not to exist."""
     reason = f"{decision.reason[:1].upper()}{decision.reason[1:]}."
     match decision.answer:
         case Ruling.UNIDENTIFIED:

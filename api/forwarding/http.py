@@ -52,7 +52,7 @@ class _Context(msgspec.Struct, frozen=True):
 
 
 class HttpForwarding:
-    """Both ends of the hop."""
+    """Implements the sending and the receiving side of HTTP forwarding."""
 
     def __init__(self, upstream: Upstream, config: Config) -> None:
         self._upstream = upstream
@@ -85,7 +85,7 @@ class HttpForwarding:
         return routed
 
     def unwrap(self, scope: Scope, receive: Receive, send: Send) -> tuple[Scope, Receive, Send]:
-        """The client's request, from one that a peer has forwarded. Raises ``Problem``."""
+        """Restores the client's original request from one that a peer has forwarded. Raises ``Problem``."""
         request, signed = self._upstream.accept(scope)
         context = msgspec.json.decode(signed, type=_Context)
         request.repository, request.consistency = context.repository, context.consistency
@@ -237,7 +237,7 @@ class _Relay:
             await self._start(response.status, self._headers(response))
             async for piece in response.content.iter_any():
                 await self._send({"type": "http.response.body", "body": piece, "more_body": True})
-            if self._body.ended:  # at once: a client that knows the length sends its next request now
+            if self._body.ended:  # finish now: a client that knows the length is about to send its next request
                 await self._finish()
 
     def _headers(self, response: aiohttp.ClientResponse) -> list[tuple[bytes, bytes]]:
@@ -248,7 +248,7 @@ class _Relay:
         await self._send({"type": "http.response.start", "status": status, "headers": headers})
 
     async def _finish(self) -> None:
-        """A client that is still sending would see a reset instead of the answer. git sends its whole pack first."""
+        """Drains the request, then ends the response. A client still sending, like git with its pack, would see a reset."""
         in_band = self._pushes and self._log_entry.status == HTTPStatus.OK
         with suppress(TimeoutError):
             async with asyncio.timeout(PUSH_LINGER_S if in_band else LINGER_S):
@@ -258,16 +258,16 @@ class _Relay:
         await self._send({"type": "http.response.body", "body": b"", "more_body": False})
 
     def _failure(self, lost: VoterLost) -> Problem | None:
-        if self._started:  # the server cuts an unfinished answer, so that the client knows
+        if self._started:  # the server aborts an unfinished response, so the client notices the failure
             self._log_entry.tell("failed", str(lost))
             return None
         if self._scope["method"] in ("GET", "HEAD"):
             return problem("no-answer", f"The node {lost}. Try again.")
-        # Not through the handler again: after a deletion, it would answer 404.
+        # Do not rerun the handler: after a deletion, it would answer 404.
         raise problem("no-answer", f"The node {lost}. The request may or may not have taken effect.")
 
     async def _report_unknown(self, lost: VoterLost) -> None:
-        """On the error side-band, because git shows only the number of a status."""
+        """Reports an unknown outcome on the error side-band, because git shows only the code of an HTTP error."""
         self._log_entry.transaction = lost.txn
         self._log_entry.tell("unknown", str(lost))
         if not self._started:

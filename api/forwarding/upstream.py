@@ -1,11 +1,11 @@
-"""One signed, streaming request to a voter, with failover for as long as that is safe.
+"""Sends a signed, streaming request to a voter, and fails over to others while that is safe.
 
 The body is sent only after ``100 Continue``. So a voter that is down, frozen, overloaded or replaced never gets it, and the
 next one can be tried. Once a body has been sent, the outcome is the voter's answer, or unknown.
 
-A request is first only offered: a voter that is cut off from the others declines it before it reads or does anything. If no
-voter takes it, the first one that declined gets it after all. That one can still serve a local read, or name the nodes that a
-quorum lacks. Release 0.3.0 ignores the header of an offer, and never sends it.
+A request is first sent as an offer, which a voter that is cut off from the others declines before reading or doing anything. If
+no voter accepts, the first one that declined gets the request anyway: it can still serve a local read, or name the nodes
+missing from the quorum. Release 0.3.0 ignores the offer header and never sends it.
 """
 
 import asyncio
@@ -70,7 +70,7 @@ class Outgoing:
     buffered: bool = False
     """Whether ``body`` can be read again, for a voter that says that it has not acted on it."""
     node: NodeId | None = None
-    """The only one to try."""
+    """If set, the only node to try."""
 
 
 class Upstream:
@@ -80,7 +80,7 @@ class Upstream:
         self.routing = routing
         self._tls = tls
         self._sessions: dict[bool, aiohttp.ClientSession] = {}
-        """By whether each request gets a new connection."""
+        """Sessions, keyed by whether each request gets a new connection."""
 
     async def close(self) -> None:
         for session in list(self._sessions.values()):
@@ -91,8 +91,8 @@ class Upstream:
         """The response of the first voter that takes the request.
 
         Raises:
-            ReadUnavailable: none did, and nothing was changed.
-            VoterLost: also while the response is read.
+            ReadUnavailable: no voter accepted it, and nothing was changed.
+            VoterLost: the voter may have acted on it. Also raised while the response is read.
         """
         failures: list[str] = []
         async with aclosing(self._attempts(request)) as attempts:
@@ -126,7 +126,7 @@ class Upstream:
             yield _Attempt(self.routing, last, request, offer=False)
 
     def accept(self, scope: Scope) -> tuple[RoutedRequest, bytes]:
-        """The receiving side: the request's state and its context. Raises ``Problem`` unless a member has signed it."""
+        """Returns the state and context of a received request. Raises ``Problem`` unless a member has signed it."""
         headers: Mapping[bytes, bytes] = dict(scope["headers"])
         context, signature = headers.get(CONTEXT_HEADER.encode(), b""), headers.get(SIGNATURE_HEADER.encode(), b"")
         target = scope["raw_path"].partition(PATH.encode())[2] + b"?" + scope["query_string"]
@@ -136,15 +136,15 @@ class Upstream:
         return RoutedRequest(self.routing, *signed), context
 
     async def consider(self, scope: Scope, repository: RepoId) -> None:
-        """The receiving side, after ``accept``: raises ``Problem`` to decline an offer."""
+        """Raises ``Problem`` to decline an offer if this node is cut off. The receiver calls it after ``accept``."""
         offer = dict(scope["headers"]).get(OFFER_HEADER.encode())
         if offer is not None and await self.routing.cut_off(repository, write=offer == b"write"):
             log_entry_of(scope).route = "peer"
             raise problem("not-a-voter", "This node is cut off from the other voters.", headers={OFFER_HEADER: "declined"})
 
     def _connections(self, *, fresh: bool) -> aiohttp.ClientSession:
-        """A stopping voter may close a kept-alive connection just as it is used. A write without a body would then have an
-        unknown outcome, so it takes a ``fresh`` one."""
+        """Returns the client session. A stopping voter may close a kept-alive connection just as it is reused. A write without
+        a body would then have an unknown outcome, so it uses a ``fresh`` connection."""
         self._sessions[fresh] = self._sessions.get(fresh) or aiohttp.ClientSession(
             connector=aiohttp.TCPConnector(limit=0, force_close=fresh, keepalive_timeout=None if fresh else IDLE_S),
             cookie_jar=aiohttp.DummyCookieJar(),

@@ -1,11 +1,11 @@
-"""Ref advertisements, made from the register's value: no process is started, nothing on disk is read.
+"""Builds ref advertisements from the register, without starting a process or reading the disk.
 
-What is offered is what ``git upload-pack`` of git 2.39 offers with ``allowFilter``, ``allowReachableSHA1InWant`` and
-``allowSidebandAll`` of ``uploadpack`` set, byte for byte but for the agent (a test compares them), less ``object-info``: git
-offered that v2 command by default for some versions only, and a node may run on another. Large repositories add
-``bundle-uri``. What is offered for pushes is what ``receive_pack.py`` and the node behind it do.
-Advertisements come in pieces, so that a hundred thousand refs are never one string; no function is called for each ref.
-git orders refs by the bytes of their names. In UTF-8 that is the order of ``sorted``.
+The fetch capabilities match those of ``git upload-pack`` 2.39 with ``allowFilter``, ``allowReachableSHA1InWant`` and
+``allowSidebandAll`` of ``uploadpack`` set, byte for byte except for the agent (a test compares them). ``object-info`` is
+omitted: only some git versions offer it by default, and a node may run another. Large repositories add ``bundle-uri``. The push
+capabilities are those that ``receive_pack.py`` and the node implement. Advertisements are generated in pieces, so that 100,000
+refs never form one string, and without a function call per ref. git orders refs by the bytes of their names, which for UTF-8 is
+the order of ``sorted``.
 """
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -24,7 +24,7 @@ UPLOAD_PACK = (
     b"multi_ack thin-pack side-band side-band-64k ofs-delta shallow deepen-since deepen-not deepen-relative no-progress "
     b"include-tag multi_ack_detailed allow-reachable-sha1-in-want no-done"
 )
-"""Offered by v0, before ``symref=``."""
+"""The v0 capabilities that precede ``symref=``."""
 
 UPLOAD_PACK_V2 = (
     b"ls-refs=unborn",
@@ -40,15 +40,15 @@ RECEIVE_PACK = (
 PIECE_BYTES = 64 * 1024
 """A client that does not read holds a few pieces. A piece may be twice as long if all its refs are annotated tags."""
 _LINE_BYTES = 46
-"""Without the name of the ref."""
+"""The length of a line, excluding the ref name."""
 
 Lines = Callable[[Mapping[RefName, Ref], Sequence[RefName]], list[str]]
 
 
 def upload_pack_v0(register: Register, before: bytes = b"") -> Iterator[bytes]:
-    """HEAD first if it names a branch that exists; annotated tags are followed by what they peel to.
+    """Advertises refs for a v0 fetch: HEAD first if its branch exists, and each annotated tag followed by its peeled value.
 
-    ``before``: the lines with which HTTP begins."""
+    ``before`` holds the lines that HTTP sends first."""
     head = register.refs.get(register.head)
     symref = b" symref=HEAD:" + register.head.encode() if head else b""
     offered = UPLOAD_PACK + symref + b" filter object-format=sha1 " + AGENT
@@ -63,7 +63,7 @@ def upload_pack_v2(*, bundles: bool = False) -> bytes:
 
 
 def receive_pack(register: Register, before: bytes = b"") -> Iterator[bytes]:
-    """The refs a push is measured against: no HEAD, nothing peeled; an empty repository says so in one line.
+    """Advertises refs for a push, without HEAD or peeled values. An empty repository sends one placeholder line.
 
     Kept refs (``kept_refs.py``) appear as ``.have``: a mirror push cannot delete them, and need not send their objects."""
     refs, names, first = register.refs, visible(register.refs), []
@@ -78,7 +78,7 @@ def receive_pack(register: Register, before: bytes = b"") -> Iterator[bytes]:
 
 
 def ls_refs(register: Register, asked: LsRefs) -> Iterator[bytes]:
-    """The answer to the v2 command."""
+    """Answers the v2 command ``ls-refs``."""
     head, first = register.refs.get(register.head), []
     if (head or (asked.unborn and asked.symrefs)) and asked.wanted([RefName("HEAD")]):
         target = f" symref-target:{register.head}" if asked.symrefs else ""
@@ -107,7 +107,7 @@ def _peeled_below(refs: Mapping[RefName, Ref], names: Sequence[RefName]) -> list
 def _pieces(
     first: list[str], register: Register, names: Sequence[RefName], lines_of: Lines, head: bytes = b"", offered: bytes = b""
 ) -> Iterator[bytes]:
-    """Capabilities ride on the first line; upload-pack of an empty repository has none, and only ends."""
+    """Yields the advertisement, with the capabilities on its first line. If there are no lines, only a flush is sent."""
     page = PIECE_BYTES // (_LINE_BYTES + max(map(len, names), default=0))
     lines = first + lines_of(register.refs, names[:page])
     if lines and offered:

@@ -1,4 +1,4 @@
-"""How fresh a repository is read for each step of git's protocol. Each read notes its position in the exchange."""
+"""Chooses the read consistency for each step of git's protocol. Each read records its position in the exchange."""
 
 import asyncio
 from contextlib import suppress
@@ -12,15 +12,15 @@ from node.protocol.names import RepositoryName
 from node.protocol.register import Register
 
 READ_TO_PUSH_S = 0.3
-"""How long a push waits to be compared with the newest refs: silent peers must not be paid for twice within its deadline."""
+"""How long a push waits for the newest refs. It is short, so that a push does not wait twice for unresponsive peers."""
 
 _FRESHNESS = (CONSISTENCY_HEADER.lower().encode(), MIN_VERSION_HEADER.lower().encode())
 
 
 async def read(service: Service, exchange: GitExchange, name: RepositoryName, fresh: Freshness) -> Register:
-    """The question to the others, once for each request that shows refs or objects. A fetch after an advertisement asks
-    again: a later request must not rely on an earlier one's answer (R5), and git fetches exact ids without any look at
-    the refs before."""
+    """Reads the repository at the requested consistency, once for each request that shows refs or objects. A fetch after an
+    advertisement reads again, because a request must not rely on an earlier one's result (R5), and git can fetch exact IDs
+    without listing refs first."""
     exchange.consistency = fresh.consistency
     register = await service.read(name, fresh.consistency, fresh.at_least, client=exchange.client)
     exchange.position = register.position
@@ -28,17 +28,17 @@ async def read(service: Service, exchange: GitExchange, name: RepositoryName, fr
 
 
 async def look(service: Service, exchange: GitExchange, name: RepositoryName, fresh: Freshness) -> Register:
-    """For the capabilities of v2, which show nothing of a repository but that it exists: refs are asked for by a request
-    of their own, and that one asks the others. It is still refused here what would be refused there: git prints it best."""
+    """Reads locally for the v2 capabilities, which only reveal that the repository exists. Refs come in a separate request,
+    which consults the peers. Whatever that request would refuse is refused here already, where git reports errors best."""
     register = await service.look(name, fresh.consistency, client=exchange.client)
     exchange.position, exchange.consistency = register.position, Consistency.LOCAL
     return register
 
 
 async def to_push(service: Service, exchange: GitExchange, name: RepositoryName, fresh: Freshness) -> Register:
-    """What a push is compared with. Without a reachable majority what this node knows will do: the coordinator looks at
-    the old values again, and it is the one to say, ref by ref, which nodes a quorum lacks. Only a no is the others' to
-    say, however long they take: the repository may be new, and not known here yet.
+    """Returns the refs that a push is compared with. If no majority is reachable, the local state is enough: the coordinator
+    rechecks the old values and reports, for each ref, which nodes are missing from the quorum. Only absence must be confirmed
+    by the peers, however long that takes, because the repository may be new and not yet known here.
 
     A node that is catching up, as after a restart, waits like any other read: its old refs would get the push refused."""
     try:
@@ -62,8 +62,8 @@ def _expire_unless_behind(deadline: asyncio.Timeout, name: RepositoryName) -> No
 
 
 async def find(service: Service, exchange: GitExchange, name: RepositoryName) -> None:
-    """Whether there is something to push to. What this node knows is enough for a yes: the coordinator looks at
-    everything else again; only a no is worth a question to the others."""
+    """Checks that the repository of a push exists. A local copy is proof enough, because the coordinator rechecks everything
+    else. The peers are consulted only if it is absent here."""
     try:
         register = await service.read(name, Consistency.LOCAL)
     except RepositoryAbsent:
@@ -72,7 +72,7 @@ async def find(service: Service, exchange: GitExchange, name: RepositoryName) ->
 
 
 def freshness(exchange: GitExchange) -> Freshness:
-    """``GitExchange`` has joined headers that were given twice by a comma, which neither value may hold."""
+    """Parses the freshness headers. ``GitExchange`` joins repeated headers with a comma, which is invalid in both."""
     consistency, min_version = exchange.headers.get(_FRESHNESS[0]), exchange.headers.get(_FRESHNESS[1])
     return freshness_of(
         [] if consistency is None else [consistency.decode("latin-1")],

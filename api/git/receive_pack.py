@@ -1,4 +1,4 @@
-"""A push: read its commands, hand them and the pack to the node, report what became of it.
+"""Serves a push: reads its commands, passes them and the pack to the node, and reports the outcome.
 
 The node decides everything (``node/service/push.py``). dulwich's own receive-pack handler must not be used: it says "ok" for
 updates whose compare-and-swap failed, and has no quarantine.
@@ -32,10 +32,10 @@ from node.protocol.outpost_refs import RECOVERED_PREFIX
 
 SKIP_BYTES_MAX = 256 * 1024
 SKIP_S = 2.0
-"""What follows a push that needs no pack, or a refused one, is read away at once if it is short …"""
+"""Limits for discarding the rest of the body before answering a push that is refused or needs no pack."""
 
 LINGER_S = 600.0
-"""… and behind the report if it is long: git sends its whole pack before it looks at the answer."""
+"""How long a larger body is drained after the report: git sends its whole pack before it reads the response."""
 
 _NOTHING_TO_WRITE = Outcome(OutcomeKind.COMMITTED, TxnId(""), sent=False)
 """The repository has every value of the push already, so there is no transaction."""
@@ -55,7 +55,7 @@ async def receive_pack(
     with Share(budget, config.push_commands_bytes_max) as share:
         async with aclosing(pieces):
             request, head = await read_commands(pieces, config.push_commands_bytes_max, share)
-            if not request.commands:  # git asks so before a large push
+            if not request.commands:  # git's probe before a large push
                 exchange.log_entry.route = "refs"
                 await exchange.body.skip(SKIP_BYTES_MAX, SKIP_S)
                 await exchange.answer(HTTPStatus.OK, RESULT, b"")
@@ -73,7 +73,7 @@ async def answer_push(
     head: bytes,
     pieces: AsyncIterator[bytes],
 ) -> None:
-    """From the pack to the report. ``head`` is what has been read of the pack, and ``pieces`` the rest of the body."""
+    """Runs the push and sends the report. ``head`` is the part of the pack already read, and ``pieces`` is the rest."""
     band = SideBand(exchange, enabled=request.side_band, quiet=request.quiet)
     pack = _pack(exchange, request, head, pieces, band)
     outcome, written_as = await _push(exchange, service, name, by, request, pack, band)
@@ -110,7 +110,7 @@ async def read_commands(pieces: AsyncIterator[bytes], bytes_max: int, share: Sha
 async def _pack(
     exchange: GitExchange, request: PushRequest, head: bytes, pieces: AsyncIterator[bytes], band: SideBand
 ) -> AsyncIterator[bytes]:
-    """What follows the commands. At its end the client begins to wait."""
+    """Yields the pack that follows the commands, then starts keep-alives because the client is now waiting."""
     if request.sends_pack:
         yield head
         async for piece in pieces:
@@ -131,8 +131,8 @@ async def _push(
     pack: AsyncIterator[bytes],
     band: SideBand,
 ) -> tuple[Outcome | NodeError, Mapping[str, str | None]]:
-    """What became of it, or why nothing was written. Before the answer has begun a status says the latter best, but not to git,
-    which shows no more of a push's status than its number. Also returns ``Translated.written_as``."""
+    """Returns the outcome, or the error that prevented the write, and ``Translated.written_as``. Most errors are raised instead
+    if the response has not started, except for stock git, which shows only the code of an HTTP error."""
     commands: Sequence[Command] = request.commands
     written_as: Mapping[str, str | None] = {}
     try:
@@ -175,7 +175,7 @@ def _renamed(outcome: Outcome | NodeError, written_as: Mapping[str, str | None])
 
 
 def _note(log_entry: RequestLogEntry, outcome: Outcome | NodeError) -> None:
-    """What the report means (W1). A push of which some refs were written is ok."""
+    """Records the reported outcome in the request log (W1). A push counts as ok if any of its refs was written."""
     log_entry.answered_at = monotonic()
     match outcome:
         case Outcome():

@@ -1,7 +1,7 @@
-"""What a pusher is told about each ref. Pure.
+"""Formats the result of a push for each ref. Does no I/O.
 
-The words are git's own where git has words. Format: gitprotocol-pack(5), "Report Status"; v2 of it only adds optional lines for
-refs that a server renamed, which this one does not send.
+It uses git's own messages where they exist. The format is "Report Status" in gitprotocol-pack(5). Version 2 only adds optional
+lines for refs that the server renamed, which this server does not send.
 """
 
 from collections.abc import Mapping, Sequence
@@ -33,8 +33,8 @@ def report(
     url: str,
     written_as: Mapping[str, str | None] = MappingProxyType({}),
 ) -> bytes:
-    """How the pack fared, then a line per command. ``url`` is this node's: an unknown outcome can be asked for there.
-    ``written_as`` comes from ``kept_refs.py``."""
+    """Returns the unpack status, then one line per command. ``url`` is this node's URL, where an unknown outcome can be
+    queried. ``written_as`` comes from ``kept_refs.py``."""
     match outcome:
         case Outcome():
             unpack, reasons = "ok", _reasons(commands, outcome, atomic=atomic, url=url)
@@ -55,7 +55,7 @@ def report(
 
 
 def _reasons(commands: Sequence[Command], outcome: Outcome, *, atomic: bool, url: str) -> dict[str, str | None]:
-    """Per ref, why it was not written."""
+    """Maps each ref to the reason why it was not written, or to None if it was."""
     rejected: dict[str, str] = dict(outcome.rejections)
     if outcome.kind is OutcomeKind.COMMITTED:
         others = None
@@ -70,7 +70,7 @@ def _reasons(commands: Sequence[Command], outcome: Outcome, *, atomic: bool, url
 
 
 def remark(outcome: Outcome | NodeError, outpost: str = "") -> str:
-    """The quorum at work, for people: one line, or nothing."""
+    """Returns a line that tells the user how many voters committed the push, or an empty string."""
     if not isinstance(outcome, Outcome) or outcome.kind is not OutcomeKind.COMMITTED or outcome.position is None:
         return ""
     where = f"taken by the outpost {outpost}, not home yet: " if outpost else ""

@@ -53,7 +53,7 @@ SETTINGS_BODY = body_of(
 
 
 class OutpostRoutes:
-    """The application includes ``router``."""
+    """The outpost routes. The application includes ``router``."""
 
     def __init__(self, service: Service, config: Config) -> None:
         self._service = service

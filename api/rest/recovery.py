@@ -71,7 +71,7 @@ class Recovered(BaseModel):
 
 
 class RecoveryRoutes:
-    """The routes; ``router`` is what the application includes."""
+    """The recovery routes. The application includes ``router``."""
 
     def __init__(self, service: Service, config: Config) -> None:
         self._service = service

@@ -1,7 +1,7 @@
 """``/scrub`` and ``/repair``: check and repair this node's data; for ``gitquorum verify`` and ``gitquorum repair``.
 
-Not part of the public API, so not in its document. Only a cluster admin may use them. The path has a present name, or else
-an ID. With ``?id`` it always has an ID.
+These routes are not part of the public API or its OpenAPI document. Only a cluster admin may use them. The path is read as a
+current name if there is one, and otherwise as an ID. With ``?id`` it is always an ID.
 """
 
 import json
@@ -16,7 +16,7 @@ from node.ports.maintenance import IntegrityCheck, RepairReport
 
 
 class RepairRoutes:
-    """The routes; ``router`` is what the application includes."""
+    """The scrub and repair routes. The application includes ``router``."""
 
     def __init__(self, integrity: IntegrityCheck) -> None:
         self._integrity = integrity
@@ -30,12 +30,12 @@ class RepairRoutes:
         add(f"/repair/{one}", self.repair, methods=["POST"])
 
     async def state(self) -> Response:
-        """What the scrub is doing and has done."""
+        """Returns the scrub's progress and results."""
         state = self._integrity.state()
         return _json({**asdict(state), "reports": [_report(report) for report in state.reports]})
 
     async def begin_all(self) -> Response:
-        """Starts a check of everything: 202, and the number of the pass."""
+        """Starts a check of all repositories. Answers 202 with the number of the run."""
         return _json({"run": self._integrity.begin(None)}, 202)
 
     async def begin_one(self, name: Name) -> Response:
@@ -43,12 +43,12 @@ class RepairRoutes:
         return _json({"run": self._integrity.begin(name.key)}, 202)
 
     async def examine(self, name: Name) -> Response:
-        """The repository's damage on this node. Changes nothing."""
+        """Reports the repository's damage on this node without changing anything."""
         plan = await self._integrity.examine(name.key)
         return _json({"repo_id": str(name), "found": list(plan.found), "would": plan.would})
 
     async def repair(self, name: Name) -> Response:
-        """Checks the repository and repairs what is damaged. Answers at the end, which may take long."""
+        """Checks the repository and repairs any damage. Responds only when finished, which may take a long time."""
         return _json(_report(await self._integrity.repair(name.key)))
 
 
