@@ -1,17 +1,17 @@
-"""One client's HTTP/1.1 connection: strict about framing, patient for a stated time only, bounded in memory.
+"""Serves one client's HTTP/1.1 connection, with strict framing, timeouts and bounded memory.
 
-A subclass of uvicorn's httptools protocol. Why httptools (llhttp) and not h11: given 57 malformed messages, h11 takes
-Content-Length together with Transfer-Encoding, repeated Content-Lengths, obs-fold, bare LF and spaces after chunk sizes;
-llhttp refuses them all, and is faster. What llhttp lets pass is refused here: other transfer codings before ``chunked``,
-chunked in HTTP/1.0, a missing or second Host, HTTP/0.9 and 2.0, CONNECT (``test_connection.py`` has the list).
+It subclasses uvicorn's httptools protocol. httptools (llhttp) is faster and stricter than h11: in a test of 57 malformed
+messages, h11 accepted Content-Length together with Transfer-Encoding, repeated Content-Lengths, obs-fold, bare LF and spaces
+after chunk sizes, all of which llhttp refuses. This module refuses what llhttp still accepts: other transfer codings before
+``chunked``, chunked in HTTP/1.0, a missing or second Host, HTTP/0.9 and 2.0, and CONNECT (see ``test_connection.py``).
 
-What uvicorn leaves open and this closes: no limit on header bytes, header count, trailers or chunk extensions; no limit on
-time before the headers are complete, between bytes of a body, or for a client that does not read; pipelined requests queued
-without bound and answered into each other's streams; a 400 written into the middle of a running answer. There is no
-pipelining here: a request that arrives before the last one was answered is dropped and the connection closed after the
-answer, which RFC 9112 (9.3.2) lets a server do and clients recover from.
+It also closes gaps in uvicorn, which does not limit header bytes, header count, trailers or chunk extensions, and has no
+timeout for incomplete headers, a stalled body or a client that does not read. uvicorn also queues pipelined requests without
+bound, mixes their responses, and can write a 400 into the middle of a response. Here there is no pipelining: a request that
+arrives before the previous one is answered is dropped, and the connection closes after the response. RFC 9112 (9.3.2) allows
+that, and clients recover from it.
 
-Time is kept by one sweep over all connections (``Connections.sweep``, driven by ``server``), not by timers per request.
+Timeouts are enforced by one sweep over all connections (``Connections.sweep``, driven by ``server``), not by request timers.
 """
 
 import asyncio
@@ -36,13 +36,13 @@ from node.common.counts import Load
 from node.platform.system import TCP_NOTSENT_LOWAT
 
 PLUG_BYTES = 16 * 1024
-"""Of a file that is sent, so much at once is read and written as usual: asyncio tells then when the socket has room again."""
+"""How much of a file goes through an ordinary write between sendfile calls, so that asyncio signals when there is room."""
 TLS_PLUG_BYTES = 128 * 1024
-"""The same over TLS, where all of the file is."""
+"""The size of each write over TLS, where the whole file is sent with ordinary writes."""
 
 UNSENT_BYTES = 64 * 1024
-"""So much waits in the kernel unsent before this process is asked for more. Without it up to 4 MB are swallowed at once and
-asked for again only when a third has gone, and an honest reader at 64 KiB/s looks stalled for 20 s."""
+"""How much unsent data the kernel may buffer before the socket stops being writable. By default it accepts up to 4 MB, and
+wants more only after a third is sent, so a legitimate reader at 64 KiB/s would appear stalled for 20 s."""
 
 RELAYED = "relayed"
 """Set in a request's ``state`` when another node serves it, and this one only passes it on."""
@@ -56,15 +56,15 @@ class ConnectionPhase(Enum):
     """What a connection waits for."""
 
     IDLE = "idle"
-    """The first byte of a request."""
+    """Waiting for the first byte of a request."""
     HEAD = "head"
-    """The end of its headers."""
+    """Waiting for the end of the headers."""
     BODY = "body"
-    """The end of its body."""
+    """Waiting for the end of the body."""
     ANSWER = "answer"
-    """The application."""
+    """Waiting for the application's response."""
     DEAF = "deaf"
-    """The client to go; what it still sends is dropped."""
+    """Waiting for the client to disconnect. Further input is discarded."""
 
 
 class Connections:
@@ -79,10 +79,10 @@ class Connections:
         self.leaving: set[Connection] = set()
         """Connections that are still being sent their refusal. They take up no slot."""
         self.served: set[Any] = set()
-        """uvicorn's own set of connections, those leaving taken out."""
+        """uvicorn's own set of connections, minus those in ``leaving``."""
         self.sending = asyncio.Lock()
-        """Held for one turn of the loop by a client before a piece of a file is sent to it: so many clients leave room for
-        other events."""
+        """Held for one event loop iteration before each piece of a file is sent, so that many concurrent downloads do not
+        starve other events."""
 
     def admits(self) -> bool:
         admitted = len(self.served) <= self.limits.connections_max
@@ -94,7 +94,7 @@ class Connections:
         return Load(len(self.served), 0, self.limits.connections_max, self.refused)
 
     def by_side(self, peers_path: str) -> Counter[str]:
-        """A connection is a peer's if its last request went to ``peers_path``."""
+        """Counts client and peer connections. A connection is a peer's if its last request went to ``peers_path``."""
         paths = ((each.scope or {}).get("path", "") for each in self.served)
         return Counter("peers" if path.startswith(peers_path) else "clients" for path in paths)
 
@@ -109,7 +109,7 @@ class Connections:
             connection.check(now, crowded)
 
     def let_go(self, connection: "Connection") -> bool:
-        """A refused client's place is free at once; False if it cannot be given time to hear why."""
+        """Frees a refused client's slot at once. Returns False if too many are lingering to let it read its refusal."""
         self.served.discard(connection)
         if len(self.leaving) >= self.limits.leaving_max:
             return False
@@ -118,7 +118,7 @@ class Connections:
 
 
 class Connection(HttpToolsProtocol):
-    """See the module's docstring; uvicorn makes one per accepted socket."""
+    """The protocol that uvicorn creates for each accepted socket. See the module's docstring."""
 
     transport: ClientTransport
 
@@ -132,7 +132,7 @@ class Connection(HttpToolsProtocol):
         connections: Connections,
     ) -> None:
         super().__init__(config, server_state, app_state, _loop)
-        # uvicorn asks for leniency about data after "Connection: close"; here such data ends the conversation.
+        # uvicorn enables leniency for data after "Connection: close". Here such data ends the connection.
         self.parser.set_dangerous_leniencies(lenient_data_after_close=False)
         self._connections = connections
         self._limits = connections.limits
@@ -144,7 +144,7 @@ class Connection(HttpToolsProtocol):
         self._begin()
 
     def _begin(self) -> None:
-        """Forget the last request."""
+        """Resets the per-request counters."""
         self._head_bytes = 0
         self._wire_bytes = 0
         self._body_bytes = 0
@@ -164,7 +164,7 @@ class Connection(HttpToolsProtocol):
         connected = transport.get_extra_info("socket")
         connected.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         connected.setsockopt(socket.IPPROTO_TCP, TCP_NOTSENT_LOWAT, UNSENT_BYTES)
-        transport.set_write_buffer_limits(high=0)  # "may write" means that nothing is left to be sent before it
+        transport.set_write_buffer_limits(high=0)  # so that "writable" means that the write buffer is empty
         self._encrypted = transport.get_extra_info("sslcontext") is not None
         super().connection_made(ClientTransport(transport, self.loop, self._limits))
         self._connections.served = self.connections
@@ -185,13 +185,13 @@ class Connection(HttpToolsProtocol):
         try:
             self._feed(data)
         except httptools.HttpParserUpgrade:
-            # Unasked-for protocols are ignored (RFC 9110, 7.8); what follows may be in one, so this is the last request.
+            # Upgrades are ignored (RFC 9110, 7.8). Further data may be in the new protocol, so this is the last request.
             self._hear_no_more()
         except httptools.HttpParserError as error:
             self._misunderstood(error)
 
     def eof_received(self) -> bool | None:  # type: ignore[override]
-        """A client may finish sending and wait for its answer; one that stops in mid-request has gone. So has a browser."""
+        """Keeps a half-closed connection open for the response, unless the request is incomplete or came from a browser."""
         self.transport.end_of_input()
         if self._phase is not ConnectionPhase.ANSWER:
             return None
@@ -212,7 +212,7 @@ class Connection(HttpToolsProtocol):
     # ------------------------------------------------------------ reading a request
 
     def _feed(self, data: bytes) -> None:
-        """Give bytes to the parser, no more of them than headers may be long while there are headers to read."""
+        """Feeds the parser. While headers are being read, it gets no more bytes than the header limit allows."""
         if self._phase in (ConnectionPhase.IDLE, ConnectionPhase.HEAD):
             room = self._limits.header_bytes_max - self._head_bytes
             piece, data = data[:room], data[room:]
@@ -242,7 +242,7 @@ class Connection(HttpToolsProtocol):
 
     def on_header(self, name: bytes, value: bytes) -> None:
         if self._phase is ConnectionPhase.BODY:
-            return  # a trailer: nothing here reads them, and a late header must not pass for an early one
+            return  # ignore trailers: nothing reads them, and one must not be mistaken for a header
         super().on_header(name, value)
         if len(self.headers) > self._limits.header_count_max:
             raise self._refusing("headers-too-large", f"Send at most {self._limits.header_count_max} headers.")
@@ -276,11 +276,11 @@ class Connection(HttpToolsProtocol):
             self._enter(ConnectionPhase.IDLE)
 
     async def _serve(self, scope: Any, receive: Any, send: Any) -> None:
-        """Between uvicorn and the application: note when the application waits for the client, send an answer's head with the
-        first of its body, and close after answers to requests that were not read to their end."""
+        """Wraps the application: measures how long it waits for the client, sends the response headers together with the first
+        part of the body, and closes the connection if the request was not read completely."""
 
         async def watched_receive() -> Any:
-            self.transport.uncork()  # the client may wait for the head before it sends on
+            self.transport.uncork()  # the client may wait for the headers before it sends more
             self._waiting_since = self.loop.time()
             try:
                 return await receive()
@@ -313,10 +313,10 @@ class Connection(HttpToolsProtocol):
             self.transport.abort()
 
     async def _send_file(self, file: IO[bytes], at: int, size: int) -> None:
-        """One piece of an answer. Without TLS the socket takes what it has room for straight from the file. The write that
-        follows waits until there is room again, under the same limits as every other.
+        """Sends part of a file as one piece of a response. Without TLS, sendfile fills the socket directly. The ordinary write
+        that follows waits for room, under the same limits as any other write.
 
-        A file that is closed meanwhile breaks the answer off."""
+        If the file is closed meanwhile, the response is aborted."""
         assert size, "an empty chunk would end the answer"
         async with self._connections.sending:
             await asyncio.sleep(0)
@@ -332,7 +332,7 @@ class Connection(HttpToolsProtocol):
                 self.transport.abort()
                 return
             if begun and not self._encrypted:
-                with suppress(OSError):  # no room, or no client: the write meets that as well
+                with suppress(OSError):  # the socket is full or closed; the write below handles both
                     connected = self.transport.get_extra_info("socket")
                     at += os.sendfile(connected.fileno(), file.fileno(), at, end - at)
             plug = os.pread(file.fileno(), min(plug_bytes, end - at), at)
@@ -343,10 +343,10 @@ class Connection(HttpToolsProtocol):
             self.transport.cork()  # the end of the chunk goes with what follows
             self.transport.write(b"\r\n")
 
-    # ------------------------------------------------------------ saying no
+    # ------------------------------------------------------------ refusals
 
     def _refusing(self, slug: str, detail: str) -> ValueError:
-        """What a parser callback raises to stop the parser; ``_misunderstood`` then says why."""
+        """Returns the error that a callback raises to stop the parser. ``_misunderstood`` then sends the refusal."""
         self._refusal = (slug, detail)
         return ValueError(detail)
 
@@ -358,7 +358,7 @@ class Connection(HttpToolsProtocol):
         self._refuse(slug, detail)
 
     def _hear_no_more(self) -> None:
-        """Let the request under way, which was read to its end, be answered; then close."""
+        """Ignores further input, and closes once the current request, which is complete, has been answered."""
         self._phase = ConnectionPhase.DEAF
         self.transport.expects_input = True
         if self.cycle is None or self.cycle.response_complete:
@@ -367,7 +367,7 @@ class Connection(HttpToolsProtocol):
             self.cycle.keep_alive = False
 
     def _refuse(self, slug: str, detail: str) -> None:
-        """Answer below the application, and close. A running answer cannot be corrected any more: it is cut."""
+        """Sends an error without involving the application, and closes. A response that has already started is aborted."""
         self._phase = ConnectionPhase.DEAF
         if self.transport.is_closing():
             return
@@ -386,16 +386,16 @@ class Connection(HttpToolsProtocol):
         self._leave()
 
     def _leave(self) -> None:
-        """Give the place free; linger if there is room for that, else go without a word more."""
+        """Frees the connection's slot. Lingers if the limit allows, and otherwise aborts the connection."""
         if self._connections.let_go(self):
             self.transport.close()
         else:
             self.transport.abort()
 
-    # ------------------------------------------------------------ time
+    # ------------------------------------------------------------ timeouts
 
     def check(self, now: float, crowded: bool) -> None:
-        """Is the client too slow? Called by the sweep."""
+        """Closes the connection if the client is too slow. Called by the sweep."""
         if self.transport.overdue(now):
             self.transport.abort()
         elif self.transport.is_closing() or self._phase in (ConnectionPhase.ANSWER, ConnectionPhase.DEAF):
@@ -445,7 +445,7 @@ class Connection(HttpToolsProtocol):
         return waits and self.loop.time() - self._since < self._limits.first_request_s
 
     def shutdown(self) -> None:
-        """The server drains: idle connections go at once, the others after their answer."""
+        """Starts draining: an idle connection closes at once, and a busy one after its response."""
         if self._phase in (ConnectionPhase.IDLE, ConnectionPhase.HEAD):
             self.transport.end_of_input()
         super().shutdown()
@@ -457,7 +457,7 @@ def _is_for_client(scope: Any) -> bool:
 
 
 def framing_flaw(method: bytes, version: str, headers: Iterable[tuple[bytes, bytes]]) -> str | None:
-    """What llhttp lets pass and this server does not; ``None`` if the request is well framed."""
+    """Describes a framing error that llhttp accepts but this server refuses. Returns ``None`` if there is none."""
     if version not in ("1.0", "1.1"):
         return "Use HTTP/1.1."
     if method == b"CONNECT":

@@ -1,7 +1,7 @@
-"""What one client may cost: every time, size and count of the front end's connections, in one place.
+"""Defines the timeouts, sizes and counts that limit each client connection.
 
-The application's own bounds (JSON, packs, fetches) are settings and live in ``node.config``; these are properties of HTTP
-itself, with the precedents they were taken from. ``Limits.of`` joins the two.
+The application's own limits (JSON, packs, fetches) are settings in ``node.config``. The ones here belong to HTTP itself, and
+cite the precedents that they follow. ``Limits.of`` combines the two.
 """
 
 from dataclasses import dataclass
@@ -14,25 +14,25 @@ class Limits:
     """Bounds of one listening socket. Times in seconds."""
 
     connections_max: int = 512
-    """Connections served at once; the next ones hear 503 and are closed."""
+    """Connections served at once. Further ones get a 503 and are closed."""
     crowded_share: float = 0.5
-    """Above this share of ``connections_max``, clients that send no whole request are given ``crowded_patience_s`` only."""
+    """Above this share of ``connections_max``, clients get only ``crowded_patience_s`` to send their headers."""
     crowded_patience_s: float = 2.0
     leaving_max: int = 128
-    """Refused connections that are still being told so; beyond this they are reset without a word."""
+    """How many refused connections may linger to receive their error. Further ones are reset."""
     header_timeout_s: float = 10.0
-    """From the first moment of waiting on a fresh connection, or the first byte on an old one, to the end of the headers
-    (nginx: 60, Apache mod_reqtimeout: 20; a git client sends them in one packet)."""
+    """The time allowed for the headers, counted from the start of a new connection or the first byte on a reused one (nginx:
+    60, Apache mod_reqtimeout: 20; a git client sends them in one packet)."""
     keep_alive_s: float = 30.0
-    """A connection without a request; longer than aiohttp's 15, so that a peer's pool never meets a closing socket."""
+    """The idle timeout. It exceeds aiohttp's 15 s, so that a peer's pool never reuses a socket that is closing."""
     body_stall_s: float = 30.0
     """Time spent waiting for a request body in which at least ``body_bytes_min`` must arrive (``Config.body_timeout_s``)."""
     body_bytes_min: int = 1024
     write_stall_s: float = 30.0
-    """Time in which a client that does not read must take at least ``write_bytes_min`` of what is buffered for it."""
+    """The time in which a client must read at least ``write_bytes_min`` of the data buffered for it."""
     write_bytes_min: int = 16 * 1024
     linger_s: float = 2.0
-    """How long what a refused client still sends is read and dropped, so that a TCP reset does not destroy the answer."""
+    """How long a refused client's input is read and discarded, so that a TCP reset does not destroy the response."""
     linger_bytes_max: int = 4 * 1024**2
     header_bytes_max: int = 32 * 1024
     header_count_max: int = 100

@@ -1,8 +1,8 @@
-"""The listening socket and the uvicorn server around the application: started, drained and ended by the caller of ``serve``.
+"""Runs the listening socket and the uvicorn server. The caller of ``serve`` starts, drains and stops them.
 
-uvicorn runs inside the caller's event loop (the stock asyncio one: it starts git processes in half of uvloop's time). Its
-habit of raising the captured signal again at the end would kill the process before the composition root has closed the
-journal, so signals are taken by the loop instead, and ``serve`` simply returns.
+uvicorn runs inside the caller's event loop (stock asyncio, which starts git processes in half of uvloop's time). uvicorn would
+re-raise a captured signal on exit, killing the process before the composition root has closed the journal. So the loop handles
+signals instead, and ``serve`` simply returns.
 
 Clients and peers share one port, and a push cannot finish unless peers can connect to fetch its pack. So draining has two
 steps. First the port stays open until no request needs it. A client that connects meanwhile is served, because a load balancer
@@ -32,8 +32,7 @@ from node.crypto.tls import ServerCertificate
 
 BACKLOG = 1024
 TICK_S, CROWDED_TICK_S = 1.0, 0.2
-"""How often overdue connections are looked for, and the ``Date`` of answers moves on. uvicorn itself would tick ten times a
-second."""
+"""How often connections are checked for timeouts and the ``Date`` header is updated. uvicorn's own rate is 10 Hz."""
 IDLE_POLL_S = 0.02
 
 log = structlog.get_logger(__name__)
@@ -53,9 +52,9 @@ async def serve(
     stop: asyncio.Event | None = None,
     cut: asyncio.Event | None = None,
 ) -> bool:
-    """Serve until SIGTERM, SIGINT or ``stop``, then drain. Or until ``cut``: then no request is waited for. Returns whether a
-    signal came, before that or meanwhile. With a ``certificate``: over TLS. ``busy`` says whether work that came through
-    another port needs this one to stay open.
+    """Serves until SIGTERM, SIGINT or ``stop``, then drains. Setting ``cut`` stops it without waiting for requests. Returns
+    whether a signal was received at any point. Uses TLS if there is a ``certificate``. ``busy`` returns whether work that came
+    through another port needs this one to stay open.
 
     Raises:
         OSError: the address cannot be listened on.
@@ -92,7 +91,7 @@ async def until_idle(busy: Callable[[], bool], latest_at: float) -> None:
 
 
 class FrontServer(uvicorn.Server):
-    """uvicorn's server with our connections, our clock for them and our signals."""
+    """Extends uvicorn's server with our connection class, timeouts and signal handling."""
 
     def __init__(
         self,
@@ -139,13 +138,13 @@ class FrontServer(uvicorn.Server):
         self._exit()
 
     async def cut_when(self, event: asyncio.Event) -> None:
-        """As if the process had died; draining that is under way ends, too."""
+        """Aborts everything once ``event`` is set, as if the process had died. This also ends a drain in progress."""
         await event.wait()
         self._cut = True
         self._exit()
         while True:
             self._abort()
-            await asyncio.sleep(0.05)  # tasks that are cancelled may still answer, and a connection be on its way in
+            await asyncio.sleep(0.05)  # cancelled tasks may still respond, and a new connection may be arriving
 
     def _abort(self) -> None:
         for task in list(self.server_state.tasks):
@@ -163,7 +162,7 @@ class FrontServer(uvicorn.Server):
         await self._exits.wait()
 
     def _tick(self) -> None:
-        """Goes on while the server drains: slow clients must not outlast that."""
+        """Updates the date and enforces timeouts. It keeps running during a drain, so that slow clients cannot outlast it."""
         loop, connections = asyncio.get_running_loop(), self._connections
         self.server_state.default_headers = [(b"date", format_date_time(time.time()).encode()), *self.config.encoded_headers]
         pause_s = CROWDED_TICK_S if connections.crowded or connections.leaving or self.should_exit else TICK_S
@@ -203,7 +202,7 @@ class FrontServer(uvicorn.Server):
             task.cancel()
 
     async def _close_port(self, listeners: Sequence[socket.socket]) -> None:
-        """Closing a listener resets the connections in its backlog, which their clients take as made. They are served."""
+        """Closes the port after accepting its backlog. Closing would reset those connections, which clients consider open."""
         loop, accepted = asyncio.get_running_loop(), []
         for listener in listeners:
             loop.remove_reader(listener)

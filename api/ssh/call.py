@@ -28,7 +28,7 @@ from node.protocol.register import Register
 
 
 class Failed(Exception):
-    """The command ends with exit code 1. The text is one line for the person."""
+    """Ends the command with exit code 1. The message is one line for the user."""
 
 
 @dataclass(slots=True)
@@ -49,7 +49,7 @@ class Call:
     channel: Channel
     by: Credential
     program: str
-    """As ``git-upload-pack``."""
+    """The program's name, such as ``git-upload-pack``."""
     right: Right
     name: RepositoryName
 
@@ -59,7 +59,7 @@ class Call:
 
     @asynccontextmanager
     async def request(self, route: str, *, pack: bool = False, shows: bool = True) -> AsyncIterator[GitExchange]:
-        """S2: each one is validated again. ``shows``: the answer has refs or objects, so the log has a line for it.
+        """Authorizes and logs each request anew (S2). ``shows`` means that the response has refs or objects, which is audited.
 
         Raises:
             Failed: for every refusal.
@@ -99,7 +99,7 @@ class Call:
             ssh_context.request_log.end(log_entry, scope)
 
     async def read(self, exchange: GitExchange) -> Register:
-        """Access is decided again: the client chooses when its request ends, and may have lost the right by then."""
+        """Rechecks access, then reads. The client decides when its request ends, and may have lost the right by then."""
         await self.check()
         return await reads.read(self.ssh_context.service, exchange, self.name, self.fresh)
 
@@ -108,5 +108,5 @@ class Call:
 
 
 def not_found(reason: str) -> str:
-    """VS Code looks for these three words."""
+    """Adds the prefix that VS Code matches to recognize a missing repository."""
     return f"Repository not found: {reason}"

@@ -1,4 +1,4 @@
-"""What a client may ask for. S4: its command has to match one pattern; no shell and no other program ever sees it."""
+"""Runs a client's SSH command. It must match a fixed pattern, and never reaches a shell or another program (S4)."""
 
 import re
 from contextlib import nullcontext
@@ -21,7 +21,7 @@ from node.protocol.names import BadRepositoryName, RepositoryName
 from node.ssh.ipc import Command
 
 NOT_AVAILABLE = 127
-"""As a shell says it."""
+"""The exit code that a shell uses for an unknown command."""
 
 _GIT = re.compile(r"""git[- ](upload-pack|receive-pack|upload-archive) (['"]?)/?([^'"]*?)(?:\.git)?/?\2""")
 _LFS = re.compile(r"""git-lfs-authenticate (['"]?)/?([^'" ]*?)(?:\.git)?/?\1 (download|upload)(?: [0-9a-f]{64})? ?""")
@@ -67,7 +67,7 @@ async def _git(
 
 
 async def _ticket(call: Call, direction: str) -> None:
-    """Large files travel over HTTP."""
+    """Sends the client a Git LFS link with a ticket, because large files are transferred over HTTP."""
     ssh_context = call.ssh_context
     async with call.request("lfs", shows=False) as exchange:
         await reads.find(ssh_context.service, exchange, call.name)

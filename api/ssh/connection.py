@@ -1,4 +1,4 @@
-"""One connection, as the node sees it: which key has signed in, and its commands. All of it ends with the connection."""
+"""Handles the node's side of one SSH connection: authenticates its key and runs its commands."""
 
 import asyncio
 import socket
@@ -16,11 +16,11 @@ from node.ssh import ipc
 from node.ssh.ipc import Broke, Command, Goodbye, Known, Offered, Proved, Word
 
 IDLE_S = 60.0
-"""A connection without a command is closed after so long."""
+"""How long a connection may stay open without a command."""
 NEXT_COMMAND_S = 1.0
 """How long a stopping node waits for a connection's first command, or for its client to leave after the last one."""
 TRIES = 3
-"""To ask a majority. A person who is thrown out has to type the passphrase again."""
+"""Attempts to reach a majority before disconnecting, which would make the user type the passphrase again."""
 
 _CROWDED = "this node has too many SSH connections: try again in a moment, or ask another node"
 
@@ -29,11 +29,11 @@ _breaks = Throttle("ssh connection broke")
 
 
 class _Ended(Exception):
-    """The connection ends. The client hears the reason, if there is one."""
+    """Ends the connection. The reason, if there is one, is sent to the client."""
 
 
 class SshConnection:
-    """``line`` leads to the connection's process, which ends when it is closed."""
+    """One client's connection. ``line`` is the socket to the connection's process, which exits when it is closed."""
 
     def __init__(self, line: socket.socket, address: str, ssh_context: SshContext) -> None:
         self._line = line
@@ -54,7 +54,7 @@ class SshConnection:
         return asyncio.get_running_loop().time() - self._idle_since < NEXT_COMMAND_S
 
     async def run(self, admit: Callable[["SshConnection", str], bool]) -> None:
-        """``admit`` says whether there is room for this client, once it has signed in."""
+        """Serves the connection. Once the client has signed in, ``admit`` returns whether there is room for it."""
         try:
             await self._attend(admit)
             self._line.shutdown(socket.SHUT_RDWR)
@@ -67,7 +67,7 @@ class SshConnection:
             async with asyncio.timeout(ipc.SIGN_IN_S):
                 by = await self._sign_in()
             who = identify(self._access.snapshot, by, self._access.now)
-            # By owner, because an account can make any number of deploy keys.
+            # Count connections by owner, because an account can create any number of deploy keys.
             if not admit(self, "" if who.problem else who.holder.partition("/")[0]):
                 raise _Ended(_CROWDED)
             await self._serve(by)
@@ -95,8 +95,9 @@ class SshConnection:
                     raise _Ended
 
     async def _known(self, fingerprint: str) -> Known:
-        """A key that has ended signs in too: its commands then say what is wrong. A node that is not sure never says no,
-        because people would make new keys. Agents offer a dozen, so a majority is asked only for the first unknown one."""
+        """Looks up an offered key. An expired key signs in too, so that its commands can explain the problem. An unsure node
+        never refuses, or users would create new keys. Agents offer many keys, so only the first unknown one queries a
+        majority."""
         access = self._access
         if not access.known or (fingerprint not in access.snapshot.keys and not self._asked):
             self._asked = True
@@ -133,7 +134,7 @@ class SshConnection:
                         channel.close()
                         continue
                     task = self._running.spawn(commands.run(self._ssh_context, word, by, channel))
-                    channel.when_gone = task.cancel  # S10
+                    channel.when_gone = task.cancel  # cancel the command if its client disconnects (S10)
                     task.add_done_callback(channel.close)
                     task.add_done_callback(ended)
         finally:

@@ -79,7 +79,7 @@ async def forward(ssh_context: SshContext, to: Elsewhere, command: ipc.Command, 
 
 
 async def _input(channel: Channel, padding_s: float) -> AsyncIterator[bytes]:
-    """Never ends: the voter notices by the connection that the client has gone."""
+    """Yields the client's input and periodic padding. It never ends: the voter detects a disconnect from the connection."""
     loop = asyncio.get_running_loop()
     padding_at, ended = loop.time() + padding_s, False
     while True:
@@ -126,7 +126,7 @@ class ForwardedCommands:
             await send({"type": "http.response.start", "status": HTTPStatus.OK, "headers": headers})
             status = await self._run(context, _chain(first, pieces), send)
             await send({"type": "http.response.body", "body": _frame(END + msgspec.json.encode(status)), "more_body": True})
-            with suppress(TimeoutError):  # the peer hangs up: closing while it sends could reset what it has not read yet
+            with suppress(TimeoutError):  # let the peer close first: a reset could discard what it has not read yet
                 async with asyncio.timeout(DELIVERY_S):
                     while (await receive())["type"] != "http.disconnect":
                         pass
@@ -141,7 +141,7 @@ class ForwardedCommands:
                 channel.client_url = context.client_url
                 command = tasks.create_task(self._command(context, channel))
                 command.add_done_callback(lambda _: their_data.shutdown(socket.SHUT_RDWR))
-                channel.when_gone = command.cancel  # S10
+                channel.when_gone = command.cancel  # cancel the command if its client disconnects (S10)
                 feeding = tasks.create_task(_feed(pieces, data, exits))
                 while output := await loop.sock_recv(data, DATA_BYTES_MAX):
                     await send({"type": "http.response.body", "body": _frame(DATA + output), "more_body": True})
@@ -179,5 +179,5 @@ async def _chain(first: bytes, rest: AsyncIterator[bytes]) -> AsyncIterator[byte
 
 
 def _frame(packet: bytes) -> bytes:
-    """The parser drops one trailing newline."""
+    """Frames a packet as a pkt-line, adding the trailing newline that the parser strips."""
     return pkt(packet + b"\n")

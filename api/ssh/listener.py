@@ -1,7 +1,7 @@
-"""The SSH port. The node accepts each connection itself, and gives it to a process (``node/ssh``).
+"""Listens on the SSH port. The node accepts each connection itself, and hands it to a process (``node/ssh``).
 
-S9: the port is open only while the node serves reads, as ``/readyz`` says. If a name has several addresses, ``ssh`` then tries
-the next one. S8: it is closed while no peer knows the host keys.
+The port is open only while the node serves reads, as ``/readyz`` reports, so that ``ssh`` tries the host's next address if it
+has several (S9). It is also closed while no peer knows the host keys (S8).
 """
 
 import asyncio
@@ -25,19 +25,21 @@ from node.ports.service import SshState
 from node.ssh.fork_server import ForkServer
 
 SIGNING_IN_MAX = 100
-"""``git submodule update --jobs 32`` is honest."""
+"""High enough for legitimate bursts, such as ``git submodule update --jobs 32``."""
 SIGN_IN_SURE_S = 10.0
-"""Then a connection gives way even to one from its own address. Behind a balancer all clients have the same."""
+"""After this time, even a connection from the same address may evict one. Behind a load balancer all clients share an
+address."""
 SIGNED_IN_MAX = 128
 
 POLL_S, CLOSED_POLL_S = 1.0, 0.1
-"""How often the node looks whether the port should be open."""
+"""How often the node checks whether the port should be open."""
 
 log = structlog.get_logger(__name__)
 
 
 class SshListener:
-    """Without ``host_keys`` SSH is off. ``serves``: whether the node serves reads. ``tell`` hears the state of the port."""
+    """Runs the SSH port, if there are ``host_keys``. ``serves`` returns whether the node serves reads; ``tell`` gets the
+    state."""
 
     def __init__(
         self,
@@ -87,7 +89,7 @@ class SshListener:
             await self._fork_server.close()
 
     def drain(self, time_s: float) -> None:
-        """The node stops: the port closes, and running commands get ``time_s`` to finish."""
+        """Closes the port for shutdown, and gives running commands ``time_s`` to finish."""
         self._ends_at = asyncio.get_running_loop().time() + time_s
         self._close()
 
@@ -141,7 +143,7 @@ class SshListener:
     # ------------------------------------------------------------ connections
 
     def _accept(self, listener: socket.socket, host_keys: HostKeys) -> None:
-        """One for each turn of the loop."""
+        """Accepts one connection per event loop iteration."""
         try:
             client, (address, *_) = listener.accept()
             with client:
@@ -158,7 +160,7 @@ class SshListener:
             self._close()
 
     def _admit(self, connection: SshConnection, client: str) -> bool:
-        """The connection has signed in."""
+        """Moves a connection that has signed in to the other limiter. Returns False if there is no room."""
         self._signing_in.leave(connection)
         if not self._signed_in.make_room(client):
             return False

@@ -1,8 +1,8 @@
-"""Who may do what. Every way in asks ``decide`` before it reads or looks up anything.
+"""Decides who may do what. Every entry point calls ``decide`` before it reads or looks up anything.
 
-A client has the highest right that ``rights`` finds, but never more than the credential allows. Nothing else opens anything. So
-what has no record, or one that this node cannot read, is closed. ``protect.py`` and ``edit.py`` only take away: some updates of
-refs, and some changes of records.
+A client has the highest right that ``rights`` finds, but never more than its credential allows. Nothing else grants access, so
+anything without a record, or with one that this node cannot read, is denied. ``protect.py`` and ``edit.py`` only add
+restrictions, on ref updates and on record changes.
 """
 
 from collections.abc import Iterator
@@ -31,16 +31,16 @@ Target = Name | RepositoryName
 """What a right is needed on. A repository is given by its id, or as ``Access.resolve`` has returned it."""
 
 WARNING_DAYS = 14
-"""Each push says that its token ends, in so many last days."""
+"""During a token's last days, each push warns that it will expire."""
 
 
 class Right(IntEnum):
     """What a client has, and what a request needs. Each right includes those before it."""
 
     NONE = 0
-    """Open to all: is the node alive, who am I."""
+    """Open to all: liveness and the caller's own identity."""
     FETCH = 1
-    """Clone, fetch, refs: what a public repository shows to strangers."""
+    """Clone, fetch and list refs: what a public repository allows anonymous clients."""
     READ = 2
     """Also history, which names people and machines."""
     WRITE = 3
@@ -48,14 +48,14 @@ class Right(IntEnum):
     ADMIN = 4
     """Settings, grants, tokens, deletion. On an account or a group: new repositories too. On the cluster: everything."""
     OPERATOR = 5
-    """What takes a node's private key."""
+    """Operations that require a node's private key."""
 
     def __str__(self) -> str:
         return "read" if self is Right.FETCH else self.name.lower()
 
 
 RIGHTS = {"read": Right.READ, "write": Right.WRITE, "admin": Right.ADMIN, "all": Right.ADMIN}
-"""What records call them."""
+"""Rights by the names that records use."""
 
 
 def rights(access: Snapshot, holder: str, on: Name) -> Iterator[tuple[Right, str]]:
@@ -96,38 +96,38 @@ def _closed(access: Snapshot, holder: str, right: Right, on: Name) -> str:
 
 @dataclass(frozen=True, slots=True)
 class Login:
-    """What an issuer has signed (``logins.py``)."""
+    """The identity that an issuer has signed (``logins.py``)."""
 
     issuer: str
     subject: str
     claims: frozenset[tuple[str, str]]
-    """All that it says in words, by name."""
+    """All string claims, as (name, value) pairs."""
 
 
 @dataclass(frozen=True, slots=True)
 class Credential:
-    """What a client has shown. Without any field: nothing."""
+    """What a client has presented. If no field is set, the client is anonymous."""
 
     sha256: str = ""
-    """Of the secret of a token."""
+    """The hash of a token's secret."""
     operator: NodeId | None = None
     """The node whose key has signed the request."""
     login: Login | None = None
-    """Of a company, or of a CI job."""
+    """A company login, or that of a CI job."""
     flaw: str = ""
-    """Why what was shown cannot be a credential, and what to do."""
+    """Why the presented value is not a valid credential, and what to do."""
     unsure: str = ""
-    """Why this node cannot say now whether it is one."""
+    """Why this node cannot verify it at the moment."""
     maker: str = ""
-    """No client can show this: a webhook reads in its maker's name."""
+    """The creator of a webhook, on whose behalf the hook reads. A client cannot set this."""
     actor: str = ""
-    """Nor this: the ``Who.name`` that an outpost has recorded for a push (H6)."""
+    """The ``Who.name`` that an outpost has recorded for a push (H6). A client cannot set this."""
     expired: Token | Key | None = None
     """With ``actor``: the token or key of that push, if it has expired and was removed or replaced afterwards."""
     key: str = ""
     """The fingerprint of an SSH key whose signature was verified (S1). Over HTTP only a ticket leads to one."""
     only: tuple[RepoId, Right] | None = None
-    """A ticket allows no more than this (``tickets.py``)."""
+    """The repository and the highest right to which a ticket is limited (``tickets.py``)."""
 
     @classmethod
     def of(cls, secret: str) -> "Credential":
@@ -136,10 +136,10 @@ class Credential:
 
 @dataclass(frozen=True, slots=True)
 class Who:
-    """What the records say of a credential."""
+    """The identity that the records assign to a credential."""
 
     name: str
-    """For history and logs: ``ada/laptop``, ``acme/web/ci``, ``operator/node-1``."""
+    """The name in history and logs, such as ``ada/laptop``, ``acme/web/ci`` or ``operator/node-1``."""
     may: Right
     """The most that the credential allows."""
     holder: str = ""
@@ -150,19 +150,19 @@ class Who:
     noun: str = "token"
     """What messages call the credential."""
     refs: tuple[str, ...] = ()
-    """The only refs that the credential may write (``protect.py``). Empty: any."""
+    """The only refs that the credential may write (``protect.py``). If empty, it may write any."""
     expires_at: datetime | None = None
 
 
 def client_of(name: str) -> str:
-    """Whose turn it is when many wait. ``name`` is that of a ``Who``: all tokens of an account are one client, each token of a
-    repository is one of its own. Empty for an anonymous caller."""
+    """Returns the key for fair scheduling, given a ``Who.name``. All tokens of an account count as one client, and each token
+    of a repository as a separate one. The key is empty for an anonymous caller."""
     holder = name.rpartition("/")[0]
     return name if "/" in holder or holder == "operator" else holder
 
 
 def holder_of_locks(who: Who) -> str:
-    """An account has its locks with any token or key."""
+    """Returns the owner of the caller's locks. All tokens and keys of an account share its locks."""
     return client_of(who.name) or who.name
 
 
@@ -170,7 +170,7 @@ ANONYMOUS = Who("anonymous", Right.FETCH)
 
 
 def identify(access: Snapshot, credential: Credential, now: datetime, on: Name = CLUSTER, shown: str = "") -> Who:
-    """``on`` matters for a CI job only: several repositories may let it in, and it acts for the one that it asks for."""
+    """Identifies a credential's holder. ``on`` matters only for a CI job, which several repositories may admit."""
     if credential.operator:
         return Who(f"operator/{credential.operator}", Right.OPERATOR, CLUSTER)
     if credential.flaw or credential.unsure:
@@ -201,7 +201,7 @@ def _holder_of_key(access: Snapshot, fingerprint: str, now: datetime) -> Who:
         for name, key in keys_of(access.records[holder]).items()
         if key.fingerprint == fingerprint
     ]
-    if len(found) != 1:  # S3: the node never guesses
+    if len(found) != 1:  # never guess between several holders (S3)
         problem = "has several holders: ask a cluster admin" if found else "is unknown or was removed: use another one"
         return Who("unknown", Right.NONE, problem=f"the key {fingerprint} {problem}", noun="key")
     ((holder, name, key),) = found
@@ -212,7 +212,7 @@ def _holder_of_key(access: Snapshot, fingerprint: str, now: datetime) -> Who:
 
 
 def _actor(access: Snapshot, actor: str, expired: Token | Key | None) -> Who:
-    """The credential must still exist, or have expired: the outpost has checked its end at the time of the push."""
+    """Identifies the author of an outpost's push. The credential must exist or have expired: the outpost checked it then."""
     holder, _, name = actor.rpartition("/")
     if holder == "operator":
         return Who(actor, Right.OPERATOR, CLUSTER)
@@ -245,7 +245,7 @@ def _hook_of(access: Snapshot, maker: str) -> Who:
 
 
 def _signed_in(access: Snapshot, login: Login, on: Name, shown: str) -> Who:
-    """An account that is linked to this login, else a repository that lets this job in."""
+    """Identifies a login as the account linked to it, or else as a job that a repository admits."""
     issuer, subject = login.issuer, login.subject
     records = sorted(access.subjects.get((issuer, subject), ()))
     for name in records:
@@ -266,25 +266,25 @@ def _signed_in(access: Snapshot, login: Login, on: Name, shown: str) -> Who:
     return Who("unknown", Right.NONE, problem=f"no account here has this login of {issuer}: ask an admin to type {command}")
 
 
-# ---------------------------------------------------------------- what they are told
+# ---------------------------------------------------------------- decisions
 
 
 class Ruling(Enum):
     ALLOWED = "allowed"
     UNIDENTIFIED = "unidentified"
-    """Show a credential, or another one."""
+    """The client must present a credential, or a different one."""
     HIDDEN = "hidden"
-    """Exactly as if the repository did not exist."""
+    """The client is answered exactly as if the repository did not exist."""
     FORBIDDEN = "forbidden"
     UNKNOWN = "unknown"
-    """This node cannot read every record, or has no keys of an issuer, so it cannot say no. Others may know."""
+    """This node cannot read every record, or lacks an issuer's keys, so it cannot refuse. Other nodes may be able to decide."""
 
 
 class Decision(NamedTuple):
     answer: Ruling
     who: Who
     reason: str = ""
-    """Why not, and what to do: a sentence for the client."""
+    """A sentence that tells the client why it was refused, and what to do."""
 
 
 def decide(access: Snapshot, credential: Credential, now: datetime, right: Right, on: Target = CLUSTER) -> Decision:
@@ -321,7 +321,7 @@ def decide(access: Snapshot, credential: Credential, now: datetime, right: Right
 
 
 def warning(who: Who, now: datetime) -> str:
-    """For a push whose token ends soon, else empty. A token with a lifetime in minutes is meant to."""
+    """Returns a warning if the credential expires soon, or an empty string. Tokens that last only minutes get none."""
     if who.ends is None or who.expires_at or (who.ends - now.date()).days >= WARNING_DAYS:
         return ""
     command = "key add" if who.noun == "key" else "token rotate"
@@ -329,12 +329,12 @@ def warning(who: Who, now: datetime) -> str:
 
 
 def hidden(who: Who, repository: Name) -> Decision:
-    """Also the answer for a repository that does not exist."""
+    """Returns the decision for a repository that the client may not read, which is also that for one that does not exist."""
     return Decision(Ruling.HIDDEN, who, f"no {repository} here, or {who.holder or who.name} may not read it")
 
 
 def right_of(access: Snapshot, who: Who, on: Name) -> Right:
-    """For lists of what a client may read or change. ``who`` comes from the same snapshot. A repository is given by its id."""
+    """Returns a client's right, for filtering lists. ``who`` comes from the same snapshot. A repository is given by its ID."""
     return min(who.may, _highest(access, who.holder, access.lists.subject(on) if access.lists.enabled else on))
 
 
@@ -348,7 +348,7 @@ def _highest(access: Snapshot, holder: str, on: Name) -> Right:
 
 
 def roles_of(access: Snapshot, repository: RepoId, now: datetime) -> Iterator[tuple[str, Right, str]]:
-    """(who, may do what, because): accounts by name, then tokens and keys of the repository, then the public."""
+    """Yields (name, right, reason) for accounts by name, then the repository's tokens, keys and jobs, then the public."""
     repository = access.lists.subject(repository)
     settings, owner = access.named(repository), repository.partition("/")[0]
     groups = (owner, *settings.grants)

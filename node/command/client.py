@@ -1,4 +1,4 @@
-"""HTTP to the nodes of a cluster, small and synchronous: one request, one JSON answer, everything bounded.
+"""A small synchronous HTTP client for the nodes of a cluster. Each request has one JSON response, and is bounded.
 
 It uses only the standard library, because importing urllib3 would slow down every short command; ``transfers`` uses that
 for long ones. Proxy settings in the environment do not apply.
@@ -36,7 +36,7 @@ Result = TypeVar("Result")
 
 
 class Secrets(Protocol):
-    """The secrets of the user who runs this command, by URL; empty: none."""
+    """The secrets of the user who runs this command, by URL. An empty string means that there is none."""
 
     def secret(self, url: str) -> str: ...
 
@@ -44,7 +44,7 @@ class Secrets(Protocol):
 
 
 _wallet: list[Secrets] = []
-"""The last one counts."""
+"""A stack of wallets. The last one is in use."""
 
 
 @contextmanager
@@ -58,7 +58,7 @@ def acting_with(wallet: Secrets) -> Iterator[None]:
 
 
 def authorization(url: str, *, own: bool = False) -> dict[str, str]:
-    """The header for a request to ``url``. ``own``: with this user's own token, though an operator's secret would do."""
+    """Returns the Authorization header for ``url``. With ``own``, it uses the user's token rather than an operator's secret."""
     if not _wallet:
         return {}
     secret = _wallet[-1].own(url) if own else _wallet[-1].secret(url)
@@ -66,7 +66,7 @@ def authorization(url: str, *, own: bool = False) -> dict[str, str]:
 
 
 class NodeSilent(Exception):
-    """No HTTP answer: nothing listens there, or it takes too long. ``sent``: the request may have been received."""
+    """The node refused the connection or timed out. ``sent`` is whether it may have received the request."""
 
     def __init__(self, message: str, *, sent: bool) -> None:
         super().__init__(message)
@@ -74,7 +74,7 @@ class NodeSilent(Exception):
 
     @property
     def tls_failed(self) -> bool:
-        """The node runs, so starting it would not help."""
+        """Whether TLS failed. If so, the node is running, and starting it would not help."""
         return isinstance(self.__cause__, SSLError)
 
 
@@ -112,8 +112,8 @@ def request(
     unknown: bool = False,
     verify: bool = True,
 ) -> NodeAnswer:
-    """One request. ``unknown``: send no credential. ``verify=False`` accepts any certificate, and sends no credential either:
-    it is for messages that are signed and encrypted.
+    """Sends one request. With ``unknown``, it sends no credential. ``verify=False`` accepts any certificate and sends no
+    credential either; it is meant for messages that are signed and encrypted.
 
     Raises:
         NodeSilent: there was no answer.
@@ -178,7 +178,7 @@ def _plain(error: Exception) -> str:
 
 
 def get(base_url: str, path: str, timeout_s: float = TIMEOUT_S, *, local: bool = False) -> NodeAnswer:
-    """``local``: the node's own state without asking a majority, so it may be out of date."""
+    """Sends a GET. With ``local``, the node answers without consulting a majority, so the result may be stale."""
     return request(base_url, "GET", path, headers=LOCAL if local else None, timeout_s=timeout_s)
 
 
@@ -191,7 +191,7 @@ def at_once(ask: Callable[[Item], Result], items: Sequence[Item]) -> list[Result
 
 
 def first_alive(urls: Iterable[str], timeout_s: float = 2.0, *, local: bool = True) -> str:
-    """The first node that answers. ``local``: ``gitquorum up`` would start these nodes.
+    """Returns the first node that answers. ``local`` is whether ``gitquorum up`` would start these nodes.
 
     Raises:
         CommandError: UNAVAILABLE.
@@ -222,5 +222,5 @@ def refuse(answer: NodeAnswer, what: str) -> CommandError:
     if answer.status == 401:
         said = f"{said} {WHERE_TOKENS_ARE}"
     elif answer.status == 404 and answer.body.get("title", said) != said:
-        said = f"{answer.body['title']}. {said}"  # the reason alone may be no more than an advice
+        said = f"{answer.body['title']}. {said}"  # the reason alone may be mere advice
     return CommandError(f"{what}: {said}", code)

@@ -56,10 +56,10 @@ class Holding:
     accepted: tuple[tuple[str, str | None], ...] = ()
     """Each ref that the change in doubt moves, and its new value. A creation or deletion moves ``repository``."""
     spelled: str = ""
-    """Its name with capitals, by which a node is asked. Empty: it is asked by id."""
+    """The name with its original case, used to query a node. If empty, the node is queried by ID."""
     voters: VoterSet | None = None
     next_voters: VoterSet | None = None
-    """Of a handover in doubt."""
+    """The new voters of a handover that is in doubt."""
 
 
 @dataclass(slots=True)
@@ -75,11 +75,11 @@ class Source:
     listed: dict[str, Copy] = field(default_factory=dict)
     """The list of repositories by id, if the node answers and the cluster has one."""
     unrestored: set[str] = field(default_factory=set)
-    """P6: repositories of which it may have forgotten something."""
+    """Repositories for which the node may have lost state (P6)."""
 
 
 def dataloss(home: Home, output: Output) -> dict[str, Any]:
-    """Raises ``CommandError`` (FAILED) after the result if something would or may be lost."""
+    """Prints the report, then raises ``CommandError`` (FAILED) if something would or may be lost."""
     nodes = home.load().nodes
     sources = at_once(_source, nodes)
     listed = max(sources, key=_list_version).listed
@@ -162,7 +162,7 @@ def _asked(node: NodePlace) -> dict[str, Holding]:
 
 
 def _add_refs(nodes: Sequence[NodePlace], sources: list[Source], names: list[str]) -> None:
-    """Of every holding that ``_repository`` compares. Raises ``CommandError`` if a node can no longer be read as before."""
+    """Loads the refs that ``_repository`` compares. Raises ``CommandError`` if a node can no longer be read as before."""
     compared = [name for name in names if _at_risk(name, sources)]
     for node, source in zip(nodes, sources, strict=True):
         wanted = [held.spelled or name for name in compared if (held := source.holds.get(name)) and held.refs is None]
@@ -207,7 +207,7 @@ def _told(source: Source) -> Source:
 
 
 def _read(node: NodePlace) -> tuple[dict[str, Holding], str]:
-    """(what it stores, why that may be incomplete; or empty). Verifies every row of a copy of the journal."""
+    """Returns what a node's disk stores, and why that may be incomplete. Verifies every row of a copy of the journal."""
     nobody = VoterSet.of([NodeId(node.id)])
     holds = {}
     with copied(node.data) as db:

@@ -1,6 +1,6 @@
 """``gitquorum access export | import``: all accounts, groups, rights and hooks as one JSON document.
 
-An import makes everything as the document says. It shows the difference first, and applies it only with ``--yes``. Only
+An import makes the cluster match the document. It shows the difference first, and applies it only with ``--yes``. Only
 differences are sent, so concurrent changes are kept.
 """
 
@@ -25,14 +25,14 @@ FILE_BYTES_MAX = 64 * 1024**2
 VALUE_LENGTH_MAX = 60
 
 CLOSING = (("disabled", True), ("archived", True), ("admin", None), ("public", None))
-"""Parts of a patch that only take away. Most other removals open something: of a rule, or of a token's end."""
+"""Patch entries that only revoke access. Most other removals, such as of a rule or a token's expiry, widen access."""
 GIVING = ("tokens", "keys", "links", "jobs", "grants", "members")
-"""To remove a whole entry of these only takes away."""
+"""Fields in which removing a whole entry only revokes access."""
 
 
 def export(url: str) -> dict[str, Record]:
-    """With the hashes of tokens, so that they work again after an import. The secrets themselves are stored nowhere. It has
-    the whole URLs of hooks. An imported hook keeps its secret if ``hook_key`` is the same."""
+    """Prints all records, including the full URLs of hooks, and token hashes so that tokens work again after an import. The
+    secrets themselves are stored nowhere. An imported hook keeps its secret if ``hook_key`` is the same."""
     _check_admin(url)
     found = dict(sorted(records(url).items()))
     Output(as_json=True).result(found)
@@ -40,7 +40,7 @@ def export(url: str) -> dict[str, Record]:
 
 
 def import_(url: str, file: Path, output: Output, *, yes: bool) -> dict[str, Any]:
-    """A dry run unless ``yes``."""
+    """Makes the records match ``file``. Without ``yes`` it only shows the difference."""
     wanted = _read(file)
     _check_admin(url)
     before = records(url)
@@ -68,7 +68,7 @@ def import_(url: str, file: Path, output: Output, *, yes: bool) -> dict[str, Any
 
 
 def difference(before: Any, after: Any) -> dict[str, Any]:
-    """The merge patch (RFC 7396) that makes ``after`` of ``before``."""
+    """Returns the merge patch (RFC 7396) that turns ``before`` into ``after``."""
     patch: dict[str, Any] = {name: None for name in before if name not in after}
     for name, value in after.items():
         old = before.get(name)
@@ -81,20 +81,20 @@ def difference(before: Any, after: Any) -> dict[str, Any]:
 
 
 def _living(everything: dict[str, Record]) -> dict[str, Record]:
-    """Without removed accounts and groups, which stay removed."""
+    """Filters out removed accounts and groups, which stay removed."""
     return {name: record for name, record in everything.items() if record.get("kind") != "removed"}
 
 
 def possible_of(
     wanted: dict[str, Record], there: AbstractSet[str], removed: AbstractSet[str]
 ) -> tuple[dict[str, Record], list[str]]:
-    """(records without what cannot be had again, what that is): repositories that do not exist, and names that were removed."""
+    """Returns the records that can be restored, and the names that cannot: missing repositories and removed names."""
     left_out = [name for name in wanted if name in removed or ("/" in name and name not in there)]
     return {name: _without(each, removed) for name, each in wanted.items() if name not in left_out}, left_out
 
 
 def _without(record: Record, removed: AbstractSet[str]) -> Record:
-    """A record that gives nothing to removed accounts and groups."""
+    """Returns the record without its references to removed accounts and groups."""
     result = dict(record)
     for what in ("grants", "members"):
         if what in result:
@@ -108,7 +108,7 @@ def _without(record: Record, removed: AbstractSet[str]) -> Record:
 
 
 def steps_of(patch: Record, before: dict[str, Record]) -> list[Record]:
-    """One request if it fits. Otherwise lockouts come first, and accounts before the records that name them."""
+    """Splits a patch into requests. If it needs several, lockouts come first, and accounts before records that name them."""
     steps = list(portions(dict(sorted(patch.items(), key=lambda item: _turn(*item))), before))
     if len(steps) == 1:
         return steps
@@ -117,7 +117,7 @@ def steps_of(patch: Record, before: dict[str, Record]) -> list[Record]:
 
 
 def _taken(patch: Record) -> Record:
-    """The part of a record's patch that only takes something away."""
+    """Returns the part of a record's patch that only revokes access."""
     taken: Record = {}
     for name, value in patch.items():
         if (name, value) in CLOSING or (name in GIVING and value is None):
@@ -128,7 +128,7 @@ def _taken(patch: Record) -> Record:
 
 
 def _dry_run_steps(steps: list[Record], before: dict[str, Record]) -> None:
-    """On a copy, by the node's own rules: a mistake in the file must not stop an import halfway."""
+    """Applies the steps to a copy with the node's own rules, so that a mistake in the file cannot stop an import halfway."""
     copy = Snapshot().updated({tag_of(name): json.dumps(each).encode() for name, each in before.items()})
     for step in steps:
         try:
@@ -139,7 +139,7 @@ def _dry_run_steps(steps: list[Record], before: dict[str, Record]) -> None:
 
 
 def as_stored(found: dict[str, Record]) -> dict[str, Record]:
-    """As a node would store them: checked, and without defaults. Raises ``RecordRefused``."""
+    """Returns the records as a node would store them: validated, and without defaults. Raises ``RecordRefused``."""
     return {name: json.loads(encode(decode(name, json.dumps(each).encode()))) for name, each in found.items()}
 
 
@@ -159,7 +159,7 @@ def _read(file: Path) -> dict[str, Record]:
 
 
 def _check_admin(url: str) -> None:
-    """Others see a part of the records, which would look like everything."""
+    """Requires a cluster admin. Other callers see only some records, which would be mistaken for all of them."""
     answer = get(url, "/whoami")
     if not answer.ok:
         raise refuse(answer, "access records cannot be read")
@@ -168,7 +168,7 @@ def _check_admin(url: str) -> None:
 
 
 def _leaves(name: str, patch: Any, path: str = "") -> Iterator[tuple[str, Any]]:
-    """(setting, new value) of everything that the patch of one record changes."""
+    """Yields (setting, new value) for everything that one record's patch changes."""
     if not isinstance(patch, dict) or not patch or "sha256" in patch:
         yield path, patch
         return

@@ -14,7 +14,7 @@ OUTDATED_S = 10
 
 
 def add(url: str, name: str, output: Output, *, admin: bool) -> dict[str, Any]:
-    """A new account with its first token. A run that ended before it made the token is finished by the next one."""
+    """Creates an account and its first token. If a run stopped before creating the token, the next one completes it."""
     account = owner_name(name)
     if not change(url, {account: {"kind": "user"}}, f"{account} was not added", look=LOOK) and not _is_blank(
         url, account, admin
@@ -91,7 +91,7 @@ def show_list(url: str, output: Output) -> list[dict[str, Any]]:
 
 
 def link(url: str, name: str, issuer: str, subject: str | None, output: Output) -> dict[str, Any]:
-    """``subject`` is what the issuer calls this person in ``sub``; ``None`` ends the login, and the tokens stay."""
+    """Links an account to the issuer's ``sub`` claim. A ``subject`` of ``None`` removes the link but keeps the tokens."""
     account = owner_name(name)
     failed = f"the login of {account} at {issuer} is unchanged"
     changed = change(url, {account: {"links": {issuer: subject}}}, failed, look="gitquorum access export")
@@ -101,7 +101,7 @@ def link(url: str, name: str, issuer: str, subject: str | None, output: Output) 
 
 
 def disable(url: str, name: str, output: Output) -> dict[str, Any]:
-    """Locks a user out. What they have made for others may be known to them, and still works."""
+    """Locks a user out. Credentials that they created for others still work, and they may know the secrets."""
     account = owner_name(name)
     change(url, {account: {"disabled": True}}, f"{account} is not locked out", look=LOOK)
     late = f"a node that is cut off from the others may still accept {account}'s tokens for up to {OUTDATED_S} s"
@@ -120,7 +120,7 @@ def enable(url: str, name: str, output: Output) -> dict[str, Any]:
 
 
 def remove(url: str, name: str, output: Output, confirm: Callable[[str], bool]) -> dict[str, Any]:
-    """For good: old grants must not pass to a new holder."""
+    """Removes an account permanently. Its name cannot be reused, because old grants must not pass to a new holder."""
     account = owner_name(name)
     check_kind(url, account, "user")
     left = taken_over(url, account)

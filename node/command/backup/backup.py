@@ -29,15 +29,15 @@ from node.protocol.ids import RepoId
 from node.protocol.register import Register
 
 SNAPSHOTS_MAX = 20
-"""Of one repository whose packs are replaced while they are copied."""
+"""How many snapshots to try for a repository whose packs are replaced while they are copied."""
 ROUNDS_MAX = 5
-"""For repositories whose access records keep changing."""
+"""The most passes over repositories whose access records keep changing."""
 MISSED_IN_A_ROW_MAX = 10
-"""Then it is not the repositories: the node or the cluster is in trouble."""
+"""This many failures in a row indicate a problem with the node or the cluster rather than with the repositories."""
 
 
 def backup(url: str, path: Path, keep: int | None, output: Output) -> dict[str, Any]:
-    """Raises ``CommandError``; also after a backup that has missed a repository."""
+    """Makes a backup. Raises ``CommandError`` on failure, and also after a backup that has missed a repository."""
     with closing(Source(url)) as source, writing(path) as folder:
         run = Run(source, folder, _latest(folder, output), output)
         made = run.everything()
@@ -76,12 +76,12 @@ def _latest(folder: Folder, output: Output) -> dict[RepoId, Saved]:
 
 
 class Run:
-    """One backup under way. It keeps one snapshot in memory at a time, and a line for each repository."""
+    """One backup in progress. It keeps one snapshot in memory at a time, and a small entry for each repository."""
 
     def __init__(self, source: Source, folder: Folder, before: dict[RepoId, Saved], output: Output) -> None:
         self.packs = self.files = self.size_bytes = 0
         self.incomplete: set[RepoId] = set()
-        """Saved without some large files."""
+        """Repositories that were saved without some of their large files."""
         self._source = source
         self._folder = folder
         self._output = output
@@ -151,7 +151,7 @@ class Run:
                 self._missed.pop(name, None)
 
     def _take(self, name: RepoId) -> None:
-        """If a pack is gone, it takes the newer snapshot and keeps the packs that it has. Large ones seldom change."""
+        """Saves one repository. If a pack is gone, retries with a newer snapshot and reuses the packs already copied."""
         before, failed = self._saved.get(name), None
         had = None
         if before:
@@ -167,7 +167,7 @@ class Run:
                 raise self._other_cluster(name)
             pack = self._copy_packs(register)
             lacking = pack or self._copy_files(register)
-            if not lacking or (lacking == failed and not pack):  # a lost file must not cost the commits their backup
+            if not lacking or (lacking == failed and not pack):  # a lost large file must not prevent the backup of the commits
                 if lacking:
                     self._output.warning(f"{name} is saved, but no node gives its large file {lacking}")
                     self.incomplete.add(name)
@@ -180,7 +180,7 @@ class Run:
         raise CommandError(f"{name}: its packs are replaced faster than they can be copied")
 
     def _copy_packs(self, register: Register) -> str:
-        """The name of the first one that cannot be had, or empty."""
+        """Copies the missing packs. Returns the name of the first unavailable one, or an empty string."""
         for pack in register.needs(0).packs:
             if self._folder.has(pack):
                 continue
@@ -192,7 +192,7 @@ class Run:
         return ""
 
     def _copy_files(self, register: Register) -> str:
-        """The same. One that is lost does not cost the others."""
+        """Copies the missing large files, continuing past failures. Returns the first unavailable one, or an empty string."""
         lacking = ""
         for file in (each.file for each in register.files.values() if not self._folder.has(each.file)):
             self._pace.tell(f"{register.name}: {self.files} large files copied so far, {megabytes(self.size_bytes)}")
@@ -204,7 +204,8 @@ class Run:
         return lacking
 
     def _other_cluster(self, name: RepoId) -> CommandError:
-        """A cluster remembers what was deleted. So this one has lost its disks, and ``--keep`` would remove the last copy."""
+        """Refuses a cluster that lacks saved data. Deletions are remembered, so it lost its disks; ``--keep`` would lose the
+        rest."""
         path = self._folder.path
         return CommandError(
             f"{path} has a version of {name} that this cluster never had. A restored cluster, or another one, needs a new "

@@ -1,4 +1,4 @@
-"""What a restore makes of conflict refs, and of the pushes that a repository's outposts had not sent home.
+"""Restores conflict refs, and the pushes that a repository's outposts had not yet sent home.
 
 A restore writes as a client, which may write neither. So both become ordinary refs below ``refs/recovered/``, for a person to
 merge. The outposts themselves are not restored.
@@ -16,7 +16,7 @@ from node.protocol.register import Register
 
 
 def merged(home: Register, outposts: Mapping[str, Register]) -> Register:
-    """``outposts`` are by region. If the receipts differ, home's snapshot may be older, so every difference counts."""
+    """Adds the unsent refs of ``outposts`` (by region). If receipts differ, home may be older, so every difference counts."""
     refs: dict[RefName, Ref | None] = {ref: None for ref in home.refs if ref.startswith(NODE_PREFIXES)}
     refs |= {recovered_ref(ref): home.refs[ref] for ref in refs if ref.startswith(CONFLICTS_PREFIX)}
     packs, files = home.packs, home.files

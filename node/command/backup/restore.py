@@ -1,8 +1,8 @@
 """``gitquorum restore``: creates the repositories that a cluster lacks, pushes their refs, and uploads their large files.
 Each one's branch protection follows, and accounts come last. The result lists everything that was left out.
 
-Each repository begins a new history. The ``Idempotency-Key`` of its creation names the snapshot, so a later try knows it as
-its own. That try adds the refs that no change has named since. It never moves a ref, and never brings a deleted one back.
+Each repository begins a new history. The ``Idempotency-Key`` of its creation names the snapshot, so a retry recognizes it. The
+retry adds only refs that no change has touched since. It never moves a ref, and never brings a deleted one back.
 
 A saved repository whose name belongs to another one (``identity.py``) is not restored, and the command fails.
 """
@@ -53,9 +53,9 @@ def restore(
     trust_names: bool = False,
     as_: str | None = None,
 ) -> dict[str, Any]:
-    """``as_`` is a new name for the one repository in ``only``.
+    """Restores a backup. ``as_`` is a new name for the one repository in ``only``.
 
-    Raises ``CommandError``; after the result, if a repository has failed.
+    Raises ``CommandError``. If only some repositories failed, it prints the result first.
     """
     if as_ is not None and len(only) != 1:
         raise CommandError("--as needs exactly one repository: add --only OWNER/REPO", Exit.USAGE)
@@ -130,17 +130,17 @@ class Run:
     def __init__(
         self, source: Source, folder: Folder, backup: Backup, identity: Identity, command: str, output: Output
     ) -> None:
-        """``command`` restores from the same backup, for advice."""
+        """``command`` is the command line that restores from the same backup. Error messages suggest it."""
         self.ids = {backup.key_of(each): each for each in backup.repositories if each not in backup.outposts}
-        """By name: the id in the backup. On this cluster the repository may get another one."""
+        """Maps each name to its ID in the backup. The repository may get a different ID on this cluster."""
         self.restored: list[str] = []
         self.existing: list[str] = []
         self.failed: dict[str, str] = {}
         self.left_out: list[str] = []
         self.lacking = 0
-        """Large files that are not whole in the folder."""
+        """The number of large files that are missing or damaged in the folder."""
         self._begun: set[str] = set()
-        """Created by this restore, or by an earlier try."""
+        """Repositories created by this restore or by an earlier attempt."""
         self._source = source
         self._folder = folder
         self._backup = backup
@@ -157,7 +157,7 @@ class Run:
 
     @property
     def own(self) -> set[str]:
-        """Repositories that are whole, and from this backup."""
+        """The repositories that were completely restored from this backup."""
         return self._begun - self.failed.keys()
 
     def others(self) -> set[str]:
@@ -178,7 +178,7 @@ class Run:
                 self._output.warning(f"{name} is not restored: {error}")
 
     def _one(self, name: RepoId, rights: Rights) -> bool:
-        """Whether anything was written."""
+        """Restores one repository. Returns whether anything was written."""
         saved = self._backup.repositories[self.ids[name]]
         mark = f"{RESTORE_KEY_PREFIX}{saved.position.digest}-"
         found = self._source.named(name)

@@ -1,4 +1,4 @@
-"""What a restore does about accounts. Rights go by names, and on another cluster a name may be another person's.
+"""Restores accounts and rights. Rights refer to names, and on another cluster a name may belong to another person.
 
 - **The cluster that was backed up** keeps its records, which are newer. It never gives a name to somebody else.
 - **A new cluster** gets the saved records. It has no repositories of its own, and at most one account: an admin, who stays.
@@ -75,14 +75,15 @@ class Rights:
         return self._same
 
     def stranger(self, repository: str) -> str:
-        """The account or group here that would own it, and may not be the one that owned it; or empty."""
+        """Returns the local account or group that would own the repository but may not be its original owner, if any."""
         owner = repository.partition("/")[0]
         record = self._present.get(owner)
         harmless = self._same or self._is_new or record is None or record.get("admin") or record["kind"] == "removed"
         return "" if harmless or self._trust_names else owner
 
     def restore(self, restored: AbstractSet[str], others: AbstractSet[str]) -> str:
-        """Says what it has done. ``others``: repositories here that are not from the backup."""
+        """Restores the records and returns a summary. ``others`` are the cluster's repositories that are not from the
+        backup."""
         if not self._saved:
             return "the backup has no accounts"
         if not self._is_new or others:
@@ -104,7 +105,7 @@ class Rights:
         return "; ".join(said)
 
     def left_out(self, restored: AbstractSet[str], *, accounts: bool) -> Iterator[str]:
-        """Call it last. ``accounts``: whether the whole backup was asked for."""
+        """Yields what was not restored. Call it last. ``accounts`` is whether the whole backup was requested."""
         if accounts and self._listed and not self._same:
             yield "the trash, redirects from former names, the nodes, and the settings for replicas and trash days"
         if not self._saved:
@@ -116,7 +117,7 @@ class Rights:
                 yield "webhook secrets are not in a backup: signatures change unless every node has the old hook.key"
 
     def _leave_out_taken_keys(self) -> list[str]:
-        """S3: the admin of the new cluster may have added the key of an old account."""
+        """Drops SSH keys that have another holder here: the new cluster's admin may have added an old account's key (S3)."""
         holders = {
             fingerprint_of_line(key["key"]): name
             for name, each in self._present.items()

@@ -1,4 +1,4 @@
-"""Reads ``/snapshots`` of one node, over one connection. A node that is busy or silent is asked a few times."""
+"""Reads ``/snapshots`` from one node over one connection, with a few retries if the node is busy or unresponsive."""
 
 import time
 from collections.abc import Callable, Iterator
@@ -28,17 +28,17 @@ from node.protocol.register import Register
 
 SILENCE_S = 30.0
 PAUSES_S = (0.0, 0.25, 1.0, 2.0)
-"""Before each further try. The first is for a connection that the node has closed because it was idle."""
+"""The delay before each retry. The first is zero, for a connection that the node has closed as idle."""
 PIECE_BYTES = 256 * 1024
 
 Got = TypeVar("Got")
 
 
 class Source:
-    """Methods raise ``CommandError`` if the node refuses, and ``NodeSilent``."""
+    """The node that is backed up or restored to. Methods raise ``CommandError`` if it refuses, and ``NodeSilent``."""
 
     def __init__(self, url: str, *, local: bool = False) -> None:
-        """``local``: the node's own copies, however old they are."""
+        """With ``local``, reads the node's own copies, however stale they are."""
         self.url = url
         self._headers = LOCAL if local else {}
         self._connection = connection_to(url, SILENCE_S)
@@ -75,7 +75,7 @@ class Source:
         raise CommandError(f"{said}\n{refusals.popitem()[1]}", Exit.UNAVAILABLE)
 
     def _known(self, member: NodeId) -> Iterator[RepoId]:
-        """A repository that changes meanwhile moves to the end of the list, so none is passed over."""
+        """Yields the repositories that a member knows. One that changes meanwhile moves to the end, so none is skipped."""
         since, more = 0, True
         while more:
             page = msgspec.json.decode(self._get(f"/{member}?since={since}", member, self._all), type=SummaryPage)
@@ -87,7 +87,7 @@ class Source:
             since, more = page.sequence, len(page.summaries) == SUMMARY_PAGE
 
     def names(self) -> dict[RepoId, RepoId]:
-        """By id, the lower-case names of the repositories that may exist."""
+        """Maps the ID of each repository that may exist to its lower-case name."""
         if (listed := copies(self.url, fresh=True)) is None:
             return {each: each for each in self.repositories()}
         return {each.id: RepoId(each.name.lower()) for each in listed if each.state == "live"}
@@ -100,7 +100,7 @@ class Source:
         return found[0] if found else None
 
     def snapshot(self, repository: RepoId, unless: Register | None = None) -> tuple[Register, bytes] | None:
-        """The present value, proved, and its bytes; ``unless`` and no bytes if it is still that. ``None``: there is none."""
+        """Returns the verified register and its bytes, or ``unless`` and no bytes if unchanged, or ``None`` if absent."""
         try:
             query = f"?unless={unless.position.digest}" if unless else ""
             content = self._get(f"/{repository}{query}", repository, self._all)
@@ -119,7 +119,7 @@ class Source:
             raise CommandError(f"{repository}: {error}; check the node with: gitquorum verify --id {repository}") from error
 
     def changes(self, repository: RepoId, since: int, until: int) -> Iterator[Change]:
-        """After version ``since``, up to one that this node has shown."""
+        """Yields the changes after version ``since`` up to ``until``, a version that this node has already reported."""
         while since < until:
             lines = self._get(f"/{repository}/changes?since={since}&limit={min(16, until - since)}", repository, self._all)
             if not lines:
@@ -129,7 +129,7 @@ class Source:
                 since += 1
 
     def copy(self, repository: RepoId, pack: PackRef, folder: Folder) -> bool:
-        """Whether the pack and its index have arrived whole. If not, they were replaced, or are damaged on this node."""
+        """Copies a pack and its index. Returns False if they were replaced or are damaged on this node."""
 
         def store(answer: HTTPResponse) -> bool:
             parts = (pack.size_bytes, "pack", pack.sha256), (pack.index_size_bytes, "idx", pack.index_sha256)
@@ -139,7 +139,7 @@ class Source:
         return self._copy(f"/{repository}/packs/{pack.name}", repository, store)
 
     def copy_file(self, repository: RepoId, file: LargeFile, folder: Folder) -> bool:
-        """The same for a large file."""
+        """Copies a large file. Returns whether it arrived intact."""
 
         def store(answer: HTTPResponse) -> bool:
             return folder.put(self._pieces(answer, file.size_bytes), "lfs", file.sha256) == file.sha256 and not self._all(
@@ -188,7 +188,7 @@ class Source:
             size -= len(piece)
 
     def _heard(self, call: Callable[[], Got]) -> Got:
-        """Keeps errors of the network apart from those of the folder: both are ``OSError``."""
+        """Converts network errors to ``NodeSilent``, to distinguish them from disk errors: both are ``OSError``."""
         try:
             return call()
         except (OSError, HTTPException) as error:

@@ -1,13 +1,13 @@
 """Copies the refs and the default branch of a repository into a new one.
 
 1. Stock git reads the source, with this user's own settings and passwords. ``selection.py`` chooses the refs.
-2. The new repository is created, so that a name or a right that is missing shows before a long download.
+2. The new repository is created, so that a bad name or a missing right is reported before a long download.
 3. Stock git downloads everything into a temporary folder.
 4. One push writes all refs, or none (``push.py``). A node takes 25,000 refs at once; if there are more, branches come last.
 5. Large files follow. They come last, so that one which the source has lost does not stop the push (L4).
 
-The new repository is deleted if a step fails. So nothing half-written looks whole. If the command is killed, the next run goes
-on with what is there (``resumption.py``), and deletes nothing.
+The new repository is deleted if a step fails, so that a partial import never looks complete. If the command is killed, the next
+run resumes from what was written (``resumption.py``), and deletes nothing.
 """
 
 import tempfile
@@ -32,7 +32,7 @@ from node.protocol.names import STANDARD_NAMESPACES, RepositoryName
 def import_(
     url: str, source: str, name: str, output: Output, *, missing_files: bool = False, skip_invalid_refs: bool = False
 ) -> dict[str, Any]:
-    """Raises ``CommandError`` with what is left, if anything is."""
+    """Imports a repository. On failure, the ``CommandError`` mentions anything that was left behind."""
     repository = repository_name(name)
     listing = list_refs(source)
     head = branch_in(listing)
@@ -48,7 +48,7 @@ def import_(
 
     def reached(newer: int) -> None:
         nonlocal version
-        version += newer == version + 1  # else somebody else has written too
+        version += newer == version + 1  # otherwise another client has written too
 
     try:
         limits = get(url, path_of(repository)).body.get("limits", {})
@@ -94,14 +94,14 @@ def import_(
 
 
 def _check_sizes(files: Mapping[str, Path], setting: str, limits: Mapping[str, int]) -> None:
-    """Refuses before the upload. A node of an earlier release states no limits."""
+    """Refuses oversized files before the upload. A node of an earlier release reports no limits."""
     for what, path in files.items():
         if (size := path.stat().st_size) > limits.get(setting, size):
             raise CommandError(f"{what} has {size:,} bytes, and the limit is {limits[setting]:,}; raise {setting} on the nodes")
 
 
 def _remove(url: str, repository: RepositoryName, version: int) -> bool:
-    """Deletes the new repository, unless another client has pushed to it meanwhile. ``version`` is what it was last."""
+    """Deletes the new repository, unless another client has pushed to it. ``version`` is the last one that the import wrote."""
     try:
         found = get(url, path_of(repository))
         untouched = found.ok and found.body.get("version") == version

@@ -21,7 +21,7 @@ class Selection:
     left_out: list[str] = field(default_factory=list)
 
     def accepts(self, ref: str) -> bool:
-        """Also for a ref that was created after the listing."""
+        """Whether to import a ref, including one that was created after the listing."""
         return not _refusal(ref, self.level)
 
     @property
@@ -31,7 +31,7 @@ class Selection:
 
 
 def select(listing: str, level: int, *, skip_invalid: bool) -> Selection:
-    """Raises ``CommandError`` if the source cannot be imported. ``level`` is the cluster's."""
+    """Selects the refs to import at the cluster's ``level``. Raises ``CommandError`` if the source cannot be imported."""
     selection, skipped, invalid = Selection(level), Counter[tuple[str, str]](), []
     for value, _, ref in (line.partition("\t") for line in listing.split("\n")):
         if not ref.startswith("refs/") or ref.endswith("^{}"):

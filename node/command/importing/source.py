@@ -17,7 +17,7 @@ def list_refs(source: str) -> str:
 
 
 def branch_in(listing: str) -> str | None:
-    """From ``git ls-remote --symref``. A server that does not tell it still tells the commit; ``None``: no such branch."""
+    """Returns the default branch in ``git ls-remote --symref`` output, or ``None``. Without a symref, matches HEAD's commit."""
     refs, pointed = {}, None
     for line in filter(None, listing.split("\n")):
         value, _, ref = line.partition("\t")
@@ -54,7 +54,7 @@ def download(source: str, copy: Path, selection: Selection, output: Output) -> t
 
 
 def large_files(copy: Path, head: str | None, left_out: list[str], *, missing: bool) -> dict[str, Path]:
-    """Downloads the files of Git LFS that any commit points to. ``missing``: those that are unavailable are left out."""
+    """Downloads the Git LFS files that any commit points to. With ``missing``, unavailable ones are skipped."""
     here, problem = f"--git-dir={copy}", ""
     if shutil.which("git-lfs"):
         if _run(here, "-c", "lfs.storage=lfs", "lfs", "fetch", "--all", "origin").returncode:
@@ -69,12 +69,12 @@ def large_files(copy: Path, head: str | None, left_out: list[str], *, missing: b
 
 
 def shown(source: str) -> str:
-    """Without a password that stands in the URL: logs of CI are kept."""
+    """Strips credentials from the URL, because CI logs are retained."""
     return re.sub(r"(?<=://)[^/@]*@", "", source)
 
 
 def _git(*arguments: str) -> str:
-    """What it prints."""
+    """Runs git and returns its output."""
     if (done := _run(*arguments)).returncode != 0:
         what = next(word for word in arguments if word in ("ls-remote", "clone", "for-each-ref", "repack"))
         raise CommandError(f"git {what} failed, for the reason above")
@@ -82,7 +82,7 @@ def _git(*arguments: str) -> str:
 
 
 def _run(*arguments: str) -> "subprocess.CompletedProcess[str]":
-    """Its progress and its questions go to the terminal."""
+    """Runs git, leaving its progress and prompts on the terminal."""
     kept = {name: value for name, value in os.environ.items() if name not in ("GIT_DIR", "GIT_WORK_TREE", "GIT_INDEX_FILE")}
     try:
         return subprocess.run(

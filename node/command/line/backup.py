@@ -15,7 +15,7 @@ MEANT = {
     "restore": "gitquorum restore FOLDER",
     "help": "gitquorum backup --help",
 }
-"""Words that are no folder: all code would be copied there."""
+"""Likely mistaken subcommands. Treating one as a folder would copy all repositories there."""
 
 
 class _Backups(TyperGroup):
