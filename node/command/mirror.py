@@ -1,4 +1,4 @@
-"""``gitquorum repo mirror``: keeps a copy that any git can read; from any node, also from one that is alone.
+"""``gitquorum repo mirror``: keeps a plain git copy of a repository. It works from any node, even an isolated one.
 
 Git sends a password only after it was asked for one, and a node without a majority cannot ask: it does not know whether the
 repository is public. So the user's credential goes with the first request. It is passed in git's environment, where ``ps`` does
@@ -48,7 +48,7 @@ def mirror(url: str, name: str, folder: Path | None, output: Output, *, local: b
 
 
 def _is_mirror(folder: Path, repository: RepositoryName) -> bool:
-    """Everything that is not in the repository goes: so it must be the right one, from whichever node it came."""
+    """Whether the folder mirrors this repository, from any node. Fetching into another one would prune its refs."""
     asked = ["git", f"--git-dir={folder}", "config", "remote.origin.url"]
     said = subprocess.run(asked, capture_output=True, text=True, check=False).stdout.strip()
     return said.lower().endswith(f"/{repository.key}.git")

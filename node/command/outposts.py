@@ -64,7 +64,7 @@ def show(url: str, name: str, output: Output) -> None:
 
 
 def survey(nodes: Sequence[Shown], count_max: int) -> list[Shown]:
-    """For ``status``. It asks one node of each region, because only that region knows its outposts during a cut."""
+    """Lists outposts for ``status``. Queries one node per region, since only a region knows its outposts in a partition."""
     urls = {region: node["url"] for node in nodes if (region := (node["health"] or {}).get("region"))}
     found: dict[str, Shown] = {}
     for region, url in urls.items():
@@ -89,7 +89,7 @@ def conflicts(url: str, name: str, output: Output) -> None:
 
 
 def _commands(conflict: Shown) -> list[str]:
-    """The first command brings both values, so it works in a clone of either end. Other refs than branches have no merge."""
+    """Returns the git commands that resolve a conflict, in a clone of either side. Only branches are merged."""
     git, kept, ref = ("git", *_AT_HOME) if conflict["held"] else ("git",), conflict["name"], conflict["ref"] or ""
     if not ref.startswith("refs/heads/"):
         return [join((*git, "fetch", "origin", kept)), join((*git, "push", "origin", f":{kept}"))]

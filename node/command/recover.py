@@ -17,7 +17,7 @@ COPY_S = 3600.0
 
 
 def recover(url: str, name: str, source: str | None, output: Output, *, accept_loss: bool, by_id: bool = False) -> None:
-    """A dry run unless ``accept_loss``. Without ``source``, the node with the newest copy is used."""
+    """Recovers from ``source``, by default the node with the newest copy. Without ``accept_loss`` it is a dry run."""
     repository_name(name)
     urls = {each["node_id"]: each["url"] for each in nodes.survey(url)["nodes"]}
     source = _best_source(url, name, by_id) if source is None else nodes.resolve(url, source)

@@ -44,7 +44,7 @@ class Best:
 
 
 def recover_all(url: str, source: str | None, into: Path | None, output: Output, *, accept_loss: bool) -> None:
-    """A dry run unless ``accept_loss``. ``source`` is a surviving node, or its region."""
+    """Recovers all repositories, or only reports without ``accept_loss``. ``source`` is a surviving node or its region."""
     members = {each["node_id"]: each for each in nodes.survey(url)["nodes"]}
     answering = dict(zip(members, at_once(_answers, list(members.values())), strict=True))
     alive = {name: each["url"] for name, each in members.items() if answering[name]}
@@ -92,13 +92,13 @@ def _region(url: str, source: str, members: Mapping[str, Member], alive: Collect
 
 
 def _has_majority(repository: Stored, cut_off: Collection[str]) -> bool:
-    """Voters also count if they answer only this machine."""
+    """Whether a majority of the voters answers, including those that only this machine can reach."""
     counted = [node for node in repository.voters if node in repository.answering or node in cut_off]
     return len(counted) >= majority(len(repository.voters))
 
 
 def _check_home_is_lost(rights: Stored, members: Mapping[str, Member], alive: Collection[str], into: Path | None) -> None:
-    """A cluster with one region has no other survivors than those at home, so it may be saved from them."""
+    """Refuses if a home voter still answers, unless the cluster has only one region and is saved ``into`` a folder."""
     if not (still := ", ".join(node for node in rights.voters if node in alive)):
         return
     if len({each["region"] for each in members.values()}) > 1:
@@ -117,7 +117,7 @@ def _check_home_is_lost(rights: Stored, members: Mapping[str, Member], alive: Co
 def _in_place(
     lost: Iterable[Stored], url: str, urls: Mapping[str, str], output: Output, *, accept_loss: bool
 ) -> tuple[list[dict[str, Any]], list[str]]:
-    """Returns a row for each repository that is recovered, and the refusals: one repository does not keep the others down."""
+    """Returns a row for each recovered repository, and the errors. One failure does not stop the others."""
     rows, problems = [], []
     for each in lost:
         try:
@@ -145,14 +145,14 @@ def _mirror(best: Best) -> str:
 
 
 def _answers(member: Member) -> bool:
-    """To the surveying node or to this machine: a cut link must not pass for a lost region."""
+    """Whether the surveying node or this machine can reach the member. A cut link must not look like a lost region."""
     with suppress(NodeSilent):
         return bool(member["reachable"] or get(member["url"], "/livez", ANSWER_S).ok)
     return False
 
 
 def _newest(urls: Mapping[str, str]) -> dict[RepoId, Best]:
-    """Names and states are those of the newest list of repositories."""
+    """Finds the newest copy of each repository. Names and states come from the newest list of repositories."""
     found = dict(zip(urls, at_once(copies, list(urls.values())), strict=True))
     lists = {node: {each.id: each for each in listed} for node, listed in found.items() if listed}
     if not lists:

@@ -1,4 +1,4 @@
-"""Options that many commands have, and what they mean: the cluster's folder, the node to ask, a confirmation."""
+"""Defines and resolves the options that many commands share: the cluster's folder, the node to contact, and confirmation."""
 
 import os
 import sys
@@ -42,7 +42,8 @@ class Settings:
 
     @property
     def uses_login(self) -> bool:
-        """A named folder never falls back to a login: a typing error must not send a command to another cluster."""
+        """Whether to use a login. A named folder never falls back to one, so a typo cannot send a command to another
+        cluster."""
         return not (self.home_is_named or self.home.exists)
 
 
@@ -88,7 +89,7 @@ def cluster_of(context: typer.Context, node: str | None = None, *, partial: bool
 
 
 def confirm(question: str, what: str) -> bool:
-    """``what`` would happen. Raises ``CommandError`` (USAGE) if no answer can be read."""
+    """Asks for confirmation. ``what`` names the action in the ``CommandError`` (USAGE) raised if no answer can be read."""
     try:
         return typer.confirm(printable_lines(question), err=True)
     except typer.Abort as error:
@@ -96,7 +97,7 @@ def confirm(question: str, what: str) -> bool:
 
 
 def confirm_on_terminal(question: str, *, yes: bool) -> None:
-    """For destructive commands that scripts may run without ``--yes``. Raises ``CommandError`` if the user declines."""
+    """Confirms a destructive command, unless a script runs it. Raises ``CommandError`` if the user declines."""
     interactive = all(stream and stream.isatty() for stream in (sys.stdin, sys.stdout, sys.stderr))
     if interactive and not yes and not _run_by_script() and not confirm(question, "continue"):
         raise CommandError("canceled; nothing was changed")

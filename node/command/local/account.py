@@ -1,4 +1,4 @@
-"""The first account of a local cluster: that of the user who runs ``up``, an admin.
+"""Creates the first account of a local cluster: an admin account for the user who runs ``up``.
 
 ``cluster.json`` remembers its name, so this happens once. Its token is in ``git-credentials`` (``git_credentials.py``), and is
 made again if it is gone.
@@ -17,17 +17,17 @@ from node.command.output import CommandError, Exit
 from node.protocol.names import NameRefused, check_owner
 
 OTHERWISE = "first"
-"""The account's name if this user's own is not possible."""
+"""The account's name if the user's login name cannot be used."""
 
 
 def first(home: Home, cluster: Cluster, wanted: str | None) -> Cluster:
     """Makes the account, unless there is one, or the cluster needs none. ``wanted``: the name from the command line.
 
     Raises:
-        CommandError: USAGE if the name is not possible, or the first account has another one.
+        CommandError: USAGE if the name is invalid, or the first account already has another name.
     """
     url = cluster.nodes[0].url
-    if cluster.account and get(url, "/access?limit=1").body.get("records") != {}:  # none: all disks were lost
+    if cluster.account and get(url, "/access?limit=1").body.get("records") != {}:  # no records means that all disks were lost
         if wanted not in (None, cluster.account):
             raise CommandError(
                 f"you are {cluster.account} here; to add {wanted}: gitquorum user add {wanted} --admin", Exit.USAGE
@@ -45,7 +45,7 @@ def first(home: Home, cluster: Cluster, wanted: str | None) -> Cluster:
 
 
 def has_token(home: Home) -> bool:
-    """Whether git finds one, and a node takes it. While no node answers, it counts as good."""
+    """Whether git has a token that a node accepts. If no node answers, the token is assumed to be valid."""
     found = git_credentials.secrets(home)
     if "" in found:
         return False
@@ -57,7 +57,7 @@ def has_token(home: Home) -> bool:
 
 
 def renew(home: Home) -> None:
-    """A new token for git, in the place of the one that is gone."""
+    """Issues a new token for git to replace the missing one."""
     _issue(home, home.load())
 
 

@@ -156,7 +156,7 @@ def _broker_health(node: NodePlace) -> dict[str, Any]:
 
 
 def _candidates(wanted: str) -> Iterator[str]:
-    """The kinds in the order in which they are tried. Each is looked for only after those before it have failed."""
+    """Yields the kinds of broker to try, in order. Each is probed only after those before it have failed."""
     if wanted != "auto":
         yield wanted if wanted in KINDS else "url"
         return
@@ -185,7 +185,7 @@ def configure(home: Home, cluster: Cluster, choice: BrokerChoice) -> None:
 
 
 def check_linkable(wanted: str) -> None:
-    """The link leads to one address, and a certificate would not match its own. Raises ``CommandError`` (USAGE)."""
+    """Requires one plain AMQP URL: the link has one target, and no certificate for it. Raises ``CommandError`` (USAGE)."""
     if wanted not in KINDS and (len(_urls(wanted)) > 1 or urlsplit(wanted).scheme != "amqp"):
         raise CommandError("a cluster with regions takes a single amqp:// URL for --broker, without TLS", Exit.USAGE)
 
@@ -197,7 +197,7 @@ def _through_link(url: str, host: str, port: int) -> str:
 
 
 def passwords(home: Home, cluster: Cluster) -> dict[str, str]:
-    """One password for each broker user: one user per node, and the operator's. They are made once."""
+    """Returns the password of each broker user (one per node, and the operator), generating any that are missing."""
     file = home.passwords
     try:
         known: dict[str, str] = read_json(file)
@@ -298,7 +298,7 @@ class _Docker:
 
 
 class _Given:
-    """A broker that is run by others, or several of one RabbitMQ cluster. It is only checked; one that answers is enough."""
+    """An externally managed broker, or several of one RabbitMQ cluster. It is only checked, and one answer is enough."""
 
     ours = False
 
@@ -317,17 +317,17 @@ class _Given:
         return BrokerChoice("url", self._url, port, host=host)
 
     def stop(self) -> None:
-        """Not this cluster's broker."""
+        """Does nothing, because this cluster does not own the broker."""
 
     def kill(self) -> None:
-        """Not this cluster's broker."""
+        """Does nothing, because this cluster does not own the broker."""
 
     def stop_for_new_users(self) -> None:
-        """All nodes share one user."""
+        """Does nothing, because all nodes share one user."""
 
 
 class _Direct:
-    """No broker: nothing to run."""
+    """The direct transport, which has no broker to run."""
 
     ours = False
 

@@ -52,7 +52,7 @@ BROKERS = ("rabbitmq", "rabbitmq-2", "rabbitmq-3")
 """The host names of its brokers. The first always runs, the others only with the profile."""
 PROFILE = "broker-cluster"
 NODE_PORT = 3001
-"""Inside every container."""
+"""The port that a node listens on inside its container."""
 MANAGEMENT_PORT = 15672
 IMAGE_UID = 10001
 """The user in the Dockerfile."""
@@ -194,7 +194,7 @@ class _Project:
             )
 
     def _check_sources(self) -> None:
-        """A new key or password would not match the configurations that were made from the old one."""
+        """Refuses to continue if a key or password is missing: a new one would not match the existing configurations."""
         derived = [*(place.config for place in self._cluster.nodes), self._broker / "definitions.json"]
         if not (made_from := [path.name for path in derived if path.exists()]):
             return
@@ -245,7 +245,7 @@ class _Project:
         self._made += shared_keys.complete(place.folder for place in self._cluster.nodes)
 
     def _node_toml(self, node: str, keys: dict[str, str], kind: Kind) -> str:
-        """Paths, address and port come from the image's environment."""
+        """Returns a node's configuration. Its address and port come from the image's environment."""
         urls = [f"amqp://{node}:{self._passwords[node]}@{host}:5672/{quote(VHOST, safe='')}" for host in _brokers(kind)]
         lines = [
             "# Made by gitquorum init --compose, which makes it again if it is removed, and else leaves it alone.",
@@ -285,7 +285,7 @@ class _Project:
         self.notes += folder.notes
 
     def _give_to_nodes(self) -> None:
-        """Only root can do this, and only root has to."""
+        """Makes the container user the owner of the nodes' files. This is only needed, and only possible, as root."""
         if os.geteuid() != 0:
             return
         uid = self._uid()
@@ -330,7 +330,7 @@ class _Project:
         self._made.append(self._env)
 
     def _write(self, path: Path, text: str, mode: int = 0o600) -> None:
-        """Does nothing if the file exists."""
+        """Writes the file unless it exists."""
         if path.exists():
             return
         write_private_text(path, text, mode)
@@ -355,7 +355,7 @@ def rabbitmq_conf(kind: Kind) -> Iterator[str]:
 
 
 def _not_permitted(path: Path) -> str:
-    """Names the owner; often root created the folder the first time."""
+    """Returns a permission error that names the owner, because root has often created the folder."""
     existing = next((each for each in (path, *path.parents) if _owner(each) is not None), path)
     owner = "root" if _owner(existing) == 0 else f"user {_owner(existing)}"
     return (

@@ -40,7 +40,7 @@ def down(home: Home, output: Output, *, purge: bool = False) -> dict[str, Any]:
 
 
 def purge_question(home: Home) -> str:
-    """Says what deleting the cluster would destroy. Empty if there is nothing to lose."""
+    """Returns the confirmation prompt that lists what a purge would delete, or an empty string if there is nothing."""
     if not (folders := home.node_folders):
         return ""
     found = {f"{path.parent.name}/{path.stem}" for folder in folders for path in folder.glob("data/[!.]*/*.git")}

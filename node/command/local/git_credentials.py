@@ -20,7 +20,7 @@ TIMEOUT_S = 10.0
 
 
 def settings(home: Home) -> list[tuple[str, str]]:
-    """Git's settings, by name. None if this user has no account here."""
+    """Returns git's settings as (name, value) pairs. The list is empty if this user has no account here."""
     cluster = home.load()
     if not cluster.account:
         return []
@@ -29,7 +29,7 @@ def settings(home: Home) -> list[tuple[str, str]]:
 
 
 def environment(given: list[tuple[str, str]], environ: Mapping[str, str]) -> dict[str, str]:
-    """The variables that pass the settings on, behind those that ``environ`` has already. A repetition changes nothing."""
+    """Returns the variables that append these settings to those in ``environ``. Applying them twice changes nothing."""
     count = environ.get("GIT_CONFIG_COUNT", "")
     there = [
         (environ.get(f"GIT_CONFIG_KEY_{number}", ""), environ.get(f"GIT_CONFIG_VALUE_{number}", ""))
@@ -44,15 +44,15 @@ def environment(given: list[tuple[str, str]], environ: Mapping[str, str]) -> dic
 
 
 def store(home: Home, cluster: Cluster, secret: str) -> None:
-    """Keeps the token for the address of each of these nodes, and nothing else: git takes the first one that it finds."""
+    """Stores the token for each node's address, replacing any other, because git uses the first one that it finds."""
     for node in cluster.nodes:
         _git(home, "erase", _address(node.url))
         _git(home, "store", {**_address(node.url), "username": cluster.account, "password": secret})
 
 
 def secrets(home: Home) -> list[str]:
-    """The token that git would find for each node; empty if it is not this user's. Git removes one that was refused, and adds
-    what the user has typed."""
+    """Returns the token that git would find for each node, or an empty string if it is not this user's. Git removes a refused
+    token, and stores what the user has typed."""
     if not home.credentials.is_file():
         return [""]
     cluster = home.load()
@@ -67,7 +67,7 @@ def _address(url: str) -> dict[str, str]:
 
 
 def _git(home: Home, what: str, fields: Mapping[str, str]) -> str:
-    """The secret passes through a pipe, never on a command line. Git makes the file with mode 0600."""
+    """Runs ``git credential-store``, which creates the file with mode 0600. The secret is piped, never on a command line."""
     command = ["git", "credential-store", f"--file={home.credentials}", what]
     asked = "".join(f"{name}={value}\n" for name, value in fields.items()) + "\n"
     try:

@@ -24,7 +24,7 @@ MADE_BY = "gitquorum up"
 
 
 def new_places(home: Home, cluster: Cluster, total: int) -> list[NodePlace]:
-    """Skips the names of removed nodes. Raises ``CommandError`` (USAGE)."""
+    """Picks IDs and ports for new nodes, skipping the names of removed ones. Raises ``CommandError`` (USAGE)."""
     listed = [name for node in cluster.nodes if (known := load_nodes(node.data, node.key)) for name in known.nodes]
     used = {*listed, *(node.id for node in cluster.nodes)}
     offset = cluster.nodes[0].port - int(cluster.nodes[0].id.removeprefix("node-"))
@@ -79,7 +79,7 @@ def prepare(home: Home, cluster: Cluster, places: list[NodePlace], image: str) -
 
 
 def is_new(node: NodePlace) -> bool:
-    """Whether it may have yet to join. A list of version 0 is only its own ``members``, which release 0.3.0 saved."""
+    """Whether the node may still have to join. A list of version 0 is just its own ``members``, as saved by release 0.3.0."""
     try:
         if not read_toml(node.config).get("existing_cluster"):
             return False
@@ -133,7 +133,7 @@ def _drop(home: Home, cluster: Cluster, dropped: list[NodePlace]) -> None:
 
 
 def _save(home: Home, before: Cluster, after: Cluster) -> None:
-    """Also updates Prometheus's targets, unless the user has edited them."""
+    """Saves the cluster, and updates Prometheus's targets unless the user has edited them."""
     path = home.folder / "prometheus.yml"
     with suppress(OSError, CommandError):
         if path.read_text() == prometheus_text(home, before):

@@ -44,9 +44,9 @@ LOCK_WAIT_S = 120.0
 """Longer than an ``up`` may take, so that a second ``up`` finds the cluster running instead of an error."""
 
 METRICS_ABOVE = 1000
-"""A node serves its metrics so far above its port."""
+"""The offset of a node's metrics port from its main port."""
 SSH_ABOVE = 20
-"""And SSH so far."""
+"""The offset of a node's SSH port from its main port."""
 
 _FORMAT = 1
 
@@ -59,9 +59,9 @@ class NodePlace:
     port: int
     folder: Path
     address: str = ""
-    """Its URL, if the cluster is not one of this machine: then its process is not this command's either."""
+    """Its URL, if the cluster is not local. In that case this command does not manage its process."""
     region: str = ""
-    """Only in a cluster made with ``up --regions``."""
+    """Its region, which is set only in a cluster made with ``up --regions``."""
 
     @property
     def url(self) -> str:
@@ -108,7 +108,7 @@ class BrokerChoice:
 
     @property
     def title(self) -> str:
-        """For people."""
+        """A human-readable description of the broker."""
         where = {
             "local": f"RabbitMQ (private rabbitmq-server, 127.0.0.1:{self.amqp_port})",
             "docker": f"RabbitMQ (Docker container {self.container}, 127.0.0.1:{self.amqp_port})",
@@ -129,7 +129,7 @@ class Cluster:
     nodes: tuple[NodePlace, ...]
     broker: BrokerChoice
     account: str = ""
-    """The account that ``up`` has made for this user. Empty: none yet."""
+    """The account that ``up`` has created for this user, or empty if there is none yet."""
     regions: tuple[str, ...] = ()
     """The regions that the link connects. The first one founded the cluster, and has the broker."""
 
@@ -157,7 +157,7 @@ class NoCluster(CommandError):
 
 
 class Home:
-    """The folder itself."""
+    """The folder of a local cluster, or of a single node."""
 
     def __init__(self, folder: Path) -> None:
         self.folder = folder.absolute()
@@ -187,7 +187,7 @@ class Home:
 
     @property
     def config(self) -> Path:
-        """Only in the folder of one node."""
+        """The path of ``node.toml``, which exists only in the folder of a single node."""
         return self.folder / "node.toml"
 
     @property
@@ -196,7 +196,7 @@ class Home:
 
     @property
     def node_folders(self) -> list[Path]:
-        """Found by name, so that those of an interrupted ``init`` are included."""
+        """The nodes' folders. They are found by name, so that those of an interrupted ``init`` are included."""
         return sorted(each for each in self.folder.glob("node-*") if each.name[5:].isdecimal() and each.is_dir())
 
     def has_node(self, url: str) -> bool:
@@ -206,8 +206,8 @@ class Home:
             return False
 
     def check_found(self) -> None:
-        """For a folder that the user did not name: a clone may bring one along, to collect tokens or to start programs. Git
-        cannot make it private.
+        """Checks a folder that the user did not name. A cloned repository could contain one that steals tokens or starts
+        programs, but git cannot give it a private mode.
 
         Raises:
             CommandError: it is not certain that this folder is the user's own.
@@ -269,7 +269,7 @@ class Home:
         return Cluster(settings.get("cluster", "gitquorum"), nodes, choice)
 
     def _addresses(self, settings: dict[str, Any]) -> dict[str, str]:
-        """Of the members that this folder's node knew last."""
+        """Returns the addresses of the members that this folder's node last knew."""
         from node.storage.node_list import load_nodes
 
         configured = {each["id"]: each["url"].rstrip("/") for each in settings["members"]}
@@ -295,8 +295,8 @@ class Home:
             self.unfinished.replace(self.file)
 
     def give_up(self) -> None:
-        """Declares the nodes' folders worthless until the next ``save``, in one step. So a command that is killed while it
-        makes or deletes them leaves no half of a cluster that could be started."""
+        """Atomically marks the nodes' folders as invalid until the next ``save``. A command that is killed while it creates or
+        deletes them thus leaves no partial cluster that could be started."""
         if self.exists:
             self.file.replace(self.unfinished)
         else:

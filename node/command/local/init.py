@@ -177,5 +177,5 @@ def _toml_pairs(values: Mapping[str, Any]) -> str:
 
 
 def toml_string(text: str) -> str:
-    """For the values used here (no lone surrogates, no U+007F), a JSON string is a basic string of TOML."""
+    """Quotes a TOML basic string. For the values used here (no lone surrogates, no U+007F), JSON's syntax is the same."""
     return json.dumps(text, ensure_ascii=False)

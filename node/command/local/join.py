@@ -34,7 +34,7 @@ TIMEOUT_S = 30.0
 
 
 def join(text: str, folder: Path, output: Output, *, serve: bool = False) -> None:
-    """With ``serve`` this process becomes the node. Raises ``CommandError``."""
+    """Sets up the node's folder. With ``serve``, this process then becomes the node. Raises ``CommandError``."""
     try:
         invitation = InvitationText.parse(text)
     except KeyRefused as error:
@@ -104,7 +104,7 @@ def _configure(place: NodePlace, url: str, shared: dict[str, Any], output: Outpu
 
 
 def _post(url: str, request: JoinRequest) -> bytes:
-    """The server's certificate is not checked: the request holds no secret, and the answer is signed and encrypted."""
+    """Sends the request without checking the certificate: it holds no secret, and the answer is signed and encrypted."""
     parts = urlsplit(url)
     connection = HTTPConnection(parts.hostname or "", parts.port or 80, timeout=TIMEOUT_S)
     if parts.scheme == "https":

@@ -42,13 +42,13 @@ _PER_NODE = (
     "AMQP_URL",
     "ACCESS",
 )
-"""Settings that belong into each node's file. In the environment they would affect all nodes, or only those started with it."""
+"""Settings that belong in each node's file. In the environment they would affect all nodes, or only those started with it."""
 _SECRET = ("TOKEN",)
-"""Of the user who runs this command. A node has no use for it."""
+"""Secrets of the user who runs this command, which a node does not need."""
 
 
 def node_command(node: NodePlace) -> list[str]:
-    """The command that runs one node. ``-P``: a folder called ``node`` in the current directory is not the package."""
+    """Returns the command that runs a node. ``-P`` keeps a ``node`` folder in the current directory from being imported."""
     return [sys.executable, "-P", "-m", "node", "serve", "--config", str(node.config)]
 
 
@@ -70,7 +70,7 @@ def running(node: NodePlace) -> psutil.Process | None:
 
 
 def _find(command: list[str]) -> psutil.Process | None:
-    """The oldest one, because a child has its parent's command line between fork and exec."""
+    """Finds the oldest process with this command line, because a child shares its parent's between fork and exec."""
     found = (each for each in psutil.process_iter(["cmdline"]) if each.info["cmdline"] == command)
     return min(found, key=psutil.Process.create_time, default=None)
 
@@ -118,7 +118,7 @@ def start(node: NodePlace, command: Sequence[str] | None = None, environ: Mappin
 
 
 def kill(node: NodePlace) -> int | None:
-    """SIGKILL, like a power cut. Returns the pid, or ``None`` if the node was not running."""
+    """Sends SIGKILL, to simulate a power cut. Returns the pid, or ``None`` if the node was not running."""
     process = running(node)
     if process is None:
         return None
@@ -128,7 +128,7 @@ def kill(node: NodePlace) -> int | None:
 
 
 def stop(nodes: Sequence[NodePlace], timeout_s: float) -> dict[str, str]:
-    """SIGTERM to all at once, SIGKILL to those that still run after ``timeout_s``. Returns how each one ended."""
+    """Sends SIGTERM to all nodes, and SIGKILL to those still running after ``timeout_s``. Returns how each one ended."""
     alive = {node.id: process for node in nodes if (process := running(node)) is not None}
     how = {node.id: "stopped" if node.id in alive else "was not running" for node in nodes}
     for process in alive.values():
@@ -154,7 +154,7 @@ def wait_gone(processes: Sequence[psutil.Process], timeout_s: float) -> list[psu
 
 
 def _is_gone(process: psutil.Process) -> bool:
-    """A killed process is a zombie before its last thread has released ports and locks. It is gone only after that."""
+    """Whether the process has fully exited. A killed one is a zombie before its last thread releases ports and locks."""
     try:
         return not process.is_running() or (process.status() == psutil.STATUS_ZOMBIE and process.num_threads() <= 1)
     except psutil.NoSuchProcess:
@@ -162,7 +162,7 @@ def _is_gone(process: psutil.Process) -> bool:
 
 
 def _signal(process: psutil.Process, number: signal.Signals) -> None:
-    """psutil checks once more that the pid was not reused."""
+    """Sends a signal. psutil checks once more that the pid was not reused."""
     try:
         process.send_signal(number)
     except psutil.NoSuchProcess:

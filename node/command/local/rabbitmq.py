@@ -42,7 +42,7 @@ _PROGRAMS = ("beam.smp", "epmd", "erl_child_setup", "inet_gethost", "erlexec", "
 _PROTOCOL_HEADER = b"AMQP\x00\x00\x09\x01"
 
 _children: list[subprocess.Popen[bytes]] = []
-"""Processes that this very process started. They outlive it, but while it runs it has to reap them."""
+"""The children of this process. They outlive it, but it has to reap them while it runs."""
 
 
 class RabbitmqRefused(Exception):
@@ -128,11 +128,11 @@ class PrivateRabbitmq:
         return Endpoints(place.amqp_port, place.management_port, broker.pid)
 
     def stop(self) -> None:
-        """Stops it in good order (it flushes its queues), then its port mapper. Kills processes that do not stop."""
+        """Stops the broker gracefully (it flushes its queues), then its port mapper. Kills processes that do not stop."""
         self._end(signal.SIGTERM)
 
     def kill(self) -> None:
-        """SIGKILL, like a crash."""
+        """Sends SIGKILL, to simulate a crash."""
         self._end(signal.SIGKILL)
 
     # ------------------------------------------------------------ the folder
@@ -186,7 +186,7 @@ class PrivateRabbitmq:
     # ------------------------------------------------------------ processes
 
     def _start_epmd(self, place: _Place) -> None:
-        # Started here, in the foreground: one that Erlang starts by itself has no parent, and stays.
+        # Start epmd here, in the foreground. One that Erlang starts itself has no parent, and keeps running.
         if self._running("epmd.pid") is not None:
             return
         epmd = shutil.which("epmd") or _bundled_epmd()
@@ -253,7 +253,7 @@ class PrivateRabbitmq:
             return False
 
     def _end(self, how: signal.Signals) -> None:
-        """The broker first, then all its other processes: a broker without its epmd starts a new one."""
+        """Ends the broker before its other processes, because a broker that loses its epmd starts a new one."""
         broker = self._running("broker.pid")
         if broker is not None:
             _signal(broker, how)
@@ -336,7 +336,7 @@ def _wait(condition: Callable[[], bool], timeout_s: float) -> bool:
 
 
 def _bundled_epmd() -> str:
-    """Some Erlang installations keep ``epmd`` out of the path, beside the emulator."""
+    """Finds ``epmd`` beside the emulator, because some Erlang installations keep it off the path."""
     root = subprocess.run(
         ["erl", "-noinput", "-eval", "io:put_chars(code:root_dir()), halt()."],
         capture_output=True,

@@ -12,7 +12,7 @@ FILES = {"hook.key": lambda: new_hook_key().decode() + "\n", "ssh.key": new_pair
 
 
 def complete(folders: Iterable[Path]) -> list[Path]:
-    """Gives each folder that lacks a key the one of the others, or a new one. Returns the files that it made."""
+    """Fills in each folder's missing keys, copied from another folder or newly generated. Returns the files created."""
     folders, made = [folder for folder in folders if folder.is_dir()], []
     for file, new in FILES.items():
         paths = [folder / file for folder in folders]

@@ -33,7 +33,7 @@ OTHER_PORTS = "gitquorum up --base-port 3101"
 
 @dataclass(frozen=True, slots=True)
 class UpOptions:
-    """The options from the command line; ``None``: not given."""
+    """The options from the command line. ``None`` means that an option was not given."""
 
     nodes: int | None = None
     base_port: int | None = None
@@ -42,17 +42,17 @@ class UpOptions:
     admin: str | None = None
     """The name of this user's account."""
     access: str = "tokens"
-    """Of a new cluster: ``tokens`` or ``open``."""
+    """The access mode of a new cluster: ``tokens`` or ``open``."""
     regions: str | None = None
     delay: str | None = None
     bandwidth: str | None = None
 
 
 def up(home: Home, options: UpOptions, output: Output, ready_timeout_s: float = READY_TIMEOUT_S) -> dict[str, Any]:
-    """See the module. Returns what ``--json`` prints.
+    """Starts whatever is missing of the cluster. Returns what ``--json`` prints.
 
     Raises:
-        CommandError: names the port and the process that uses it, the last words of a node that did not start, …
+        CommandError: for example if a port is in use (names the process), or a node did not start (quotes its log).
     """
     wanted = brokers.check_wanted(options.broker) if options.broker is not None else None
     counts = regions.parse_regions(options.regions) if options.regions is not None else {}
@@ -141,7 +141,7 @@ def _find_or_make(home: Home, options: UpOptions, counts: dict[str, int], output
 
 
 def _is_up(home: Home, cluster: Cluster, wanted: str | None, image: str) -> bool:
-    """Everything runs and is ready.
+    """Whether everything is running and ready.
 
     Raises:
         CommandError: USAGE if it runs with another broker than the one requested now.
@@ -169,7 +169,7 @@ def _start_missing(
     started = []
     missing = [node for node in cluster.nodes if processes.running(node) is None]
     check_ports(missing)
-    shared_keys.complete(node.folder for node in cluster.nodes)  # of a cluster that an older version has made
+    shared_keys.complete(node.folder for node in cluster.nodes)  # a cluster made by an older version may lack some
     broker = brokers.broker_of(home, cluster, image)
     if len(missing) < len(cluster.nodes):
         if not broker.running() and brokers.restart(broker, output):
@@ -209,7 +209,7 @@ def _start_missing(
 
 
 def _wait_listed(node: NodePlace, timeout_s: float) -> None:
-    """A new cluster needs all its nodes until it has written its lists. After that, the user may stop one."""
+    """Waits until a new cluster has written its lists. It needs all nodes until then; afterwards the user may stop one."""
     give_up_at = time.monotonic() + timeout_s
     while (listed := get(node.url, "/-/nodes").body).get("version") == 0 or listed.get("settled") is False:
         if time.monotonic() >= give_up_at:
@@ -218,9 +218,9 @@ def _wait_listed(node: NodePlace, timeout_s: float) -> None:
 
 
 def check_ports(nodes: list[NodePlace], or_else: str = "") -> None:
-    """Raises ``CommandError`` that names the process to stop, before any file is made or process started.
+    """Raises ``CommandError`` if a port is in use, naming the process. Runs before any file is made or process started.
 
-    ``or_else`` is another solution, for a cluster that has no repositories yet. One that has repositories keeps its ports.
+    ``or_else`` is an alternative to suggest for a cluster without repositories. One with repositories keeps its ports.
     """
     for node in nodes:
         for port in _ports(node):
@@ -230,7 +230,7 @@ def check_ports(nodes: list[NodePlace], or_else: str = "") -> None:
 
 
 def _ports(node: NodePlace) -> list[int]:
-    """The user may have moved or removed those of metrics and SSH. If the file is broken, the node says so when it starts."""
+    """Returns a node's ports. The user may have changed those of metrics and SSH. A broken file is reported at startup."""
     try:
         settings = read_toml(node.config)
         others = [settings.get("metrics_port"), settings.get("ssh_port")]
@@ -243,7 +243,7 @@ def wait_ready(nodes: tuple[NodePlace, ...], timeout_s: float, probe: str = WRIT
     """Waits until all of ``nodes`` pass the probe.
 
     Raises:
-        CommandError: FAILED with the last words of a node that ended; UNAVAILABLE if it takes too long.
+        CommandError: FAILED with the last log line of a node that exited; UNAVAILABLE if it takes too long.
     """
     give_up_at = time.monotonic() + timeout_s
     waiting = {node.id: node for node in nodes}
@@ -265,7 +265,7 @@ def wait_ready(nodes: tuple[NodePlace, ...], timeout_s: float, probe: str = WRIT
 
 
 def why_not_ready(node: NodePlace, probe: str = WRITE_PROBE) -> str | None:
-    """``None`` if the node passes the probe."""
+    """Returns why the node fails the probe, or ``None`` if it passes."""
     try:
         answer = get(node.url, probe, timeout_s=3.0)
     except NodeSilent as error:

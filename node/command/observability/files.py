@@ -1,7 +1,7 @@
-"""Puts the files of this folder where an operator's programs read them.
+"""Copies this package's configuration files to where an operator's programs read them.
 
-The copies are the operator's to edit, so none is overwritten. There is one exception: an ``alertmanager.yml`` that nobody has
-edited takes a receiver later.
+The operator may edit the copies, so none is overwritten. The one exception is an unedited ``alertmanager.yml``, to which a
+receiver can be added later.
 """
 
 from collections.abc import Mapping
@@ -18,7 +18,7 @@ NOBODY = "alerts reach nobody"
 
 
 def shipped(name: str) -> str:
-    """A file of this folder, also from an installed wheel."""
+    """Returns a file that is shipped with this package, including from an installed wheel."""
     return (files(__package__) / name).read_text(encoding="utf-8")
 
 
@@ -28,17 +28,17 @@ class Folder:
 
     path: Path
     shared: bool = False
-    """Whether other users may read the files: those of containers. A private folder above keeps everybody else out."""
+    """Whether other users may read the files, as containers need to. A private parent folder keeps everyone else out."""
     made: list[Path] = field(default_factory=list)
     notes: list[str] = field(default_factory=list)
 
     def add(self, name: str, text: str) -> None:
-        """Does nothing if the file exists."""
+        """Writes the file unless it exists."""
         if not self._checked(name).exists():
             self._write(name, text)
 
     def copy(self, sources: Mapping[str, str]) -> None:
-        """Adds shipped files, given by their names here. After an upgrade, the note leads the user to the new ones."""
+        """Adds shipped files, keyed by their target names. Notes each copy that differs, as after an upgrade."""
         for name, source in sources.items():
             self.add(name, shipped(source))
             if read_text(self.path / name) != shipped(source):
