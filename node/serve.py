@@ -4,7 +4,7 @@ Order matters: the data directory is locked and the journal opened first (a seco
 anything), then replay and the protocol, then the front end. Shutdown is in reverse order.
 
 If the journal is gone, the node does all of it again with another one (``reopen.py``). The old front end keeps running until
-that journal is open, to say what the node waits for. Then all clients are disconnected, as by a crash.
+that journal is open, to report what the node waits for. Then all clients are disconnected, as by a crash.
 """
 
 import asyncio
@@ -89,10 +89,10 @@ GRACE_HEARTBEATS = 3
 """How long a node waits for vouchers before it founds a cluster or serves alone."""
 
 M_ARENA_MAX = -8
-"""From malloc.h."""
+"""The ``mallopt`` parameter from malloc.h."""
 
 DESCRIPTORS = 8192
-"""Each client needs one, and perhaps another for the answer that it reads. The usual default is 1,024."""
+"""The open file limit. Each client needs a descriptor, and perhaps another for its response. The usual default is 1,024."""
 
 
 def serve(config_path: Path, log_file: Path | None = None) -> None:
@@ -118,7 +118,7 @@ def serve(config_path: Path, log_file: Path | None = None) -> None:
 
 
 def one_heap() -> None:
-    """glibc gives threads heaps of their own, and each keeps 2 MB that it does not use. Python's threads take turns anyway."""
+    """Limits glibc to one heap. Per-thread heaps each keep 2 MB unused, and Python's threads run one at a time anyway."""
     if mallopt := getattr(ctypes.CDLL(None), "mallopt", None):
         mallopt(M_ARENA_MAX, 1)
 

@@ -19,7 +19,7 @@ TIMEOUT_S = 3600.0
 
 
 def repair(home: Home, name: str, node_name: str, output: Output, *, yes: bool, by_id: bool = False) -> dict[str, Any]:
-    """A dry run unless ``yes``."""
+    """Repairs a repository on one node. Without ``yes`` it only shows the damage."""
     node = home.load().node(node_name)
     path = f"/repair/{quote(str(parse(name)))}" + "?id" * by_id
     holders = _holders_of_id(node.url, name) if by_id else _holders(node, name)
@@ -53,7 +53,7 @@ def _holders(node: NodePlace, name: str) -> list[str]:
     """The voters, or none if they are unknown. Raises ``CommandError`` for a repository that never existed."""
     known = get(node.url, f"/repos/{quote(str(parse(name)))}/replicas", local=True)
     if known.status == 404:
-        with suppress(CommandError):  # an ID that is nobody's name
+        with suppress(CommandError):  # it may be an ID rather than a name
             return _holders_of_id(node.url, name)
         raise refuse(known, f"{name} on {node.id}")
     return [each["node_id"] for each in known.body.get("replicas", ())] if known.ok else []
@@ -65,6 +65,6 @@ def _holders_of_id(url: str, repository: str) -> list[str]:
 
 
 def _untouched(plan: NodeAnswer) -> str:
-    """The check found nothing: the replica is intact, or set aside for a reason that no repair ends."""
+    """Explains why nothing was done: the replica is intact, or set aside for a reason that a repair cannot fix."""
     would = plan.body["would"] if plan.ok else ""
     return f"nothing was done; {would}" if would else "not damaged, nothing was done"

@@ -13,11 +13,11 @@ from node.protocol.names import BadRepositoryName, RepositoryName
 PAGE = 100
 LIST_MAX = 10_000
 FORK_S = 3600.0
-"""Each node reads the packs once."""
+"""The timeout of a fork. It is long because each node reads all packs once."""
 
 
 def create(url: str, name: str, output: Output, home: str | None = None) -> dict[str, Any]:
-    """``POST /repos``."""
+    """Creates a repository with ``POST /repos``."""
     repository = repository_name(name)
     asked = {"repo_id": str(repository)} | ({} if home is None else {"home": home})
     answer = write(url, "POST", "/repos", asked, look=f"gitquorum repo show {name}")
@@ -29,7 +29,7 @@ def create(url: str, name: str, output: Output, home: str | None = None) -> dict
 
 
 def fork(url: str, parent: str, name: str, output: Output) -> dict[str, Any]:
-    """``POST /repos`` with ``from``."""
+    """Forks a repository with ``POST /repos`` and ``from``."""
     asked = {"repo_id": str(repository_name(name)), "from": str(repository_name(parent))}
     answer = write(url, "POST", "/repos", asked, look=f"gitquorum repo fork {parent} {name}", timeout_s=FORK_S)
     if answer.status == 409:
@@ -54,7 +54,7 @@ def counted(count: int, one: str, many: str = "") -> str:
 
 
 def delete(url: str, name: str, output: Output, confirm: Callable[[str], bool], *, permanent: bool = False) -> dict[str, Any]:
-    """``DELETE /repos/…``, after a confirmation."""
+    """Deletes a repository with ``DELETE /repos/…``, after a confirmation."""
     repository = repository_name(name)
     found = get(url, path_of(repository))
     if not found.ok:
@@ -72,7 +72,7 @@ def delete(url: str, name: str, output: Output, confirm: Callable[[str], bool], 
 
 
 def show(url: str, name: str, output: Output) -> dict[str, Any]:
-    """The repository, and the state of each replica."""
+    """Prints the repository and the state of each replica."""
     repository = repository_name(name)
     found = get(url, path_of(repository))
     if not found.ok:
@@ -93,7 +93,7 @@ def show(url: str, name: str, output: Output) -> dict[str, Any]:
 
 
 def show_list(url: str, output: Output) -> list[dict[str, Any]]:
-    """Every repository, up to ``LIST_MAX``."""
+    """Prints up to ``LIST_MAX`` repositories."""
     found, more = list_repos(url, LIST_MAX)
     output.result(found, table(("repository", "version", "head"), [_row(repo) for repo in found]))
     if more:
@@ -102,7 +102,7 @@ def show_list(url: str, output: Output) -> list[dict[str, Any]]:
 
 
 def list_repos(url: str, count_max: int) -> tuple[list[dict[str, Any]], bool]:
-    """(repositories, whether there are more than ``count_max``), following ``Link: rel="next"``.
+    """Returns the repositories, and whether there are more than ``count_max``. Follows ``Link: rel="next"``.
 
     Raises:
         NodeSilent: the node stopped answering.
@@ -133,7 +133,7 @@ def clone_url(url: str, name: str) -> str:
 
 
 def repository_name(text: str) -> RepositoryName:
-    """Raises ``CommandError`` (USAGE)."""
+    """Parses a repository name. Raises ``CommandError`` (USAGE)."""
     try:
         return RepositoryName.parse(text)
     except BadRepositoryName as error:

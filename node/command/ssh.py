@@ -8,7 +8,7 @@ from node.command.output import CommandError, Exit, Output
 
 
 def known_hosts(urls: Sequence[str], output: Output) -> list[str]:
-    """Only these lines go to stdout. A node that does not answer is left out, with a warning."""
+    """Prints the nodes' known_hosts lines, and nothing else, to stdout. Skips an unresponsive node with a warning."""
     lines: dict[str, None] = {}
     answers = at_once(_ask, urls)
     for url, answer in zip(urls, answers, strict=True):

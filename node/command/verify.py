@@ -24,11 +24,11 @@ POLL_S = 0.2
 SHOWN_S = 5.0
 """Pause between two lines of progress."""
 CATCH_UP_S = 10.0
-"""How long lagging replicas get, for all repositories together."""
+"""How long to wait for lagging replicas, for all repositories together."""
 
 
 def verify(home: Home, name: str | None, output: Output, *, by_id: bool = False) -> dict[str, Any]:
-    """Raises ``CommandError`` (FAILED) after the result if anything was found."""
+    """Scrubs and compares the replicas. Prints the result, then raises ``CommandError`` (FAILED) if anything was found."""
     if by_id and name is None:
         raise CommandError("--id needs the ID of a repository", Exit.USAGE)
     path = "/scrub" if name is None else f"/scrub/{quote(str(parse(name)))}" + "?id" * by_id
@@ -60,7 +60,7 @@ def parse(name: str) -> RepositoryName:
 
 
 def _check_one_cluster(nodes: list[dict[str, Any]]) -> None:
-    """Each node compares its replicas only with those of its own cluster."""
+    """Refuses nodes of different clusters, because each node compares its replicas only within its own cluster."""
     for node in nodes:
         with suppress(NodeSilent):
             if others := get(node["url"], "/health").body.get("other_clusters"):
@@ -102,7 +102,7 @@ def _compare(url: str, name: str | None, answering: set[str], *, by_id: bool = F
     targets = {repo: max(each["version"] or 0 for each in replicas) for repo, replicas in found.items()}
 
     def worth_asking_again(repo: str) -> bool:
-        """A busy voter may miss one question. One that has failed its scrub is down."""
+        """Whether to query again. A busy voter may miss one query, but one whose scrub failed is down."""
         silent = {each["node_id"] for each in found[repo] if each["version"] is None}
         return _consistent(found[repo]) and not reached(repo) and silent <= answering
 
@@ -119,7 +119,7 @@ def _compare(url: str, name: str | None, answering: set[str], *, by_id: bool = F
 def _replicas(url: str, repo: str) -> list[dict[str, Any]]:
     answer = get(url, f"/repos/{quote(repo)}/replicas", local=True)
     if answer.status == 404:
-        with suppress(CommandError):  # an ID that is nobody's name
+        with suppress(CommandError):  # it may be an ID rather than a name
             return _stored_replicas(url, repo)
     if not answer.ok:
         raise refuse(answer, repo)
@@ -135,7 +135,7 @@ def _stored_replicas(url: str, repository: str) -> list[dict[str, Any]]:
 
 
 def _add_references(url: str, reports: list[dict[str, Any]]) -> None:
-    """Reports name repositories by ID. This adds the text for people, where a node can tell it."""
+    """Adds a readable name to each report, where a node knows one. Reports themselves use IDs."""
     references = {report["repository"]: report["repository"] for report in reports}
     for repository in filter(None, references):
         with suppress(CommandError, NodeSilent):

@@ -20,7 +20,7 @@ def where(url: str, name: str, output: Output) -> None:
 
 
 def where_id(url: str, repository: str, output: Output) -> None:
-    """For cluster admins. It works in any state and without a majority."""
+    """Shows cluster admins where a repository is, by its ID. It works in any state and without a majority."""
     found = stored(url, repository)
     voters = (node if node in found.answering else f"{node} (unreachable)" for node in found.voters)
     lines = [f"{found.reference}: {', '.join(voters)}"]

@@ -33,7 +33,7 @@ _ADVICE = "copy it from another node; if none has one, make it: gitquorum ssh ro
 class HostKey(NamedTuple):
     private: str
     public: str
-    """As in ``known_hosts``, behind the host."""
+    """The public key, as it follows the host name in ``known_hosts``."""
 
 
 def new_host_keys() -> tuple[HostKey, ...]:
@@ -48,7 +48,7 @@ def new_pair() -> str:
 
 
 def read_host_keys(path: Path) -> tuple[HostKey, ...]:
-    """Two, or four. Raises ``KeyRefused``."""
+    """Reads two keys, or four during a rotation. Raises ``KeyRefused``."""
     blocks = _BLOCK.findall(decode(read_secret(path, _ADVICE), path, errors="replace"))
     try:
         keys = tuple(HostKey(f"{block}\n", _public(block)) for block in blocks)
@@ -64,20 +64,20 @@ def _public(block: str) -> str:
 
 
 class HostKeys:
-    """Those of a running node, and what its peers say of theirs."""
+    """The host keys of a running node, and the fingerprints that its peers report."""
 
     def __init__(self, path: Path) -> None:
         """Raises ``KeyRefused``."""
         self.peers: dict[NodeId, tuple[str, ...]] = {}
-        """The fingerprints that each has told last. One without SSH tells none."""
+        """The fingerprints that each peer last reported. A peer without SSH reports none."""
         self.refusal = ""
-        """Why the file cannot be used as it is now. The keys from before stay in use."""
+        """Why the file is unusable at present. The previous keys stay in use."""
         self._path = path
         self._seen = state_of(path)
         self._take(read_host_keys(path))
 
     def look(self) -> bool:
-        """Reads the file again if it has changed. Returns whether it has other keys."""
+        """Reloads the file if it has changed. Returns whether the keys have changed."""
         if (seen := state_of(self._path)) == self._seen:
             return False
         self._seen, before = seen, self.public
@@ -89,7 +89,7 @@ class HostKeys:
 
     @property
     def strange(self) -> str:
-        """S8: why clients must not see these keys, or empty."""
+        """Why clients must not see these keys, or empty if they may (S8)."""
         told = {peer: set(keys) for peer, keys in self.peers.items() if keys}
         if not told or any(keys.issuperset(self.fingerprints[: len(PAIR)]) for keys in told.values()):
             return ""

@@ -22,7 +22,7 @@ _REQUEST, _WELCOME = b"gitquorum-join-v1\n", b"gitquorum-welcome-v1\n"
 
 
 class JoinRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """What the new machine says of itself."""
+    """The new machine's signed description of itself."""
 
     node_id: str
     public_key: str
@@ -45,7 +45,7 @@ class Welcome(msgspec.Struct, frozen=True):
     files: dict[str, bytes]
 
     def seal(self, request: JoinRequest, sign: Callable[[bytes], bytes]) -> bytes:
-        """Raises ``KeyRefused``."""
+        """Encrypts this to the requester's key, and signs it. Raises ``KeyRefused``."""
         box = encrypt(msgspec.json.encode(self), request.public_key)
         return sign(_WELCOME + request.signature + box) + box
 
@@ -81,7 +81,7 @@ class InvitationText(msgspec.Struct, frozen=True, array_like=True):
         return msgspec.structs.replace(unsigned, signature=SigningKey(self.seed).sign(unsigned.statement).signature)
 
     def open(self, request: JoinRequest, answer: bytes, private: Ed25519PrivateKey) -> Welcome:
-        """Raises ``KeyRefused`` unless the inviter made this answer for this request."""
+        """Decrypts the answer. Raises ``KeyRefused`` unless the inviter made it for this request."""
         signature, box = answer[:crypto_sign_BYTES], answer[crypto_sign_BYTES:]
         if not verify_by(map(read_public, self.inviter_keys), _WELCOME + request.signature + box, signature):
             raise KeyRefused(f"the answer from {self.inviter_url} is not signed by the node that made the invitation")

@@ -1,7 +1,7 @@
-"""Ed25519 keys: this node's own, and the keyring of everybody's public keys (RFC 8032; ``ports.Signer``).
+"""Handles Ed25519 keys: this node's own, and the keyring of all nodes' public keys (RFC 8032; ``ports.Signer``).
 
-Files are read and written by ``cryptography``; signing and verifying is libsodium's (PyNaCl), whose verification takes half the
-time of OpenSSL's. Two of them are on the way of every linearizable read, and more on that of every push.
+``cryptography`` reads and writes the files. libsodium (PyNaCl) signs and verifies, because it verifies in half of OpenSSL's
+time. Every linearizable read needs two verifications, and every push needs more.
 """
 
 import errno
@@ -72,7 +72,7 @@ def verify_by(keys: Iterable[VerifyKey], message: bytes, signature: bytes) -> bo
     for key in keys:
         try:
             key.verify(message, signature)
-        except (CryptoError, ValueError):  # ValueError: it has not the length of one
+        except (CryptoError, ValueError):  # ValueError: the signature has the wrong length
             continue
         return True
     return False
@@ -126,7 +126,7 @@ def read_hook_key(path: Path) -> bytes:
 
 
 def read_secret(path: Path, advice: str) -> bytes:
-    """``advice``: what to do if it is missing. Raises ``KeyRefused``."""
+    """Reads a private file. ``advice`` tells the user what to do if it is missing. Raises ``KeyRefused``."""
     try:
         with path.open("rb") as file:
             mode, content = path.stat().st_mode, read_limited(file, path)
@@ -142,12 +142,12 @@ def read_secret(path: Path, advice: str) -> bytes:
 
 
 def public_text(key: Ed25519PrivateKey) -> str:
-    """The public half, as it stands in the configuration (base64)."""
+    """Returns the public key in base64, as it appears in the configuration."""
     return b64encode(key.public_key().public_bytes(Encoding.Raw, PublicFormat.Raw)).decode()
 
 
 def read_public(text: str) -> VerifyKey:
-    """Raises ``KeyRefused`` for anything but 32 bytes in base64."""
+    """Parses a public key. Raises ``KeyRefused`` for anything but 32 bytes in base64."""
     try:
         return VerifyKey(b64decode(text, validate=True))
     except (CryptoError, ValueError) as error:

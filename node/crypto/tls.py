@@ -23,7 +23,7 @@ from node.text.files import InvalidFile, read_text
 
 WARN_BEFORE = timedelta(days=14)
 POLL_S = 1.0
-"""How often the files are looked at, at most."""
+"""The minimum interval between checks of the files."""
 
 NO_CHECK_TIME = 0x200000
 """OpenSSL's X509_V_FLAG_NO_CHECK_TIME, which Python has no name for."""
@@ -48,20 +48,20 @@ class ServerCertificate:
 
     @classmethod
     def of(cls, config: Config) -> "ServerCertificate | None":
-        """``None`` if the node does not speak TLS."""
+        """Loads the configured certificate. Returns ``None`` if the node does not use TLS."""
         if config.tls_certificate is None or config.tls_key is None:
             return None
         return cls(config.tls_certificate, config.tls_key)
 
     @property
     def context(self) -> ssl.SSLContext:
-        """For the next connection."""
+        """The TLS context for the next connection."""
         self._look()
         return self._context
 
     @property
     def ends_at(self) -> datetime:
-        """Of the certificate that the next connection gets."""
+        """The expiry time of the certificate that the next connection gets."""
         self._look()
         return self._ends_at
 
@@ -78,11 +78,11 @@ class ServerCertificate:
 
     @property
     def expired(self) -> bool:
-        """Clients refuse it then; other nodes do not."""
+        """Whether the certificate has expired. Clients then refuse it, but other nodes do not."""
         return self.ends_at <= datetime.now(UTC)
 
     def _look(self) -> None:
-        """Read the files again if they have changed. While only one of both is new, they do not fit, and the old ones stay."""
+        """Reloads the files if they have changed. While only one is new they do not match, and the old pair stays in use."""
         now = time.monotonic()
         if now - self._looked_at < POLL_S:
             return
@@ -125,7 +125,7 @@ class ServerCertificate:
 
 @contextmanager
 def _for_openssl(path: Path) -> Iterator[Path]:
-    """``ssl`` only takes paths. A file that needs decoding goes through a pipe, so that no copy of a key reaches a disk."""
+    """Yields a path for ``ssl``. A file that needs decoding goes through a pipe, so that no copy of a key reaches a disk."""
     content = read_text(path, errors="replace").encode()
     if content == path.read_bytes().replace(b"\r\n", b"\n"):
         yield path
@@ -146,15 +146,15 @@ def piped(content: bytes) -> Iterator[Path | None]:
 
 
 def unverified_context() -> ssl.SSLContext:
-    """For messages that are signed, and public or encrypted, where the other end cannot take part in mutual TLS."""
+    """Returns a context for signed messages, public or encrypted, whose other end cannot take part in mutual TLS."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
     return context
 
 
 def peer_context() -> ssl.SSLContext:
-    """For connections to other nodes: the system's authorities, or ``SSL_CERT_FILE``. An expired certificate is accepted:
-    messages are signed by keys that ``members`` names, and a forgotten date must not stop the cluster."""
+    """Returns the context for connections to peers, which trusts the system's CAs or ``SSL_CERT_FILE``. It accepts expired
+    certificates: messages are signed by the keys in ``members``, and a missed renewal must not stop the cluster."""
     context = ssl.create_default_context()
     context.verify_flags |= NO_CHECK_TIME
     return context

@@ -1,4 +1,4 @@
-"""One event on its way: whether the hook may hear it, what it says, its signature, and the request.
+"""Delivers one webhook event: checks that the hook may receive it, then builds, signs and sends it.
 
 Only ``_post`` reaches a receiver, and it checks ``hook_targets`` each time.
 """
@@ -32,7 +32,7 @@ DELIVERED_MAX = 10_000
 
 
 class Told(NamedTuple):
-    """What the receiver did with the changes up to ``version``."""
+    """The receiver's response to the changes up to ``version``."""
 
     reception: Reception
     version: int
@@ -47,21 +47,22 @@ class Delivery:
 
     def __init__(self, context: Context, registry: Registry, access: AccessControl, edges: HookEdges) -> None:
         self.told = Counter({"ok": 0, "failed": 0})
-        """Events by what their receiver did, without tests."""
+        """Event counts by result, excluding test events."""
         self._context = context
         self._registry = registry
         self._access = access
         self._edges = edges
         self._reader = Reader(context)
         self._delivered = BoundedDict[tuple[str, str], None](DELIVERED_MAX)
-        """By hook, the latest of GitHub's events: if one ref of a push fails, the retry does not repeat the others."""
+        """Recently delivered GitHub events by hook, so that retrying one failed ref of a push does not repeat the others."""
 
     @property
     def key_fingerprint(self) -> str:
         return fingerprint(self._edges.keys()[0])
 
     def secret(self, name: str, hook: Hook) -> str:
-        """During a rotation it is the new secret, except in GitHub's format, which has room for only one signature."""
+        """Returns the hook's secret. During a rotation it is the new one, except in GitHub's format, which has one
+        signature."""
         return signatures.secret_of(self._edges.keys()[0 if hook.format == "github" else -1], id_of(name, hook))
 
     def obstacle(self, hook: Hook) -> str:
@@ -70,16 +71,16 @@ class Delivery:
         return "" if hook.target in config.hook_targets else f"the target {hook.target} is not in hook_targets of {config.me}"
 
     def ruling(self, hook: Hook, on: str) -> Ruling:
-        """Whether the hook's maker may read this, by the records that are here."""
+        """Decides from the local records whether the hook's creator may read this repository."""
         access = self._access
         return rules.decide(access.snapshot, Credential(maker=hook.by), access.now, Right.READ, RepoId(on)).answer
 
     async def tell(self, name: str, hook: Hook, repository: RepoId, taken: int, version: int) -> Told | None:
-        """Tell what happened after ``taken`` (0: after the hook was made). ``None``: there is nothing to tell this hook.
+        """Sends the changes after ``taken`` (0: since the hook was created). Returns ``None`` if there is nothing to send.
 
-        The caller has asked a majority for access rights after this node had ``version``. A majority is asked for the
-        repository after that. If it was not deleted in between, the rights are those of this repository, and not of an earlier
-        or a later one of its name.
+        The caller has read the access rights from a majority after this node had ``version``. The repository is then read from
+        a majority. If it was not deleted in between, the rights are those of this repository, and not of an earlier or a later
+        one with the same name.
 
         Raises:
             Overtaken, NodeError: nothing was sent.
@@ -125,7 +126,7 @@ class Delivery:
         return await self._post(name, hook, "ping", secrets.token_hex(16), body)
 
     async def _tells_deletion(self, past: Past, repository: RepoId, moved: Movement) -> bool:
-        """A deletion is told once, and not if the name has passed on: receivers would discard the new repository."""
+        """Whether to report a deletion: only once, and not if the name is reused, or receivers would discard its new holder."""
         listing = self._context.catalog.get(repository)
         if listing is None or self._context.catalog.lists.holder(listing.name):
             return False
@@ -142,7 +143,7 @@ class Delivery:
         return ruling is Ruling.ALLOWED and not set(hook.repos).isdisjoint(patterns_of(name))
 
     async def _send_each_ref(self, name: str, hook: Hook, register: Register, moved: Movement) -> Reception:
-        """One of GitHub's events for each branch and tag, the default branch first, until one fails."""
+        """Sends a GitHub event for each branch and tag, the default branch first, until one fails."""
         config, key, head = self._context.config, register.repository, register.head
         refs = (ref for ref, (old, new) in moved.refs.items() if old != new and ref.startswith(("refs/heads/", "refs/tags/")))
         reception = Reception(204, "there was nothing to send")

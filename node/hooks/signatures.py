@@ -1,4 +1,4 @@
-"""Signatures as in Standard Webhooks 1.0, scheme ``v1``. A hook's secret follows from ``hook_key``, so it is stored nowhere."""
+"""Signs events by Standard Webhooks 1.0, scheme ``v1``. A hook's secret is derived from ``hook_key``, and never stored."""
 
 import hmac
 from base64 import b64encode
@@ -6,12 +6,12 @@ from collections.abc import Sequence
 
 
 def secret_of(key: bytes, hook: str) -> str:
-    """What the receiver is given. ``hook`` is a hook's id, which no later hook of its name has."""
+    """Returns the secret for the receiver. ``hook`` is a hook's ID, which a later hook of the same name does not share."""
     return f"whsec_{b64encode(_secret(key, hook)).decode()}"
 
 
 def headers_of(keys: Sequence[bytes], hook: str, event: str, at_s: int, body: bytes) -> dict[str, str]:
-    """There is one signature for each key. ``event`` tells an event from all others of this hook: it has the same
+    """Returns the headers, with one signature for each key. ``event`` identifies the event within this hook: it has the same
     ``webhook-id`` each time that it is sent, until the first key is replaced."""
     secrets = [_secret(key, hook) for key in keys]
     name = f"hook_{hmac.digest(secrets[0], f'id {event}'.encode(), 'sha256').hex()[:32]}"

@@ -1,4 +1,4 @@
-"""Moves repositories to the voters that the list of nodes wants, adds and drops read replicas, and counts what is left to do.
+"""Moves repositories to the voters that placement has chosen, adds and drops read replicas, and counts the remaining work.
 
 A pass over the journal finds the work. It runs when the list, the live nodes or any voters have changed. The first live voter
 moves a repository, and the others step in if that takes long. Two nodes that try the same move do no harm: a handover names the
@@ -34,7 +34,7 @@ from node.replica.registry import Registry
 AT_ONCE = 2
 PAGE = 128
 QUEUE_MAX = 4096
-"""Jobs from one pass. The next pass finds the rest."""
+"""The most jobs that one pass queues. The next pass finds the rest."""
 PASS_S, IDLE_PASS_S = 1.0, 3600.0
 REST_SHARE = 20
 """A pass is followed by a pause this many times as long as its work on the event loop."""
@@ -50,7 +50,7 @@ log = structlog.get_logger()
 
 
 class _Job(NamedTuple):
-    """Sorted so that a parent precedes its forks, which link its packs."""
+    """A repository to move. Jobs sort so that a parent precedes its forks, which link its packs."""
 
     urgency: Urgency
     rank: int
@@ -58,7 +58,7 @@ class _Job(NamedTuple):
     is_fork: bool
     repository: RepoId
     optional: bool = False
-    """It only improves the balance: no copy is missing."""
+    """Whether it only improves the balance, because no copy is missing."""
 
 
 class _Failure(NamedTuple):
@@ -68,7 +68,7 @@ class _Failure(NamedTuple):
 
 
 class _View:
-    """The nodes at one moment."""
+    """A snapshot of the nodes' states."""
 
     def __init__(self, context: Context) -> None:
         nodes, peers = context.nodes, context.peers
@@ -80,7 +80,7 @@ class _View:
         self._home_of = context.catalog.home_of
 
     def least(self, repository: RepoId, wanted: int) -> int:
-        """How many voters it needs. A gone node lowers that number only if enough are left."""
+        """Returns how many voters the repository needs. A gone node lowers that number only if enough are left."""
         floor = COPIES_MIN if repository == REGISTER.key else self._replicas or COPIES_MIN
         return max(1, wanted, min(floor, wanted + self._gone[self._home_of(repository)]))
 
@@ -98,14 +98,14 @@ class _Tally:
     incoming: Counter[NodeId] = field(default_factory=Counter)
     jobs: list[_Job] = field(default_factory=list)
     read_replicas: list[Held] = field(default_factory=list)
-    """Of the present page."""
+    """The read replicas on the current page."""
     followed_regions: set[str] = field(default_factory=set)
     again_at: float = math.inf
     problem: str = ""
 
 
 class Rebalancer:
-    """Of one node."""
+    """Moves this node's repositories to the voters that placement has chosen."""
 
     def __init__(self, context: Context, registry: Registry, read_replicas: ReadReplicas) -> None:
         self.handovers = Handovers(context, registry)
@@ -117,7 +117,7 @@ class Rebalancer:
         self._queue: list[_Job] = []
         self._queued = asyncio.Event()
         self._working: set[RepoId] = set()
-        """Families: a repository and its forks move one at a time."""
+        """The families being moved. A repository and its forks form a family, and move one at a time."""
         self._failures = BoundedDict[RepoId, _Failure](4 * QUEUE_MAX)
         self._warnings = Throttle("repository not moved")
         self._listed_at = context.clock.now()
@@ -160,7 +160,7 @@ class Rebalancer:
     # ------------------------------------------------------------ finding work
 
     async def _pass(self) -> float:
-        """Returns, after its pause, when the next pass is due even if nothing changes."""
+        """Scans for work, then pauses. Returns the time at which the next pass is due even if nothing changes."""
         context, view, tally, busy_s = self._context, _View(self._context), _Tally(), 0.0
         restoring, comparing, compared = context.fence.restoring, context.clock.now() >= self._compare_at, True
         if comparing:
@@ -194,8 +194,8 @@ class Rebalancer:
         return 0.0 if restoring else tally.again_at
 
     async def _pages(self) -> AsyncIterator[list[Held]]:
-        """This node's copies, its missing read replicas, and the listed repositories that it is a first voter of but has no
-        version of: their creation may still come, so they must not stay on a node that leaves."""
+        """Yields this node's copies, its missing read replicas, and listed repositories for which it is a first voter but has
+        no version. Their creation may still arrive, so they must not stay on a node that leaves."""
         journal, catalog, me = self._context.journal, self._context.catalog, self._context.config.me
         after = ""
         while True:
@@ -301,7 +301,7 @@ class Rebalancer:
                 await asyncio.sleep(min(clock.now() - began_at, PASS_S))
 
     async def _do(self, job: _Job) -> None:
-        """The pass may be old, so this decides again."""
+        """Runs one job. It decides again what to do, because the pass may be out of date."""
         context, repository = self._context, job.repository
         replica = await self._registry.get(repository)
         if replica.votes:

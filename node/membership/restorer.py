@@ -1,7 +1,7 @@
 """Restores the repositories of a node that has rejoined a cluster with lists, one at a time (P6, P14).
 
-The node is a member meanwhile. The fence keeps each repository out of memory until it is restored. Repositories that somebody
-asks for come first, and the others follow in batches. The journal records which are left, so a restart continues the work.
+The node is a member meanwhile. The fence keeps each repository out of memory until it is restored. Repositories that are
+requested come first, and the others follow in batches. The journal records which are left, so a restart continues the work.
 """
 
 import asyncio
@@ -25,13 +25,13 @@ from node.replica.context import Context
 URGENT_MAX = 8
 """Repositories that are restored on demand at the same time, in addition to ``RESTORES_MAX``."""
 PAUSE_S, PAUSE_S_MAX = 0.5, 10.0
-"""Between passes. It doubles while nothing can be restored."""
+"""The pause between passes. It doubles while nothing can be restored."""
 
 log = structlog.get_logger()
 
 
 class Restorer:
-    """``fencing.Backlog`` of one node."""
+    """Implements ``fencing.Backlog``: restores this node's repositories in the background and on demand."""
 
     def __init__(self, context: Context) -> None:
         context.fence.components.append(self)
@@ -40,7 +40,7 @@ class Restorer:
         self._epochs = context.journal.epochs
         self.left = self._epochs.unrestored
         self.sources: frozenset[NodeId] | None = None
-        """An operator has decided that these nodes have all that remains."""
+        """If set, the nodes that an operator has declared to hold all remaining data."""
         self._tasks = Tasks()
         self._passes: asyncio.Task[None] | None = None
         self._urgent: dict[RepoId, asyncio.Task[None]] = {}
@@ -49,7 +49,7 @@ class Restorer:
 
     @property
     def waits_for(self) -> str:
-        """For /health; empty if nothing is left."""
+        """Describes the remaining work for /health, or is empty if nothing is left."""
         if not self.left:
             return ""
         stuck = ""
@@ -86,7 +86,7 @@ class Restorer:
                 await self._restore_batch(ids[start : start + RECORDS_PAGE])
             if len(self.left) < count and not context.fence.refusal:
                 pause_s, count = PAUSE_S, len(self.left)
-                context.fence.lift()  # maintenance takes up their doubts, skipped history and large files
+                context.fence.lift()  # so that maintenance handles their doubts, skipped history and large files
             if not self.left:
                 break
             log.info("still rejoining", reason=self.waits_for, repository=self._obstacle and self._obstacle[0])
@@ -94,7 +94,7 @@ class Restorer:
             pause_s = min(2 * pause_s, PAUSE_S_MAX)
         log.info("all repositories restored")
         try:
-            await context.journal.integrity.erase_deleted()  # K3: history has brought small packs that are swept
+            await context.journal.integrity.erase_deleted()  # restored history includes small packs that were swept (K3)
             await report_missing_packs(context)
         except NodeError as error:
             log.debug("restored repositories are left to the scrub", error=str(error))
@@ -117,7 +117,7 @@ class Restorer:
                 group.create_task(self._restore_once(repository, listed[repository], verdict, slots))
 
     async def _drop_unlisted(self, repository: RepoId) -> None:
-        """Usually this is a name and not an ID. If the node has a copy, it was created in a lost history of the list."""
+        """Drops an unlisted entry, usually a name rather than an ID. Any local copy stems from a lost history of the list."""
         context, founders = self._context, self._context.nodes.founders
         if await self._has_copy(repository, founders):
             nothing = Restore(repository, founders, NO_BALLOT, None, ORIGIN, ())
@@ -153,12 +153,12 @@ class Restorer:
             for name in await context.store.cleanup.namesakes(repository):
                 await context.store.cleanup.tidy(name, at_start=False)
             return await Restoring(context, verdict, first_voters, lossy=self.sources is not None).restore()
-        if verdict.voters.number:  # P7: this node may have voted in an earlier set
+        if verdict.voters.number:  # record the departure: this node may have voted in an earlier set (P7)
             await context.journal.depart(repository, Moved(verdict.committed, verdict.voters))
         return ""
 
     async def _has_copy(self, repository: RepoId, first_voters: VoterSet) -> bool:
-        """An old disk may have one. It is brought up to date, and later deleted like any replaced voter's (P13)."""
+        """Whether an old disk left a copy. It is brought up to date, and later deleted like any replaced voter's (P13)."""
         try:
             return (await self._context.journal.load(repository, first_voters)).record.committed.version > 0
         except JournalDamaged:

@@ -17,7 +17,7 @@ OWN = {
 
 
 def welcome(config: Config, members: Iterable[Member]) -> Welcome:
-    """Reads files. Raises ``OSError``."""
+    """Collects the settings and key files for a new node from disk. Raises ``OSError``."""
     settings: dict[str, Any] = config.model_dump(mode="json", exclude=OWN, exclude_defaults=True, exclude_none=True)
     settings |= {"cluster": config.cluster, "access": config.access}
     settings["members"] = [each.model_dump(mode="json", exclude_defaults=True) for each in members]

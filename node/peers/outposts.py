@@ -1,4 +1,4 @@
-"""What a node knows of the outposts, and when its clients use the one in its region.
+"""Tracks the state of outposts, and decides when this node's clients use the one in its region.
 
 No safety rule depends on that choice: both ends may take pushes at any time.
 """
@@ -21,30 +21,30 @@ SLACK_MS = 1000
 
 
 class OutpostView:
-    """Of one node."""
+    """One node's view of the outposts."""
 
     def __init__(self, config: Config, peers: Peers, nodes: Nodes, catalog: Catalog) -> None:
         self.own: dict[RepoId, OutpostReport] = {}
-        """Of the outposts that this node reconciles."""
+        """The reports for the outposts that this node reconciles."""
         self.heard: dict[NodeId, tuple[OutpostReport, ...]] = {}
-        """From each peer's last heartbeat."""
+        """The reports in each peer's last heartbeat."""
         self._config = config
         self._peers = peers
         self._nodes = nodes
         self._catalog = catalog
         self._away_at_ms: dict[NodeId, int] = {}
-        """When each peer last counted as cut off. Before the first look, all did."""
+        """When each peer last counted as cut off. All peers count as cut off until the first check."""
         self._first_ms = 0
 
     @property
     def told(self) -> tuple[OutpostReport, ...]:
-        """For heartbeats: the oldest pushes first."""
+        """The reports to send in heartbeats, with the oldest unsent pushes first."""
         if not self.own:
             return ()
         return tuple(heapq.nsmallest(REPORTS_MAX, self.own.values(), key=lambda each: (not each.unsent, each.oldest_ms)))
 
     def report(self, outpost: RepoId) -> OutpostReport | None:
-        """``None``: no voter of the outpost answers."""
+        """Returns the outpost's latest report, or ``None`` if none of its voters answers."""
         live = self._peers.others - self._peers.heartbeats.unanswering
         heard = (each for peer in live for each in self.heard.get(peer, ()) if each.outpost == outpost)
         if found := self.own.get(outpost) or next(heard, None):
@@ -52,7 +52,7 @@ class OutpostView:
         return None if {self._config.me, *live}.isdisjoint(self._catalog.wanted(outpost)) else OutpostReport(outpost)
 
     def look(self) -> frozenset[NodeId]:
-        """The peers that count as cut off now. The scheduler also calls this, so that no cut goes unnoticed."""
+        """Records and returns the peers that count as cut off. The scheduler also calls this, so that no cut goes unnoticed."""
         heartbeats = self._peers.heartbeats
         away, now_ms = heartbeats.unheard_for(self._config.outpost_after_s), heartbeats.wall_ms()
         self._first_ms = self._first_ms or now_ms
@@ -75,7 +75,8 @@ class OutpostView:
         return replace(name, id=outpost.id, outpost=outpost)
 
     def in_use(self, home: RepoId, outpost: Outpost) -> bool:
-        """With ``cut-off``: while home's majority is cut off, and until the pushes of that time are home."""
+        """Whether clients use the outpost. With ``cut-off``: while home's majority is cut off, and until those pushes are
+        home."""
         if outpost.state != "active" or outpost.writes == "always":
             return outpost.state == "active"
         voters = self._catalog.wanted(home)

@@ -1,4 +1,4 @@
-"""Webhooks: what the API asks a node about them, and the edges that a node needs to send their events."""
+"""Defines the webhook interface for the API, and the adapters that a node needs to send events."""
 
 from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, field
@@ -12,14 +12,14 @@ from node.protocol.outcome import Outcome
 
 @dataclass(frozen=True, slots=True)
 class Reception:
-    """What a receiver did with an event."""
+    """A receiver's response to an event."""
 
     status: int
-    """0: it did not answer."""
+    """The HTTP status, or 0 if there was no response."""
     said: str
-    """For people. It has nothing of the URL, and of the answer only the status."""
+    """A readable summary. It reveals nothing of the URL, and only the status of the response."""
     retry_after_s: float = 0.0
-    """How long the receiver asks to be left alone."""
+    """How long the receiver asks the sender to wait before retrying."""
 
     @property
     def ok(self) -> bool:
@@ -28,7 +28,7 @@ class Reception:
 
 @dataclass(frozen=True, slots=True)
 class NewHook:
-    """Show ``secret`` only if the outcome is committed, and only once."""
+    """The result of adding a hook. Show ``secret`` only if the outcome is committed, and only once."""
 
     secret: str = field(repr=False)
     hook: Hook
@@ -37,12 +37,12 @@ class NewHook:
 
 @dataclass(frozen=True, slots=True)
 class HookState:
-    """How a hook is doing, as far as one node knows."""
+    """A hook's delivery status, as far as one node knows."""
 
     name: str
     hook: Hook
     waiting: int = 0
-    """Repositories whose event is not taken yet."""
+    """The number of repositories with an undelivered event."""
     waited_s: float = 0.0
     problem: str = ""
 
@@ -51,15 +51,15 @@ class Hooks(Protocol):
     """The hooks of a cluster. Each method may raise ``AccessRefused`` and ``NameRefused``."""
 
     async def add(self, by: Credential, name: str, url: str, repos: Sequence[str], format_: Format | None = None) -> NewHook:
-        """Raises as ``Service.edit_access``, and ``HookExists``."""
+        """Adds a hook. Raises the errors of ``Service.edit_access``, and ``HookExists``."""
         ...
 
     async def states(self, by: Credential) -> Sequence[HookState]:
-        """The caller's own; all for an admin of the cluster."""
+        """Returns the states of the caller's own hooks, or of all hooks for a cluster admin."""
         ...
 
     def states_of(self, who: Who) -> Sequence[HookState]:
-        """The same, by the records that are here. It asks nobody, and does not raise."""
+        """Like ``states``, but from the local records. It contacts no peer, and does not raise."""
         ...
 
     async def test(self, by: Credential, name: str) -> Reception:
@@ -67,25 +67,25 @@ class Hooks(Protocol):
         ...
 
     async def remove(self, by: Credential, name: str) -> Outcome:
-        """Raises as ``Service.edit_access``, and ``HookAbsent``."""
+        """Removes a hook. Raises the errors of ``Service.edit_access``, and ``HookAbsent``."""
         ...
 
 
 class Receivers(Protocol):
-    """The way to the receivers."""
+    """The HTTP client that sends events to receivers."""
 
     async def post(self, url: str, headers: Mapping[str, str], body: bytes) -> Reception:
-        """One request, to this URL and no other. It ends in time, and does not raise."""
+        """Sends one request, to this URL and no other. It has a timeout, and does not raise."""
         ...
 
     async def close(self) -> None: ...
 
 
 class MarkFile(Protocol):
-    """Keeps marks over a restart. It promises nothing: a lost mark repeats an event. Methods raise ``StorageError``."""
+    """Persists marks across restarts, without guarantees: a lost mark only repeats an event. Methods raise ``StorageError``."""
 
     async def load(self, hooks: Collection[str]) -> Sequence[HookMark]:
-        """The marks of these hooks. Those of all others are removed."""
+        """Returns the marks of these hooks, and removes those of all others."""
         ...
 
     async def save(self, marks: Sequence[HookMark]) -> None: ...
@@ -93,7 +93,7 @@ class MarkFile(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class HookEdges:
-    """What a node is given to send events."""
+    """The adapters that a node needs to send events."""
 
     keys: Callable[[], Sequence[bytes]]
     """The content of ``hook_key``, and during a rotation its successor. One empty key if ``hook_targets`` is empty."""

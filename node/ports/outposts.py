@@ -1,4 +1,4 @@
-"""What the API asks about outposts."""
+"""Defines the interface through which the API inspects and configures outposts."""
 
 from collections.abc import Sequence
 from dataclasses import dataclass
@@ -20,7 +20,7 @@ class OutpostState:
     """The name of its home."""
     outpost: Outpost
     report: OutpostReport | None
-    """``None``: none of its voters answers this node."""
+    """Its latest report, or ``None`` if none of its voters answers this node."""
     oldest_s: float
     """The age of the oldest push that is not home."""
     in_use: bool
@@ -30,7 +30,7 @@ class OutpostState:
 
 
 class Outposts(Protocol):
-    """Its errors mean that nothing was changed, except for ``ReadUnavailable``, which names an unknown outcome."""
+    """Manages outposts. An error means that nothing changed, except ``ReadUnavailable``, which means an unknown outcome."""
 
     async def configure(
         self, name: RepositoryName, region: str, *, by: Credential, writes: Writes | None, policy: Policy | None
@@ -39,14 +39,14 @@ class Outposts(Protocol):
         ...
 
     async def remove(self, name: RepositoryName, region: str, *, by: Credential, accept_loss: bool) -> None:
-        """H11: begins the removal, which the outpost finishes. With ``accept_loss`` it is removed at once, and ``name``
-        may be the outpost's own id, which also works if its home is in the trash."""
+        """Begins the removal, which the outpost finishes (H11). With ``accept_loss`` it is removed at once, and ``name`` may be
+        the outpost's own ID, which also works if its home is in the trash."""
         ...
 
     def of(self, repository: RepoId) -> Sequence[OutpostState]:
-        """By this node's list and its peers' heartbeats. It asks no other node."""
+        """Returns a repository's outposts from this node's list and its peers' heartbeats, without querying another node."""
         ...
 
     def page(self, after: str, limit: int) -> Sequence[OutpostState]:
-        """Of all repositories, by the ids of the outposts."""
+        """Returns a page of the outposts of all repositories, ordered by outpost ID."""
         ...

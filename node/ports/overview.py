@@ -1,4 +1,4 @@
-"""What the page shows of a cluster. It is what this node has: no other node is asked. The caller checks rights."""
+"""Defines the data for the cluster's overview page. It comes from this node alone. The caller checks rights."""
 
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
@@ -32,7 +32,7 @@ class Push:
     head: RefName | None = None
     reason: str = ""
     took_ms: float | None = None
-    """Only the node that took it knows."""
+    """The duration, which only the node that received the request knows."""
     label: str = ""
     """What a label records, in words."""
 
@@ -56,40 +56,40 @@ class Push:
 
 @dataclass(frozen=True, slots=True)
 class Activity:
-    """The figures count all repositories, also those that ``pushes`` leaves out."""
+    """Recent activity. The figures cover all repositories, including those that ``pushes`` leaves out."""
 
     pushes: Sequence[Push]
-    """The newest first."""
+    """Recent pushes, newest first."""
     changes_per_minute: int
     median_ms: float | None
-    """Of the pushes that this node took in the last minute."""
+    """The median duration of the pushes that this node received in the last minute."""
 
 
 class Overview(Protocol):
     @property
     def heard(self) -> Sequence[NodeId]:
-        """Peers that answer heartbeats, also if they cannot vote."""
+        """The peers that answer heartbeats, even if they cannot vote."""
         ...
 
     def disks(self) -> Mapping[NodeId, int | None]:
-        """Free bytes, as each node last said."""
+        """Returns the free bytes that each node last reported."""
         ...
 
     def alarms(self) -> Sequence[tuple[str, str]]:
-        """The repository as messages name it, and the reason. The newest first."""
+        """Returns (the repository's name in messages, reason) for each alarm, newest first."""
         ...
 
     def largest(self) -> Mapping[str, int] | None:
-        """Bytes on this node, by repository. ``None``: the first count has begun."""
+        """Returns the bytes on this node by repository, or ``None`` until the first count has finished."""
         ...
 
     def pause_s(self) -> int:
-        """Counts one viewer, and says when he may look again."""
+        """Counts one viewer, and returns the seconds to wait before the next refresh."""
         ...
 
     async def activity(self, shown: Callable[[RepoId], bool], count: int, *, earlier: bool) -> Activity:
-        """Of the last changes and of what this node has refused, ``count`` at most. ``earlier`` as in ``Service.history``.
-        Raises ``NodeError``."""
+        """Returns at most ``count`` of the latest changes and of this node's refusals. ``earlier`` is as in
+        ``Service.history``. Raises ``NodeError``."""
         ...
 
     async def flaw(self, entry: HistoryEntry) -> str | None:

@@ -13,7 +13,7 @@ EXAMINED_MAX = 512
 
 
 class RecoveryRefused(NodeError):
-    """It is unnecessary, or cannot start from this node. The message says what to do."""
+    """The recovery is unnecessary, or cannot start from this node. The message says what to do."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -45,21 +45,21 @@ class Stored:
     """The voters that run, but have lost their data and have not restored this repository (P6)."""
     has_majority: bool
     copies: tuple[StoredCopy, ...]
-    """The newest first. Read replicas and replaced voters are included."""
+    """Its copies, newest first, including those of read replicas and replaced voters."""
     source: NodeId | None
-    """The node that should run the recovery. ``None``: any node can."""
+    """The node that should run the recovery, or ``None`` if any node can."""
     version: int
-    """The version that a recovery would keep. 0: no usable copy answers."""
+    """The version that a recovery would keep, or 0 if no usable copy is reachable."""
     home_id: RepoId | None = None
-    """Set for an outpost, like ``region``."""
+    """The ID of its home. Like ``region``, it is set only for an outpost."""
     region: str = ""
     commands: tuple[str, ...] = ()
-    """What recovers it, in order, if it has no majority. These give up whatever only the silent nodes have."""
+    """The commands that recover it, in order, if it has no majority. They give up whatever only the silent nodes have."""
 
 
 @dataclass(frozen=True, slots=True)
 class StoredPage:
-    """A page may be empty although more follow."""
+    """One page of repositories. It may be empty although more follow."""
 
     repositories: tuple[Stored, ...]
     next: str | None
@@ -72,7 +72,7 @@ class RecoveryReport:
     state: Literal["planned", "copying", "done"]
     old_id: RepoId
     new_id: RepoId | None
-    """``None``: no repository continues under a new ID."""
+    """The new ID, or ``None`` if no repository continues under one."""
     version: int
     refs: int
     lost_voters: tuple[NodeId, ...]
@@ -81,7 +81,7 @@ class RecoveryReport:
     old_state: State
     reference: str
     kept_in: str
-    """The name of the repository that has the kept refs. Empty: nothing is kept."""
+    """The name of the repository that has the kept refs, or empty if nothing is kept."""
     old_copies: tuple[NodeId, ...]
     """The answering nodes on whose disks the files of the old ID stay."""
     unusable_copies: tuple[NodeId, ...]
@@ -89,7 +89,7 @@ class RecoveryReport:
 
 
 class Recovery(Protocol):
-    """``Service.recovery``."""
+    """The interface of ``Service.recovery``."""
 
     async def stranded(self, after: str = "", *, voter: NodeId | None = None) -> StoredPage:
         """The repositories after this ID that have no majority now, and those that ``voter`` votes on. It needs no majority

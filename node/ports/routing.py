@@ -13,7 +13,7 @@ class Elsewhere(Exception):
     handler has done so far must be safe to repeat. It is not a ``NodeError``, which handlers turn into refusals."""
 
     def __init__(self, repository: RepoId, *, read: bool = False, node: NodeId | None = None) -> None:
-        """``read``: a read replica can serve the request. ``node``: only that one can."""
+        """``read`` means that a read replica can serve the request. ``node``, if set, is the only node that can."""
         super().__init__(f"this node has no copy of {repository}")
         self.read = read
         self.node = node
@@ -58,7 +58,7 @@ class Routing(Protocol):
         ...
 
     def verify(self, signature: str, content: bytes) -> tuple[NodeId, TxnId] | None:
-        """The signer and the transaction ID. ``None``: it is forged, expired, used, or meant for another node."""
+        """Returns the signer and the transaction ID, or ``None`` if it is forged, expired, used, or meant for another node."""
         ...
 
 
@@ -70,19 +70,19 @@ class RoutedRequest:
     via: NodeId | None = None
     """The node that forwarded it."""
     txn: TxnId | None = None
-    """The ID that that node chose for a push, so that it can name it if this node falls silent."""
+    """The ID that the forwarding node chose for a push, so that it can report it if this node stops answering."""
     failure: Exception | None = None
     """Why forwarding failed. The handler is run again and gets this error, which it reports in its own format."""
     repository: RepoId | None = None
-    """The one for which it was forwarded: the first node chooses between home and an outpost."""
+    """The repository for which it was forwarded. The forwarding node chooses between home and an outpost."""
     consistency: str = ""
-    """The default of the node that forwarded it, which is the one that the client has chosen."""
+    """The default consistency of the forwarding node, which is the node that the client chose."""
     outpost: str = ""
     """The region of the outpost that serves it."""
     pinned: set[tuple[RepoId, bool]] = field(default_factory=set)
-    """With whether it was for a read only."""
+    """The pinned repositories, each with whether it was pinned only for a read."""
     ended: bool = False
-    """Tasks and connections inherit context variables, and may outlive the request."""
+    """Whether the request is over. Tasks and connections inherit context variables, and may outlive it."""
 
     def __enter__(self) -> Self:
         _current.set(self)
@@ -116,14 +116,14 @@ async def require_local(repository: RepoId, *, read: bool = False) -> None:
 
 
 def require_first(repository: RepoId) -> None:
-    """After ``require_local``: raises ``Elsewhere`` for what one voter should do for all."""
+    """Raises ``Elsewhere`` unless this is the first live voter, for work that one does for all. Follows ``require_local``."""
     request = current()
     if request is not None and request.via is None and request.failure is None and request.routing.defers(repository):
         raise Elsewhere(repository)
 
 
 def require_node(repository: RepoId, node: NodeId) -> None:
-    """After the client's rights were checked: raises ``Elsewhere`` for what only another node has."""
+    """Raises ``Elsewhere`` to forward a request that only ``node`` can serve. Check the client's rights first."""
     request = current()
     if request is not None and request.via is None:
         raise request.failure or Elsewhere(repository, read=True, node=node)

@@ -26,7 +26,7 @@ from node.protocol.quorum import VoterSet
 from node.protocol.unset import UNSET, Unset
 
 PACKS_PER_REQUEST_MAX = 2048
-"""A fork names all packs at once: some of them alone would lack what they link to."""
+"""The limit is high because a fork names all its packs at once: a subset would lack the objects that it refers to."""
 UPDATES_PER_REQUEST_MAX = 25_000
 REQUESTS_PER_CHANGE_MAX = 64
 REPLACED_MAX = 2048
@@ -36,27 +36,27 @@ class ChangeKind(Enum):
     """What a change does to the register."""
 
     CREATE = "create"
-    """From "never existed" or "deleted" to an empty repository."""
+    """Creates an empty repository that never existed or was deleted."""
     UPDATE = "update"
-    """Ref updates, all of them or none."""
+    """Updates refs atomically."""
     DELETE = "delete"
-    """A tombstone: a version, never an absence."""
+    """Writes a tombstone, so that a deletion is a version rather than an absence."""
     PACK = "pack"
-    """K1: new packs take the place of others. No ref moves."""
+    """Replaces packs with new ones, without moving a ref (K1)."""
     MARK = "mark"
-    """K3: a sweep begins. Of the packs that are listed now, only what refs reach will stay."""
+    """Begins a sweep. Of the packs that are listed now, only reachable objects will be kept (K3)."""
     SWEEP = "sweep"
-    """K3: one pack with what stays takes the place of all marked ones."""
+    """Replaces all marked packs with one that holds the kept objects (K3)."""
     UPLOAD = "upload"
-    """L1: large files come."""
+    """Adds large files (L1)."""
     DROP = "drop"
-    """L5: large files go."""
+    """Removes large files (L5)."""
     LOCK = "lock"
-    """A path is locked, or unlocked."""
+    """Locks or unlocks a path."""
     HANDOVER = "handover"
-    """P1: other voters decide the following changes."""
+    """Replaces the voters that decide the following changes (P1)."""
     LABEL = "label"
-    """N5: the repository's name or state has changed in the list of repositories."""
+    """Records that the repository's name or state has changed in the list of repositories (N5)."""
 
 
 ADMINISTRATIVE = frozenset({ChangeKind.HANDOVER, ChangeKind.LABEL})
@@ -111,7 +111,7 @@ class PackRef:
 
 @dataclass(frozen=True, slots=True)
 class Label:
-    """N5: ``version`` of the list of repositories has changed this one's name or state. The value keeps only the version."""
+    """The ``version`` of the list that changed this repository's name or state (N5). The register keeps only the version."""
 
     version: int
     text: str = ""
@@ -124,7 +124,7 @@ class Label:
 
 @dataclass(frozen=True, slots=True)
 class Request:
-    """What one client asked for: a push, an upload, a creation or a deletion. Or a node, for itself: other packs."""
+    """One client's push, upload, creation or deletion, or a node's own maintenance request such as a repack."""
 
     txn: TxnId
     actor: str
@@ -140,20 +140,20 @@ class Request:
     key: str | None = None
     """The client's ``Idempotency-Key``. It is part of history, so every node can recognise a repeated request."""
     replaces: tuple[str, ...] = ()
-    """In a repack or a sweep: the names of the packs that go."""
+    """The names of the packs that a repack or a sweep replaces."""
     marked: int = 0
-    """K3: ``Register.marked`` when its objects were examined."""
+    """The value of ``Register.marked`` when its objects were examined (K3)."""
     keeps_from: int = 0
-    """In a mark: what a ref has reached at this version, or at a later one, stays."""
+    """For a mark, the version from which objects are kept: all that a ref has reached then or later."""
     dropped: int = 0
-    """L5: ``Register.dropped`` when its pointers were examined."""
+    """The value of ``Register.dropped`` when its pointers were examined (L5)."""
     lfs: LfsUpdate | None = None
     parent: str = ""
-    """In the changes that make a fork: the register that it is made from."""
+    """The parent repository, set in the changes that create a fork."""
     handover: Handover | Unset = UNSET
     label: Label | Unset = UNSET
     access_version: int | Unset = UNSET
-    """H6: in a push to an outpost, from level 3: the version of the access records in which ``actor`` names its credential."""
+    """The version of the access records in which ``actor`` names its credential. Set in outpost pushes from level 3 (H6)."""
 
     def __post_init__(self) -> None:
         check_txn_id(self.txn)
@@ -178,7 +178,7 @@ class Request:
 
 @dataclass(frozen=True, slots=True)
 class Needs:
-    """Packs that a node needs to stand at ``position``. A ``Change`` has the same three attributes."""
+    """The packs that a node needs to reach ``position``. A ``Change`` has the same three attributes."""
 
     repository: RepoId
     position: Position
@@ -206,7 +206,7 @@ class Change(_Remembered):
     voters: VoterSet | None = None
     """The voter set; set by a creation only, kept through deletion and re-creation."""
     value: str = ""
-    """K6: ``Register.value`` after this change. A coordinator always sets it; a change without one proves no snapshot."""
+    """``Register.value`` after this change (K6). A coordinator always sets it; a change without one proves no snapshot."""
 
     def __post_init__(self) -> None:
         check_repo_id(self.repository)
@@ -238,7 +238,7 @@ class Change(_Remembered):
         return self.requests[0].handover or None
 
     def voters_before(self, after: VoterSet) -> VoterSet:
-        """P12: the voters that decided this change, given those in force after it."""
+        """Returns the voters that decided this change, given those in force after it (P12)."""
         return handover.old if (handover := self.handover) else after
 
     def voters_after(self, before: VoterSet) -> VoterSet:
@@ -277,7 +277,7 @@ class Change(_Remembered):
 
     @property
     def files(self) -> tuple[LargeFile, ...]:
-        """L1: the large files that a voter needs on its disk."""
+        """The large files that a voter needs on its disk (L1)."""
         adds = (file for request in self.requests if request.lfs for file in request.lfs.adds)
         return tuple(dict.fromkeys(file for file in adds if not file.upload))
 

@@ -28,7 +28,7 @@ def common_ref(ref: str) -> RefName:
 
 
 def receipt_ref(outpost: str) -> RefName:
-    """An outpost's id ends in a random suffix."""
+    """Returns the receipt ref of an outpost, which is named after the random suffix of its ID."""
     return RefName(_RECEIPTS + outpost.rpartition("-")[2])
 
 
@@ -46,7 +46,7 @@ def conflict_ref(region: str, ref: str, oid: Oid) -> RefName:
 
 
 def conflict_refs(region: str, ref: str, oid: Oid) -> Iterator[RefName]:
-    """Names for a losing value, best first. The last one is never too long, and no other ref is in its way."""
+    """Yields names for a losing value, best first. The last one is never too long, and conflicts with no other ref."""
     if len((name := conflict_ref(region, ref, oid)).encode()) <= REF_NAME_LENGTH_MAX:
         yield name
     yield RefName(f"{CONFLICTS_PREFIX}{region}/{_UNNAMED}/{oid}")

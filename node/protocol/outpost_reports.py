@@ -13,7 +13,7 @@ HOME_UNREACHABLE, VOTERS_UNREACHABLE = "home is not reachable", "none of its vot
 
 @dataclass(frozen=True, slots=True)
 class OutpostReport:
-    """An outpost without a report has nothing to tell."""
+    """The state of one outpost. An outpost with nothing to report has no entry."""
 
     outpost: RepoId
     unsent: int = 0
@@ -24,6 +24,6 @@ class OutpostReport:
     problem: str = ""
     """Why the last attempt to reconcile failed."""
     failing_since_ms: int = 0
-    """Since when every attempt has failed. An older node drops this field and the next, which are only for people (U2)."""
+    """Since when every attempt has failed. An older node drops this field and the next, which are only informational (U2)."""
     pack_bytes_needed: int = 0
-    """If one ref has gained more than ``pack_bytes_max``: a value of that setting that is expected to be enough."""
+    """A value of ``pack_bytes_max`` that should be enough, set if one ref has gained more than the current limit."""

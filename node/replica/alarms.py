@@ -16,7 +16,7 @@ class Alarms:
         return len(self._reasons)
 
     def tell(self, repository: RepoId, reason: str) -> None:
-        """An empty reason clears the alarm."""
+        """Records a repository's alarm. An empty reason clears it."""
         if reason:
             self._reasons[repository] = reason
         else:

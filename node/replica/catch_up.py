@@ -34,7 +34,7 @@ log = structlog.get_logger()
 HISTORY_PAGE = 128
 
 PAGE_TIMEOUT_S = 5.0
-"""For one page from one holder. Suspected peers are asked last."""
+"""The timeout for one page from one holder. Suspected peers are asked last."""
 
 NEXT_HOLDER_S = 0.25
 """How long to wait for one holder before the next is asked too. A page takes milliseconds."""
@@ -43,7 +43,7 @@ LEARN_BYTES_MAX = 64 * 1024**2
 """Total size of the packs that are staged before their changes are committed. A larger page is learned in several parts."""
 
 APPLY_BEHIND_MAX = 256
-"""Changes that are committed and not yet placed. Each is kept in memory, with the value after it."""
+"""The most changes that may be committed but not yet placed. Each is kept in memory, with the value after it."""
 
 APPLY_WAIT_S = 60.0
 DIGEST_TIMEOUT_S = 5.0
@@ -69,7 +69,7 @@ class CatchUpFailed(NodeError):
 
 
 class TakeSnapshot(CatchUpFailed):
-    """A peer knows more, but its history is of no use, or the longer way."""
+    """A peer is ahead, but its history is unusable or slower to apply than a snapshot."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -97,7 +97,7 @@ class Learner(Protocol):
 
 
 class CatchingUp:
-    """One repository's catch-up. At most one is under way; further calls are merged it."""
+    """Runs one repository's catch-up. At most one is in progress, and further calls are merged into it."""
 
     def __init__(
         self, context: Context, replica: Learner, writer: JournalWriter, packs: Packs, applier: Applier, tasks: Tasks
@@ -134,7 +134,7 @@ class CatchingUp:
         return self._replica.register.position.version
 
     async def _run(self) -> None:
-        """R2: objects first, then history, from any peer that has it, until the target is reached."""
+        """Fetches objects, then commits history, from any peer that has them, until the target is reached (R2)."""
         try:
             await asyncio.sleep(COMMIT_GRACE_S if self._target == self._here + 1 else 0)
             failures = 0
@@ -153,7 +153,7 @@ class CatchingUp:
             self._known_committed.clear()
 
     async def _once(self, *, anywhere: bool) -> None:
-        """``anywhere``: the repository may have moved on from all holders that are known here."""
+        """Makes one attempt. ``anywhere`` queries all members, since the repository may have left all known holders."""
         replica, suspected = self._replica, self._context.peers.suspected
         members = self._context.peers.others
         peers = (*replica.peers, *(sorted(members) if anywhere else ()))
@@ -177,7 +177,7 @@ class CatchingUp:
             log.info("catch-up moves to another peer", repository=replica.register.repository, error=str(error))
 
     async def _majority_agrees(self) -> bool:
-        """Whether a majority has this node's history. A disk that returns after an accepted loss must not set them aside."""
+        """Whether a majority has this node's history. A disk that returns after an accepted loss must not get it set aside."""
         here, peers = self._replica.register, self._context.peers
         asked = peers.others.intersection(here.voters.nodes)
         digests = await asyncio.gather(*(digest_at(peers, node, here.repository, here.position.version) for node in asked))
@@ -213,7 +213,7 @@ async def staged_history(
     *,
     lossy: bool = False,
 ) -> AsyncGenerator[Learned, None]:
-    """One page of history after ``here``, from the first holder that has it, as far as its objects are available.
+    """Yields one page of history after ``here`` from the first holder that has it, as far as its objects are available.
 
     ``lossy``: an operator accepted the loss of objects that no node has.
 
@@ -230,7 +230,7 @@ async def staged_history(
             failed = TakeSnapshot
             try:
                 if page.snapshot_is_shorter:
-                    steps(here.position, page, lambda *_: None)  # only: is it the same history?
+                    steps(here.position, page, lambda *_: None)  # only checks that the histories match
                     failures.append(f"{holder} is {page.committed.version - question.since} versions ahead")
                     break
                 proved = _proved(context, here, page, known_committed)
@@ -254,7 +254,7 @@ async def staged_history(
 async def _pages(
     context: Context, question: History, holders: Sequence[NodeId], failures: list[str]
 ) -> AsyncGenerator[tuple[NodeId, HistoryPage], None]:
-    """The holders' pages, as they arrive. If a holder has nothing, or does not answer for a moment, the next is asked: the
+    """Yields the holders' pages as they arrive. If a holder has nothing or is slow to answer, the next is queried too: the
     first may just have frozen, and another node's prepare must not wait for that."""
     left = list(holders)
     asked: dict[asyncio.Task[HistoryPage], NodeId] = {}
@@ -292,8 +292,8 @@ def _proved(context: Context, here: Register, page: HistoryPage, known_committed
 async def _staged(
     packs: Packs, proved: Sequence[Step], deleted_at_version: int, holders: tuple[NodeId, ...], lossy: bool
 ) -> AsyncGenerator[Learned, None]:
-    """Objects first: no change is handed out before its packs are staged. If a change's packs are unavailable, only the changes
-    before it are; raises ``CatchUpFailed`` if there are none."""
+    """Yields changes only after their packs are staged. If a change's packs are unavailable, yields only the changes before it,
+    or raises ``CatchUpFailed`` if there are none."""
     found = False
     for some in _goes(proved):
         problems = await _stage_all(packs, some, deleted_at_version, holders, lossy)
@@ -310,7 +310,7 @@ async def _staged(
 async def _stage_all(
     packs: Packs, some: Sequence[Step], deleted_at_version: int, holders: tuple[NodeId, ...], lossy: bool
 ) -> list[str]:
-    """Per step: empty, or why its objects could not be staged."""
+    """Stages the objects of all steps. Returns for each one why that failed, or an empty string."""
     turns = asyncio.Semaphore(DOWNLOADS_AT_ONCE)
 
     async def one(change: Change) -> str:

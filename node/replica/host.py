@@ -95,9 +95,9 @@ class ReplicaHost:
     def __init__(self, repository: RepoId, context: Context, loaded: Loaded) -> None:
         self.repository = repository
         self.readers = 0
-        """Reads under way, which wait for this object."""
+        """The number of reads in progress that wait for this object."""
         self.confirmation = Confirmation()
-        """For bounded reads."""
+        """The confirmation on which bounded reads rely."""
         self._context = context
         config = context.config
         self.voter, self.coordinator = machines(
@@ -118,7 +118,7 @@ class ReplicaHost:
         self._timer: asyncio.TimerHandle | None = None
         self._timer_at = math.inf
         self._next: deque[Event] = deque()
-        """Results that were there at once. The machine gets them after the effects that are being performed."""
+        """Results that were available immediately. The machine gets them after the effects that are being performed."""
         self._tasks = Tasks(repository=repository)
         self._alarms = Tasks(repository=repository)
         """Writes of alarms to the journal. Closing this object waits for them instead of cancelling them."""
@@ -135,7 +135,7 @@ class ReplicaHost:
         self.suspect(context.peers.suspected)
         self.feed(Tick())
 
-    # ------------------------------------------------------------ what a node asks of it
+    # ------------------------------------------------------------ interface for the node
 
     @property
     def register(self) -> Register:
@@ -160,7 +160,7 @@ class ReplicaHost:
         return bool(self._answers)
 
     def departed_after(self, version: int) -> bool:
-        """P7: whether this node has deleted its copy of that version. A peer that still offers it has missed a handover."""
+        """Whether this node has deleted its copy of that version. A peer that still offers it has missed a handover (P7)."""
         departure, copying = self._departure, self.repository in self._context.transfers.incoming
         return departure is not None and version <= departure.committed.version and not (self.has_copy or copying)
 
@@ -189,7 +189,7 @@ class ReplicaHost:
         return self._closed is not None
 
     def status(self) -> Status:
-        """This node's answer to R5's question."""
+        """Returns this node's answer to a reader's query (R5)."""
         status = self.voter.status(self.applied, str(self.aside or "")[:REASON_SHOWN_MAX])
         return replace(status, committed=self._departure.committed) if self._departure and not self.has_copy else status
 
@@ -209,7 +209,8 @@ class ReplicaHost:
                 self._messaging.reply(request, refused(message, str(error)))
 
     def _flaw(self, commit: Commit) -> str | None:
-        """P12: a commit of another set is checked against history. The machine takes it only as a reason to catch up."""
+        """Returns why a commit's certificate is invalid. One of another set is checked against history, and only triggers
+        catch-up (P12)."""
         voters = self._machine.register.voters
         if commit.voters == voters.digest:
             return commit.certificate.flaw(voters, self._context.signer.verify_history)
@@ -257,14 +258,14 @@ class ReplicaHost:
         self._keep_aside(aside)
 
     def alarm(self, reason: str, *, set_aside: bool) -> None:
-        """Something happened that must never happen. With ``set_aside`` this replica is set aside, and no repair ends that."""
+        """Reports a violated invariant. With ``set_aside`` the replica is set aside, and no repair undoes that."""
         if set_aside:
             self.set_aside_durably(SetAside(Cause.HISTORY, reason))
         else:
             self._tell_alarm(reason, set_aside=False)
 
     def _keep_aside(self, aside: SetAside) -> None:
-        """Written to the journal even if the replica is already set aside: a repair ends only the reason that it knew."""
+        """Writes the reason to the journal even if already set aside, because a repair clears only the reason that it knew."""
         self._tell_alarm(str(aside), set_aside=True)
         self._alarms.spawn(self._context.journal.set_aside(self.repository, aside))
         self._applier.set_aside()
@@ -274,19 +275,19 @@ class ReplicaHost:
         self._context.alarms.tell(self.repository, reason)
 
     def still(self) -> AbstractAsyncContextManager[Register | None]:
-        """``Applier.still``: the placed value, and nothing is placed within the context."""
+        """Pauses placing within the context, and yields the placed value. See ``Applier.still``."""
         return self._applier.still()
 
     def suspect(self, nodes: frozenset[NodeId]) -> None:
-        """The set of suspected nodes has changed."""
+        """Passes the new set of suspected nodes to the machine."""
         self.feed(Suspected(nodes))
 
     def enrolled(self, node: NodeId, incarnation: int) -> None:
-        """R4: a newer incarnation of a node is durable on this node. Called before that node is answered."""
+        """Records that a node's newer incarnation is durable here. Called before that node is answered (R4)."""
         self.feed(Enrolled(node, incarnation))
 
     def settle(self, version: int) -> None:
-        """R5: a reader learned of a change accepted on this committed version that stays in doubt."""
+        """Settles a change that a reader found still in doubt on this committed version (R5)."""
         self.feed(SettleNow(version))
 
     def catch_up(self, version: int, holders: tuple[NodeId, ...], known_committed: Position | None = None) -> None:
@@ -300,7 +301,7 @@ class ReplicaHost:
         return self._catching_up.running or self.applied < self.register.position.version
 
     def follow(self, later: Moved) -> None:
-        """P1: learn the handovers that have led to this set."""
+        """Learns the handovers that have led to this voter set (P1)."""
         self.catch_up(later.committed.version, later.voters.others(self._context.config.me), later.committed)
 
     @property
@@ -328,34 +329,34 @@ class ReplicaHost:
         return self._applier.synced
 
     def packs_needed(self) -> set[str] | None:
-        """K4: the packs that a committed value, a change that waits or the accepted one names. ``None``: it is not known."""
+        """Returns the packs that a committed value, a waiting change or the accepted one names, or ``None`` if unknown (K4)."""
         if (needed := self._applier.packs_needed()) is None:
             return None
         accepted = self.voter.record.in_doubt
         return needed.union(self.register.packs, (pack.name for pack in (accepted.packs if accepted else ())))
 
     async def is_swept(self) -> bool:
-        """``Packs.is_swept``."""
+        """Calls ``Packs.is_swept`` with the placed value."""
         return await self.packs.is_swept(self.placed_register, lambda: self.register)
 
     def place_soon(self) -> None:
         self._applier.place_soon()
 
     async def place(self, version: int | None = None, timeout_s: float = PLACE_S, *, patient: bool = False) -> bool:
-        """``Applier.place``, for git (F2). Without a version: all that is committed."""
+        """Waits until ``version``, by default the last committed one, is on disk for git (F2). See ``Applier.place``."""
         return await self._applier.place(
             self.register.position.version if version is None else version, timeout_s, patient=patient
         )
 
     async def place_objects(self) -> bool:
-        """``Applier.place_objects``, for the git that validates a push (F2). False: git may miss committed objects."""
+        """Places objects for the git process that validates a push (F2). Returns False if git may miss committed ones."""
         return self.register.position.version <= await self._applier.place_objects(PLACE_S)
 
     async def read_blobs(self, register: Register, oids: Collection[Oid]) -> Mapping[Oid, bytes]:
-        """Files of a value that was read from this replica. One that is absent is lost.
+        """Reads blobs of a value that came from this replica. A blob that is absent from the result is lost.
 
         Raises:
-            ReadUnavailable: the disk has not taken them yet (F2).
+            ReadUnavailable: they have not been written to disk yet (F2).
         """
         if not oids:
             return {}
@@ -452,7 +453,7 @@ class ReplicaHost:
                 log.debug("nothing done", repository=self.repository, reason=reason)
 
     async def _delegate(self, txn: TxnId, outcome: Outcome) -> None:
-        """P15. The voters do their own maintenance."""
+        """Passes a request to the current voters (P15), except for most maintenance, which they do themselves."""
         submitted = self._answers.submitted(txn)
         if submitted is not None and submitted.kind not in MAINTENANCE - {ChangeKind.LABEL, ChangeKind.MARK}:
             self._context.transactions.delegated(txn)
@@ -464,7 +465,7 @@ class ReplicaHost:
             self._answers.answer(txn, outcome)
 
     def _wake(self, at: float) -> None:
-        """A timer that rings earlier stays: the machine then asks again."""
+        """Sets the timer, unless it is due earlier. In that case the machine requests another wake-up."""
         if at < self._timer_at:
             if self._timer is not None:
                 self._timer.cancel()
@@ -476,7 +477,7 @@ class ReplicaHost:
         self.feed(Tick())
 
     def _decide(self, decision: Decide) -> None:
-        """C4: make the certificate."""
+        """Builds the certificate for a decision (C4)."""
         context = self._context
         context.transactions.decided(self.repository, decision.ballot)
         context.faults.hit(FaultPoint.BEFORE_DECISION)
@@ -488,7 +489,7 @@ class ReplicaHost:
             self._tasks.spawn(self._settle_doubt())
 
     async def _settle_doubt(self) -> None:
-        """R1: ask a majority and catch up; if no node knows more, the coordinator claims and settles."""
+        """Queries a majority and catches up. If no node knows more, the coordinator claims and settles (R1)."""
         try:
             answers = await self._context.majority.answers(self.register.voters, self.status())
             holder, highest = max(answers.items(), key=lambda answer: answer[1].committed.version)

@@ -29,7 +29,7 @@ def trusting(file: Path | None) -> Iterator[None]:
 
 @contextmanager
 def trusting_own(file: Path, is_member: Callable[[str], bool]) -> Iterator[None]:
-    """On a node's machine: uses the cluster's own CA for the URLs of its members."""
+    """Uses the cluster's own CA for the URLs of its members. For commands that run on a node's machine."""
     _local.append((file, is_member))
     try:
         yield
@@ -52,7 +52,7 @@ def ca_file(url: str) -> Path | None:
 
 
 def git_settings(url: str) -> list[tuple[str, str]]:
-    """Most builds of git ignore OpenSSL's variables."""
+    """Returns the git settings that name the CA, because most builds of git ignore OpenSSL's variables."""
     settings = {"sslCAInfo": ca_file(url), "sslCAPath": os.environ.get("SSL_CERT_DIR")}
     return [(f"http.{url}.{name}", os.path.abspath(path)) for name, path in settings.items() if url and path]
 
@@ -66,7 +66,7 @@ def tls_context(url: str) -> ssl.SSLContext:
 
 @lru_cache(maxsize=1)
 def _context(certificates: str) -> ssl.SSLContext:
-    """Cached, because loading the system's authorities takes longer than a request."""
+    """Builds the TLS context. It is cached, because loading the system's authorities takes longer than a request."""
     context = ssl.create_default_context()
     if certificates:
         context.load_verify_locations(cadata=certificates)
