@@ -278,7 +278,7 @@ async def _live(
 
 
 async def _run(runtime: Runtime, front: Callable[[], Awaitable[bool]], metrics: AbstractAsyncContextManager[None]) -> bool:
-    """Returns whether the process was told to stop. The metrics are served from before the replay, which may take long."""
+    """Runs the node, and returns whether it was told to stop. Metrics are served during the replay, which may take long."""
     try:
         async with metrics:
             await runtime.start()
@@ -289,8 +289,8 @@ async def _run(runtime: Runtime, front: Callable[[], Awaitable[bool]], metrics: 
 
 
 async def _learn_access(runtime: Runtime) -> None:
-    """A load balancer may not have noticed a quick restart. So if the other nodes are up, the port opens only once this one
-    can decide who may do what."""
+    """Waits briefly for the access records if the other nodes are up, so that the port opens only once this node can authorize
+    requests. A load balancer may not have noticed a quick restart."""
     give_up_at = asyncio.get_running_loop().time() + LEARN_ACCESS_S
     while runtime.status.ready("write") and asyncio.get_running_loop().time() < give_up_at:
         if await runtime.service.access.ask():
@@ -318,7 +318,7 @@ def _readings(
     workers: Workers,
     for_rest: Workers,
 ) -> Iterator[Reading]:
-    """What the adapters have counted."""
+    """Yields the adapters' metrics."""
     yield from each("requests_total", request_log.told)
     yield from each("request_seconds", request_log.seconds)
     yield from each("connections", connections.by_side(REPLICATE_PATH))
@@ -340,7 +340,7 @@ def _keyring(config: Config) -> Keyring:
 
 
 async def _probe(config: Config, own: Keyring, epochs: SeenEpochs, node: NodeId, record: NodeRecord) -> Pong:
-    """``ports.Probe``. It has its own keys and connection, so a wrong address disturbs nothing."""
+    """Implements ``ports.Probe``, with its own keys and connection so that a wrong address disturbs nothing."""
     signer = Keyring(config.me, own.private, {config.me: [public_text(own.private)], node: record.public_keys})
     mutual = None if config.mutual_tls == "off" else PeerTls(signer.private, signer.public_keys)
     peers = HttpPeers(Codec(config.signed_cluster, config.me, signer, epochs), {node: record.url}, mutual=mutual)

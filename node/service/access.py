@@ -1,13 +1,13 @@
-"""Who may do what, as this node knows it: follows ``gitquorum/access``, keeps its records in memory, and decides.
+"""Makes this node's access decisions: follows ``gitquorum/access``, and keeps its records in memory.
 
 A decision needs no other node, except in two cases:
 
-- The records count for ``access_max_age_s`` from the moment before a majority was last asked. So a node that is cut off, frozen
+- The records are valid for ``access_max_age_s`` from the start of the last majority read. So a node that is cut off, frozen
   or set back stops serving after that time.
-- Before a client that showed a credential is refused, a majority is asked: the right may just have been granted. That question
-  begins after the request arrived. All who wait share it. Ten a second are sent at most, and one more for each change.
+- Before a client with a credential is refused, a majority is queried: the right may just have been granted. That query
+  begins after the request arrived. All waiters share it. At most ten are sent per second, plus one for each change.
 
-If such a question fails, the node says that it does not know. It never says no then: git forgets a password that was refused.
+If the query fails, the node answers "unknown". It never refuses then, because git forgets a password that was refused.
 """
 
 import asyncio
@@ -44,9 +44,9 @@ from node.service.access_age import AccessAge
 from node.service.issuers import Issuers
 
 ASK_S = 1.0
-"""How long a client waits for the others' word."""
+"""How long a client waits for the majority's answer."""
 PAUSE_S = 0.1
-"""Between two questions."""
+"""The minimum interval between two queries."""
 FOLLOW_SHARE = 0.4
 """A majority is asked again after this share of ``access_max_age_s``: this node may have missed a change. If that fails, there
 is time for more tries."""
@@ -54,10 +54,10 @@ is time for more tries."""
 NOW_S = 0.05
 
 RECORDS_INLINE_MAX = 1000
-"""More are read in a thread, as at the start."""
+"""Larger batches of records, as at startup, are parsed in a thread."""
 
 SHARED_MAX, SHARED_BYTES_MAX = 4096, 512
-"""Recent small entries of the list that are kept as blobs. Most new repositories share one, so no git has to read it."""
+"""Limits of the cache of small list entries. Most new repositories share one blob, so git need not read it."""
 
 EVERYBODY = Who("anonymous", Right.OPERATOR, CLUSTER)
 
@@ -70,7 +70,7 @@ class Access:
     def __init__(self, context: Context, registry: Registry, read_repair: ReadRepair, stamp: StampFile | None = None) -> None:
         self.snapshot = Snapshot()
         self.stored = self.snapshot
-        """Also has the rights that an open cluster ignores: they move with a repository's name."""
+        """Like ``snapshot``, but includes the rights that an open cluster ignores, since they move with a repository's name."""
         self.refs = EMPTY
         """The tags of these records."""
         self.changed = asyncio.Event()
@@ -94,7 +94,7 @@ class Access:
         self._told: set[str] = set()
         self._failure = ""
         self.shared = BoundedDict[Oid, tuple[RefName, bytes]](SHARED_MAX)
-        """With a tag that has pointed to it."""
+        """Cached blobs, each with a tag that has pointed to it."""
         self._catalog = context.catalog
         context.catalog.source = self
 
@@ -124,7 +124,7 @@ class Access:
         return lfs_tickets.issue(credential, repository, right, config.cluster, config.me, now_s, self._context.signer.sign)
 
     def signing_in(self, secret: str) -> Credential:
-        """What the page's form was given: a token, or the word of ``gitquorum open``."""
+        """Returns the credential for what the sign-in form received: a token, or the secret of ``gitquorum open``."""
         if not secret.startswith(operators.PREFIX):
             return Credential.of(secret)
         cluster, verify = self._context.config.cluster, self._context.signer.verify
@@ -140,8 +140,8 @@ class Access:
         return sessions.credential(cookie, self._context.config.cluster, self._wall_ms // 1000, self._context.signer.verify)
 
     async def resolve(self, name: RepositoryName, by: Credential) -> RepositoryName:
-        """See ``ports.AccessControl``. A present name rarely needs a question: the label guards it (N5). Any other name may
-        just have been taken. Only a caller who may read there causes that question, so its delay reveals nothing."""
+        """Implements ``ports.AccessControl``. A current name rarely needs a query, because the label guards it (N5). Any other
+        name may just have been taken. Only a caller who may read there triggers the query, so its delay reveals nothing."""
         catalog = self._catalog
         if not catalog.loaded:
             try:
@@ -158,8 +158,8 @@ class Access:
         return found if confirmed else Resolved(found.owner, found.name, found.key, name, unconfirmed=True)
 
     def _may_be_recovered(self, repository: RepoId) -> bool:
-        """It needs a majority for the list and none for the repository, whose lost voters were drained. A mere outage must
-        not slow down local reads."""
+        """Whether the repository may have been recovered: the list has a majority, but the repository has none and its lost
+        voters were drained. A mere outage must not slow down local reads."""
         silent, listing = self._context.peers.silent, self._catalog.get(repository)
         if not silent or listing is None or silent.intersection(self._catalog.wanted(repository)):
             return False
@@ -176,14 +176,14 @@ class Access:
         return self._context.outposts.nearest(name)
 
     async def require(self, credential: Credential, right: Right, on: Target = CLUSTER) -> Who:
-        """Who it is. Raises ``AccessRefused``."""
+        """Returns the caller's identity if it has the right. Raises ``AccessRefused`` otherwise."""
         decision = await self.decide(credential, right, on)
         if decision.answer is not Ruling.ALLOWED:
             raise AccessRefused(decision)
         return decision.who
 
     async def decide(self, credential: Credential, right: Right, on: Target = CLUSTER) -> Decision:
-        """``rules.decide``, with records that are new enough for the answer."""
+        """Applies ``rules.decide``, refreshing the records first if they are too old for the answer."""
         if self.open:
             if right > Right.READ and self._catalog.enabled and (on if isinstance(on, str) else on.key) == REGISTER.key:
                 return Decision(Ruling.FORBIDDEN, EVERYBODY, f"{REGISTER} is reserved for the lists of nodes and repositories")
@@ -199,7 +199,7 @@ class Access:
         return self.judge(credential, right, on)
 
     def judge(self, credential: Credential, right: Right, on: Target) -> Decision:
-        """By the records that are here."""
+        """Decides from the local records, without refreshing them."""
         return rules.decide(self.snapshot, credential, self.now, right, on)
 
     @property
@@ -209,7 +209,7 @@ class Access:
 
     @property
     def voters(self) -> VoterSet | None:
-        """Those of the register, if it is loaded."""
+        """The voters of the access register, if it is loaded."""
         replica = self._registry.peek(REGISTER.key)
         return None if replica is None else replica.voters
 
@@ -220,14 +220,14 @@ class Access:
 
     @property
     def problem(self) -> str:
-        """For /health, or empty."""
+        """The problem to report in /health, or an empty string."""
         if unreadable := self.snapshot.unreadable:
             return f"alarm on {REGISTER}: the record {min(unreadable)} cannot be read: repair it, or upgrade this node"
         return "" if self.known else "this node cannot ask the others for access rights"
 
     @property
     def now(self) -> datetime:
-        """Looked up once in ``NOW_S``: a push needs it seven times."""
+        """The current time, cached for ``NOW_S`` because a push needs it seven times."""
         now = self._context.clock.now()
         if now >= self._now[0]:
             self._now = now + NOW_S, datetime.fromtimestamp(self._wall_ms / 1000, UTC)
@@ -235,14 +235,14 @@ class Access:
 
     @property
     def _wall_ms(self) -> int:
-        """By all members' clocks: git forgets a password that is refused because one clock is wrong."""
+        """The time by all members' clocks. One wrong clock must not cause a refusal, since git then forgets the password."""
         return self._context.peers.heartbeats.wall_ms()
 
     # ------------------------------------------------------------ the records
 
     @property
     def _version(self) -> int:
-        """Of the records. Rejoining may replace a divergent history, so versions from before it do not count."""
+        """The version of the records. Rejoining may replace a divergent history, so versions from before it do not count."""
         incarnation, version = self._taken
         return version if incarnation == self._context.journal.identity.incarnation else 0
 
@@ -257,7 +257,7 @@ class Access:
             while (left_s := max(tried_at, self._age.confirmed_at) + pause_s - clock.now()) > 0:
                 try:
                     replica = await self._registry.get(REGISTER.key)
-                    refuse_if_set_aside(replica)  # one that is does not wait
+                    refuse_if_set_aside(replica)  # a replica that is set aside would not wait below
                     if await replica.wait_applied(self._version + 1, left_s):
                         await self._take(await self._reader.local(replica))
                 except NodeError as error:
@@ -266,7 +266,7 @@ class Access:
                     await asyncio.sleep(min(left_s, 10 * PAUSE_S))
 
     async def _resume(self) -> None:
-        """A node that restarts while it is cut off continues with the records that it has."""
+        """Resumes from the stored records, so that a node that restarts while it is cut off can keep serving."""
         with suppress(NodeError):
             if stamp := await self._age.stored():
                 while self._context.fence.refusal:  # noqa: ASYNC110 - once in a process
@@ -276,16 +276,16 @@ class Access:
                     self._age.resume(stamp)
 
     async def ask(self) -> bool:
-        """Have the records of now, or of later. False if that fails."""
+        """Refreshes the records from a majority, with a short timeout. Returns False if that fails."""
         return self.open or await self._ask_briefly()
 
     async def refresh(self) -> None:
-        """Like ``ask``, also in an open cluster, and with the patience of any other read. Raises ``ReadUnavailable``."""
+        """Like ``ask``, but also in an open cluster, and with the timeout of any other read. Raises ``ReadUnavailable``."""
         if not await self._question():
             raise ReadUnavailable(self._failure)
 
     async def load(self, at_least: int = 0) -> None:
-        """Have the records that this node has applied. Raises ``NodeError``."""
+        """Loads the records that this node has applied. Raises ``NodeError``."""
         replica = await self._registry.get(REGISTER.key)
         if at_least or ENABLED_TAG in replica.register.refs:
             await self._read_repair.back(REGISTER.key)
@@ -305,9 +305,9 @@ class Access:
 
     async def _ask(self) -> bool:
         clock = self._context.clock
-        async with self._asking:  # the question before this one
+        async with self._asking:  # waits for the previous query
             await asyncio.sleep(self._asked_at + PAUSE_S - clock.now())
-            self._next, self._asked_at = None, clock.now()  # requests that arrive from now on need a later question
+            self._next, self._asked_at = None, clock.now()  # requests that arrive from now on need a later query
             try:
                 await self._read_repair.back(REGISTER.key)
                 replica = await self._registry.get(REGISTER.key)
@@ -323,7 +323,7 @@ class Access:
             return True
 
     def _is_new(self, trouble: str) -> bool:
-        """Whether to log it: once, until a majority has answered again."""
+        """Whether to log this problem. Each is logged once until a majority has answered again."""
         known = trouble in self._told
         self._told.add(trouble)
         return not known
@@ -360,7 +360,8 @@ class Access:
             self._catalog.advance(self.stored.lists, version, [tag for tag in changed if tag.startswith(LIST_PREFIXES)])
 
     async def _updated(self, register: Register, read: Mapping[RefName, bytes | None]) -> Snapshot:
-        """An unreadable right can be denied, but a list with a gap would give a name away twice: that version is not taken."""
+        """Builds the next snapshot. It refuses a list with a gap, which could assign a name twice; a right can just be
+        denied."""
         if missing := [tag for tag, blob in read.items() if blob == b"" and tag.startswith(LIST_PREFIXES)]:
             self._context.damage_signs.tell(register, f"records are missing: {min(missing)}")
             raise ReadUnavailable(f"the record {min(missing)} is missing on this node; ask another node")

@@ -1,5 +1,5 @@
-"""What the API asks a node (``ports.Service``). ``read.py``, ``write.py`` and ``push.py`` do most of it; fetches, and what is
-known of repositories, are here."""
+"""Implements ``ports.Service``, the node's interface for the API. Fetches and repository status are handled here, and most of
+the rest in ``read.py``, ``write.py`` and ``push.py``."""
 
 import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator, Mapping, Sequence
@@ -51,11 +51,11 @@ from node.service.status import NodeStatus
 from node.service.write import Writes
 
 RUNS_MAX = 8
-"""How often git runs for one fetch. Damage comes in series: an ``rm -r`` is still at work when the first repair has ended."""
+"""The most git runs for one fetch. Damage can recur: an ``rm -r`` may still be running when the first repair ends."""
 
 
 class ClientService:
-    """One node's ``ports.Service``."""
+    """Implements ``ports.Service`` for one node."""
 
     def __init__(
         self,
@@ -125,12 +125,12 @@ class ClientService:
         }
 
     async def close(self) -> None:
-        """When the front end has ended: nobody holds a fetch any more."""
+        """Releases fetches and bundles. Call it after the front end has stopped, when no fetch is in use."""
         await self._fetches.close()
         await self.bundles.close()
 
     async def replicas(self, name: RepositoryName) -> Sequence[ReplicaView]:
-        """Every voter's copy, compared with the highest committed version that anybody names."""
+        """Returns the state of every voter's copy, compared with the highest committed version that any voter reports."""
         replica = await self._registry.get(name.key)
         own = replica.status()
         peers = [node for node in replica.register.voters.nodes if node != self._context.config.me]
@@ -171,7 +171,7 @@ class ClientService:
         return await self._context.journal.history(name.key, since, limit)
 
     async def _history_of_voter(self, repository: RepoId, since: int, limit: int, earlier: bool) -> Sequence[HistoryEntry]:
-        """For requests about several repositories, which cannot be forwarded."""
+        """Reads history from a voter. Used for requests about several repositories, which cannot be forwarded."""
         locator = self._context.locator
         found = await locator.find(repository)
         question = History(repository, since if earlier else max(since, found.deleted_at_version), limit, with_packs=False)
@@ -181,7 +181,7 @@ class ClientService:
         raise ReadUnavailable("no node that stores this repository answers; try again")
 
     async def _deleted_at(self, repository: RepoId) -> int:
-        """The version of its last deletion: what came before is another repository's."""
+        """Returns the version of the last deletion. Earlier history belongs to another repository."""
         return (await self._registry.get(repository)).register.deleted_at_version
 
     def expect_fetch(self, register: Register) -> None:
@@ -200,7 +200,7 @@ class ClientService:
         )
 
     async def _pieces(self, register: Register, wanted: Wanted) -> AsyncGenerator[bytes, None]:
-        """git's answer. If damage is found before anything has left, git runs again after the repair."""
+        """Yields git's output. If damage is found before anything has been sent, git runs again after the repair."""
         replica = await self._registry.get(register.repository)
         if not await replica.place(register.position.version, HEAL_S, patient=True):
             raise ReadUnavailable(f"this node cannot write the files of {register.name} now; try again, or ask another node")
@@ -213,7 +213,7 @@ class ClientService:
                 git = self._context.store.reader.upload_pack(register.name, protocol=wanted.protocol, request=wanted.body)
                 async with aclosing(git) as pieces:
                     piece = await anext(pieces, b"")
-                    await self._read_repair.whole(register)  # git copies a byte that was changed meanwhile, and says nothing
+                    await self._read_repair.whole(register)  # git silently copies bytes that were corrupted meanwhile
                     if run == RUNS_MAX or self._read_repair.repair_number(register.repository) == repairs:
                         begun = True
                         while piece:

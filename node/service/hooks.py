@@ -20,11 +20,11 @@ from node.service.access import Access
 from node.service.access_edits import AccessEdits
 
 TESTS_MAX = 8
-"""At once on a node, and one for each maker."""
+"""The most concurrent hook tests on a node. Each creator may run only one."""
 
 
 class HookService:
-    """``ports.Hooks``."""
+    """Implements ``ports.Hooks``."""
 
     def __init__(self, context: Context, access: Access, edits: AccessEdits, sender: Sender) -> None:
         self._context = context
@@ -94,7 +94,7 @@ class HookService:
         return record, self._access.snapshot.hooks[record]
 
     def _state(self, name: str, hook: Hook, waiting: Mapping[str, Mapping[RepoId, float]]) -> HookState:
-        """It counts no repository that the maker may not read."""
+        """Returns a hook's state, without counting repositories that its creator may not read."""
         sender, hook_id = self._sender, id_of(name, hook)
         backlog, counted = sender.backlogs.get(hook_id), islice(waiting[hook_id].items(), COUNTED_MAX)
         waited = [waited_s for repository, waited_s in counted if self._may_read(hook, repository)]

@@ -39,7 +39,7 @@ NAMESAKES_MAX = 8
 
 
 class NameService:
-    """Takes the requests that come to one node."""
+    """Handles the requests to one node that change a repository's name or state."""
 
     def __init__(
         self,
@@ -96,7 +96,8 @@ class NameService:
         return replace(outcome, reason=f"{found} exists") if outcome.reason.endswith(" exists") else outcome
 
     async def _reservation(self, name: RepositoryName, parent: Register | None, home: str) -> Callable[[Snapshot], Tags]:
-        """A fork shares disks with its parent. A namesake shares them with its predecessor, whose history has earlier keys."""
+        """Returns the edit that reserves a name. A fork uses its parent's nodes; a reused name those that have its earlier
+        keys."""
         catalog = self._catalog
         if not catalog.complete and catalog.get(name.key) is None:
             await self._writer.adopt(name.key)
@@ -211,15 +212,16 @@ class NameService:
     # ------------------------------------------------------------ shared steps
 
     async def admit_name(self, by: Credential, name: RepositoryName) -> Who:
-        """Whether the caller may take this name, or give it up. A repository that had it before has no say."""
+        """Requires the right to take this name or give it up. Rights on a repository that had it before do not count."""
         return await self._access.require(by, Right.ADMIN, name.key if name.key == REGISTER.key else name.owner_id)
 
     async def _admit_trash(self, by: Credential, repository: RepoId) -> Who:
-        """In the trash, only rights on the owner count."""
+        """Requires admin rights for a repository in the trash, where only rights on the owner count."""
         return await self._access.require(by, Right.ADMIN, RepositoryName.parse(repository))
 
     async def _check_exists(self, name: RepositoryName) -> None:
-        """Also fails if its voters could not take a label: the change would stay unfinished."""
+        """Checks that the repository exists and that its voters can commit a label. Otherwise the change would stay
+        unfinished."""
         await self._reads.look(name, Consistency.LINEARIZABLE)
         if not (found := await self._context.locator.find(name.key, fresh=True)).exists:
             raise RepositoryAbsent(f"repository {asked_of(name)} does not exist")
@@ -238,7 +240,7 @@ class NameService:
     async def _transition(
         self, repository: RepoId, actor: str, edit: Callable[[Snapshot], Tags], admit: Callable[[], Awaitable[Who]]
     ) -> Outcome | None:
-        """The outcome of the repository's own change; of the list's, if another node has written that."""
+        """Returns the outcome of the repository's own change, or of the list's if another node has finished the transition."""
         try:
             written = await self.transitions.change(actor, edit, admit)
         except NotWritten as error:
@@ -252,7 +254,8 @@ class NameService:
             return replace(written, kind=OutcomeKind.UNKNOWN, reason=reason)
 
     async def _done_before(self, kind: ChangeKind, name: RepositoryName, key: str | None) -> Outcome | None:
-        """A repeated request must not act on a later repository of the same name."""
+        """Returns the outcome of an earlier request with this key, so that a retry cannot act on a later repository of the
+        name."""
         repository = self._catalog.id_of(name.key)
         for _ in range(NAMESAKES_MAX):
             if key is None or (listing := self._catalog.get(repository)) is None:

@@ -1,4 +1,4 @@
-"""What operators do with nodes. Every check comes before the first write, so a refused request changes nothing."""
+"""Adds, changes and removes nodes for operators. All checks precede the first write, so a refused request changes nothing."""
 
 import asyncio
 from collections.abc import Callable, Mapping
@@ -35,7 +35,7 @@ Edit = Callable[[NodeList], NodeList]
 
 
 class NodeService:
-    """``ports.NodeAdministration``."""
+    """Implements ``ports.NodeAdministration``."""
 
     def __init__(self, context: Context, keeper: NodeListKeeper, disk: Disk, status: NodeStatus, probe: Probe) -> None:
         self._context = context
@@ -124,7 +124,7 @@ class NodeService:
                 raise NodeChangeRefused("the invitation has expired, or was used or revoked; make one with: gitquorum node add")
             return edits.add(nodes, node, replace(invitation.record, public_keys=(request.public_key,)))
 
-        own = redeem(self._nodes.current).nodes[node]  # a stranger's request ends here, without a message to any peer
+        own = redeem(self._nodes.current).nodes[node]  # refuses an uninvited request without contacting any peer
         self._check_machine(node, request.supported_level, request.at_ms)
         records = {peer: self._nodes.records[peer] for peer in self._nodes.current.having("active", "draining", "gone")}
         members = [_member(*each) for each in (records | {node: own}).items()]
@@ -239,7 +239,7 @@ class NodeService:
             after = ids[-1]
 
     async def _check_not_voting(self, node: NodeId, repositories: list[RepoId], advice: str) -> None:
-        found = await self._context.locator.find_all(repositories, fresh=True)  # P8: a majority must have the handover
+        found = await self._context.locator.find_all(repositories, fresh=True)  # a majority must have the handover (P8)
         for repository in repositories:
             name, location = reference_in(self._context.catalog.lists, repository), found.get(repository)
             if location is None:

@@ -1,4 +1,4 @@
-"""``ports.Overview``. The work is done when somebody looks: the list of changes is read from the journal.
+"""Implements ``ports.Overview``. The work is done on demand: each view reads the list of changes from the journal.
 
 The push path only notes ids and times on the node that took a push (``replica/transactions.py``). A voter does nothing.
 """
@@ -26,18 +26,18 @@ from node.replica.registry import Registry
 from node.service.disk import Disk
 
 CHANGES_MAX = 1000
-"""So many are looked through for those that a viewer may read."""
+"""How many recent changes are searched for those that a viewer may read."""
 KEPT_MAX = 200
-"""Changes that are not read again for the next viewer."""
+"""How many changes are cached for the next viewer."""
 MINUTE_MS = 60_000
 
 PAUSE_S_MIN, PAUSE_S_MAX = 2, 30
 LOOKS_PER_S = 10
-"""More viewers than this allows wait longer between their looks."""
+"""The target rate of page refreshes. With more viewers, each waits longer between refreshes."""
 
 
 class NodeOverview:
-    """Of one node. Heartbeats fill ``free_bytes``."""
+    """Provides one node's overview. Heartbeats fill ``free_bytes``."""
 
     def __init__(self, context: Context, registry: Registry, records: Records, disk: Disk, usage: Usage) -> None:
         self.free_bytes: dict[NodeId, int | None] = {}
@@ -66,7 +66,7 @@ class NodeOverview:
         return None if sizes is None else sizes.largest
 
     def pause_s(self) -> int:
-        """Each viewer looks once in a pause."""
+        """Returns the refresh interval. Each viewer refreshes once per interval, so recent requests give their number."""
         self._looks.append(now := self._context.clock.now())
         viewers = sum(now - at < self._pause_s for at in self._looks)
         self._pause_s = max(PAUSE_S_MIN, -(-viewers // LOOKS_PER_S))
@@ -83,7 +83,7 @@ class NodeOverview:
         return certificate.flaw(voters, self._context.signer.verify_history)
 
     async def _deciders(self, change: Change, digest: Digest) -> VoterSet | None:
-        """P12: the present voters, or those that the next handover replaced."""
+        """Returns the voters that decided a change: the current ones, or those that the next handover replaced (P12)."""
         present, since = (await self._registry.get(change.repository)).voters, change.base.version
         if present.digest == digest or not present.number:
             return present
@@ -133,7 +133,7 @@ class NodeOverview:
         return pushes
 
     async def _refused(self, shown: Callable[[RepoId], bool], count: int, earlier: bool) -> list[Push]:
-        """Their records are read again: an unknown outcome may be settled by now."""
+        """Returns the pushes that did not commit. Their records are reread, since an unknown outcome may be settled by now."""
         ours = [txn for txn, key in reversed(self._context.transactions.refused) if shown(key)]
         found = []
         for txn in ours[:count]:
@@ -164,7 +164,7 @@ def _not_committed(record: TransactionRecord) -> Push:
 
 
 def _per_minute(rows: Sequence[Committed], now_ms: int) -> int:
-    """If the rows do not reach back a minute, the rate is that of the time that they cover."""
+    """Returns the changes per minute, extrapolated if a full set of rows covers less than a minute."""
     lately = [each for each in rows if now_ms - each.at_ms < MINUTE_MS]
     covered_ms = max(now_ms - lately[-1].at_ms, 1) if len(lately) == CHANGES_MAX else MINUTE_MS
     return round(sum(each.repository != REGISTER.key for each in lately) * MINUTE_MS / covered_ms)

@@ -1,4 +1,4 @@
-"""A push, from its first byte to its outcome. Every way in for git clients ends in this one call; it knows nothing of HTTP.
+"""Runs a push from its first byte to its outcome. Every transport for git clients calls it; it knows nothing of HTTP.
 
     select     take out bad names and duplicates                            ``bad_refs.py``
     receive    git checks the pack in a quarantine                          ``storage/git/quarantine.py``
@@ -96,11 +96,11 @@ class _Push:
     deleted_at_version: int = 0
     """The repository's last deletion when the pack was checked. Another one removes the objects that the pack links to."""
     marked: int = 0
-    """K3: the repository's last mark at that time."""
+    """The repository's last mark at that time (K3)."""
     dropped: int = 0
-    """L5: its last drop of large files at that time."""
+    """The repository's last drop of large files at that time (L5)."""
     has_files: bool = False
-    """L4: whether it ever had a large file."""
+    """Whether the repository ever had a large file, so that pointers must be checked (L4)."""
     unswept: bool = False
     """Whether git may have seen objects that a sweep removes."""
 
@@ -110,7 +110,7 @@ class _Push:
 
 
 class Pushes:
-    """Takes one node's pushes."""
+    """Runs the pushes that one node receives."""
 
     def __init__(
         self,
@@ -176,7 +176,7 @@ class Pushes:
         try:
             quarantine = await self._receive(push)
         except PackRefused:
-            await pusher.admit()  # git's reason tells which objects exist
+            await pusher.admit()  # recheck access: git's error reveals which objects exist
             raise
         async with quarantine:
             await pusher.admit()
@@ -198,7 +198,7 @@ class Pushes:
         return replica
 
     async def _receive(self, push: _Push) -> Quarantine:
-        """Keeps a small pack, so that git can check it again. A large one cannot be kept, so this node catches up first."""
+        """Receives the pack. A small one is kept so that git can recheck it; before a large one, this node catches up."""
         pack, clock = push.request.pack, self._context.clock
         start, small = await _beginning(pack)
         push.watch.since = clock.now()
@@ -226,7 +226,7 @@ class Pushes:
         )
 
     async def _place(self, push: _Push) -> None:
-        """F2: git is about to read the repository's objects."""
+        """Writes the repository's objects to disk, because git is about to read them (F2)."""
         replica = await self._registry.get(push.request.name.key)
         await push.revalidation.place_objects(replica)
         push.deleted_at_version = min(push.deleted_at_version, replica.placed_register.deleted_at_version)
@@ -248,7 +248,7 @@ class Pushes:
         push.refusals |= refusals
 
     async def _decide_within_quotas(self, push: _Push, quarantine: Quarantine) -> Outcome:
-        """If the pack does not fit, the push's deletions go on without it."""
+        """Reserves quota and submits the push. If the pack does not fit, only the push's deletions are submitted."""
         try:
             reservation = await self._quotas.reserve(push.request.name.key, sum(map(size_of, quarantine.packs)))
         except QuotaExceeded as error:
@@ -279,7 +279,7 @@ class Pushes:
         return replace(outcome, rejections=(*push.refusals.items(), *outcome.rejections)) if push.refusals else outcome
 
     async def _complete(self, push: _Push, quarantine: Quarantine) -> None:
-        """K3: what the refs reach after a mark stays, and the push gets everything else."""
+        """Adds to the push every object that it needs and no ref reaches, because a sweep keeps only reachable ones (K3)."""
         replica = await self._registry.get(push.request.name.key)
         register = replica.register
         await replica.place_objects()
@@ -342,7 +342,7 @@ class Pushes:
 
 
 class _Arriving(AsyncIterator[bytes]):
-    """The rest of a large pack. The watch starts at its last byte: the client's line is not this node's time."""
+    """The rest of a large pack. The stopwatch starts at its last byte, so that upload time is not charged to this node."""
 
     def __init__(self, pack: AsyncIterator[bytes], watch: Stopwatch, clock: Clock) -> None:
         self._pack = pack
@@ -360,12 +360,12 @@ def _rejected(txn: TxnId, refusals: Refusals) -> Outcome:
 
 
 async def whole(pack: bytes) -> AsyncIterator[bytes]:
-    """A pack that is here already."""
+    """Wraps a pack that is already in memory as a stream."""
     yield pack
 
 
 async def _beginning(pack: AsyncIterator[bytes]) -> tuple[bytes, bool]:
-    """(the first bytes, whether they are a whole, small pack)."""
+    """Returns the first bytes of a pack, and whether they are a complete small pack."""
     head = bytearray()
     async for chunk in pack:
         head += chunk

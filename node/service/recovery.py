@@ -70,7 +70,7 @@ class _Job:
 
 
 class RecoveryService:
-    """``ports.Recovery``."""
+    """Implements ``ports.Recovery``."""
 
     def __init__(
         self,
@@ -117,7 +117,7 @@ class RecoveryService:
             return await self._continue(job, successor.id)
         if listing.state == "outpost" and not successor and (report := await self._salvage(job)):
             return report
-        if not (job.source.exists or listing.outposts):  # H11: outposts need a home for their refs, even an empty one
+        if not (job.source.exists or listing.outposts):  # outposts need a home for their refs, even an empty one (H11)
             self._check_drained(stored)
             return await self._give_up(job)
         return await self._continue(job, None)
@@ -140,7 +140,7 @@ class RecoveryService:
         return repository, listing
 
     def _check_drained(self, stored: Stored) -> None:
-        """A silent voter may have the last copy and only be restarting, unless an operator has drained it."""
+        """Refuses while a silent voter has not been drained: it may have the last copy and only be restarting."""
         context = self._context
         silent = context.peers.heartbeats.unanswering.intersection(stored.voters)
         if active := ", ".join(sorted(node for node in silent if context.nodes.state(node) == "active")):
@@ -167,7 +167,7 @@ class RecoveryService:
         return await self._survey.examine(stored.id)
 
     def _is_frozen(self, access: Snapshot, listing: Listing) -> bool:
-        """An open cluster ignores the archived flag."""
+        """Whether the repository takes no pushes. An open cluster ignores the archived flag."""
         return listing.state == "trash" or (not self._access.open and access.named(listing.key).archived)
 
     def _namesakes(self, repository: RepoId) -> str:

@@ -1,4 +1,4 @@
-"""``ports.Routing``: decides whether this node serves a request, and otherwise which nodes to forward it to."""
+"""Implements ``ports.Routing``: decides whether this node serves a request, and otherwise which nodes to forward it to."""
 
 import asyncio
 import math
@@ -22,7 +22,7 @@ TRIES = 3
 """How many voters are offered one request, before and again after the repository is located anew."""
 WATCH_S = 0.25
 FRESH_BEATS = 1.5
-"""A peer that has answered within so many heartbeat intervals is taken to be reachable without a question."""
+"""A peer that has answered within this many heartbeat intervals is assumed to be reachable without a query."""
 
 SIGNATURE_S = 600
 """How long a signature is valid. It is as tolerant of clocks as an operator's secret."""
@@ -56,7 +56,7 @@ class NodeRouting:
             del pins[repository]
 
     async def _serves(self, repository: RepoId, read: bool) -> bool:
-        """Also true where no other node would know better: the handler then refuses the request."""
+        """Whether to serve the request here. Also true if no other node would know better; the handler then refuses it."""
         context, request = self._context, current()
         forwarded, listing = request is not None and request.via is not None, context.catalog.get(repository)
         if (
@@ -83,7 +83,8 @@ class NodeRouting:
         return not self._context.peers.silent.issuperset(replica.voters.others(self._context.config.me))
 
     async def cut_off(self, repository: RepoId, *, write: bool) -> bool:
-        """Heartbeats take seconds to notice a cut, above all in an idle cluster. So voters without a recent one are asked."""
+        """Whether too few voters are reachable. Queries those without a recent heartbeat, which takes seconds to reveal a
+        cut."""
         context = self._context
         if not context.catalog.source.known:
             return True
@@ -124,7 +125,7 @@ class NodeRouting:
         return self._locator.first(repository, replica.voters.nodes) != self._context.config.me
 
     async def voters(self, repository: RepoId, *, write: bool) -> AsyncGenerator[NodeId, None]:
-        """All nodes send a repository's writes to the same voter, which then need not compete for ownership."""
+        """Yields the nodes to try. All nodes send a repository's writes to the same voter, to avoid competing claims."""
         locator, tried = self._locator, set[NodeId]()
         for node in () if write else self._nearby_read_replicas(repository)[:TRIES]:
             tried.add(node)
@@ -132,7 +133,7 @@ class NodeRouting:
         if repository in locator.known and (first := self._in_order(repository, write)[:1]) and first[0] not in tried:
             tried.update(first)
             yield first[0]
-        for _ in range(2):  # the second round follows a handover that came between
+        for _ in range(2):  # the second round covers a handover that happened meanwhile
             await locator.find(repository)
             for node in [node for node in self._in_order(repository, write) if node not in tried][:TRIES]:
                 tried.add(node)
@@ -145,7 +146,7 @@ class NodeRouting:
         return ranked if write else sorted(ranked, key=self._distance)
 
     def _nearby_read_replicas(self, repository: RepoId) -> list[NodeId]:
-        """Those that are nearer than the repository's home, the nearest first."""
+        """Returns the live read replicas that are nearer than the repository's home, nearest first."""
         catalog, peers = self._context.catalog, self._context.peers
         live = peers.others - peers.silent
         if not (replicas := live.intersection(catalog.read_replicas(repository))):
@@ -155,7 +156,8 @@ class NodeRouting:
         return sorted((node for node in ranked if self._distance(node) < home), key=self._distance)
 
     def _distance(self, node: NodeId) -> tuple[float, bool]:
-        """Within a region only the zone counts: round trips there differ by chance, and one node's caches should be used."""
+        """Returns a sort key. Within a region only the zone counts: round trips there vary randomly, and would defeat
+        caches."""
         nodes = self._context.nodes
         if nodes.region_of(node) != nodes.region:
             return self._context.peers.heartbeats.round_trip_s(node), True

@@ -20,7 +20,7 @@ from node.service.disk import Disk
 
 
 class NodeStatus:
-    """``started`` is set when the journal is replayed and every part runs."""
+    """Reports this node's health. ``started`` is set once the journal is replayed and every part runs."""
 
     def __init__(
         self,
@@ -41,7 +41,7 @@ class NodeStatus:
         self.started = False
         self.stopping = False
         self.ssh = SshState()
-        """The door says so."""
+        """The state of the SSH port, which its listener sets."""
         self._host_keys = host_keys
         self._delivery = delivery
         self._reconciler = reconciler
@@ -62,16 +62,16 @@ class NodeStatus:
         return serves and (role == "read" or (self._in_reach >= self._quorum and not self._disk.short))
 
     def takes(self, role: str) -> bool:
-        """The same for clients: a node that does not know who may do what refuses everybody."""
+        """Like ``ready``, but also requires current access records, without which the node refuses every client."""
         return self.ready(role) and self._access.known
 
     def passes_probe(self, role: str) -> bool:
-        """For /readyz. Whoever replaces disks in turn waits for it, so it also needs every repository to be restored."""
+        """The result for /readyz. Rolling disk replacements wait for it, so every repository must also be restored."""
         return self.takes(role) and not self._context.fence.restoring and not self.stopping
 
     @property
     def behind_s(self) -> float:
-        """How old what this node shows may be; 0 while it keeps up with its peers."""
+        """An upper bound on the age of this node's data, in seconds. It is 0 while the node keeps up with its peers."""
         behind_s = self._lag_detector.stale_s(self._context.transfers.followed_regions) if self.ready("read") else 0
         return round(behind_s, 3) if behind_s >= self._context.config.suspect_after_s else 0
 
@@ -86,8 +86,8 @@ class NodeStatus:
 
     @property
     def _voters(self) -> VoterSet:
-        """With more nodes than copies, no quorum speaks for all repositories. Readiness then goes by the one that every
-        request needs."""
+        """The voters that determine readiness. With more nodes than copies, no quorum covers all repositories, so it uses the
+        voters of the access records, which every request needs."""
         nodes = self._context.nodes
         return (self._access.voters or VoterSet.of(nodes.place(REGISTER.key))) if self._partial else VoterSet.of(nodes.members)
 

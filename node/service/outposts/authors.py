@@ -1,4 +1,4 @@
-"""H6: what home allows the accounts that have moved refs at an outpost, by the rights and rules that hold now."""
+"""Checks the accounts that moved refs at an outpost against home's current rights and rules (H6)."""
 
 from collections.abc import Mapping, Sequence
 
@@ -16,7 +16,7 @@ from node.service.revalidation import Revalidation
 
 
 class Authors:
-    """Each of them must be allowed the whole move, from home's value to the outpost's."""
+    """Checks the authors of moved refs. Each must be allowed the whole move, from home's value to the outpost's."""
 
     def __init__(self, access: Access, protector: Protector, home: RepositoryName, credentials: Credentials) -> None:
         self.refusals: Refusals = {}
@@ -46,7 +46,7 @@ class Authors:
                 self._moved_by.setdefault(decision.who, set()).update(refs)
 
     async def _decide(self, admission: Admission) -> Decision:
-        """A refusal makes the node read newer records. If those have just removed an expired token, it must look again."""
+        """Decides on one author. A refusal loads newer records, which may have just removed an expired token, so it retries."""
         credential = await self._credentials.of(admission)
         decision = await self._access.decide(credential, Right.WRITE, self._home.key)
         if decision.answer is Ruling.UNIDENTIFIED and not credential.flaw:
@@ -56,7 +56,7 @@ class Authors:
     async def check(
         self, updates: Sequence[RefUpdate], quarantine: Quarantine, revalidation: Revalidation
     ) -> ProtectionVerdict:
-        """Protection and ``pre_receive``. The program refuses a whole push, so it is then asked about each ref."""
+        """Applies branch protection and ``pre_receive``. The latter refuses a whole push, so it is then rerun for each ref."""
         head, refusals = None, Refusals()
         moves = [
             each for each in updates if each not in self._allowed and (each.deletes or not each.ref.startswith(NODE_PREFIXES))

@@ -53,7 +53,7 @@ class _Checked(InternalPusher):
 
 
 class Carrier:
-    """Of one node."""
+    """Copies refs, objects and large files between this node's repositories."""
 
     def __init__(
         self, context: Context, registry: Registry, distributor: Distributor, relays: Relays, writes: Writes, pushes: Pushes
@@ -68,18 +68,18 @@ class Carrier:
     async def push(
         self, push: Push, source: Register, target: Register, actor: str = SYSTEM, check: Check | None = None
     ) -> Outcome:
-        """Quotas do not apply: the clients have been told that their pushes were taken."""
+        """Pushes from ``source`` to ``target``. Quotas do not apply, because the clients' pushes are already acknowledged."""
         options = [OPTION]
 
         async def checked(
             updates: Sequence[RefUpdate], quarantine: Quarantine, revalidation: Revalidation
         ) -> ProtectionVerdict:
             verdict = await check(updates, quarantine, revalidation) if check else ProtectionVerdict({}, None, None)
-            if source.files and not verdict.refusals:  # H9
+            if source.files and not verdict.refusals:  # copy large files first, so that no pointer lacks its file (H9)
                 named = set((await quarantine.pointers()).values())
                 await self.upload([source.files[name].file for name in named if name in source.files], target)
                 if all(name in source.files for name in named):
-                    options.clear()  # L4 then notices a file that is dropped before the push has its turn
+                    options.clear()  # keep the pointer check, to catch a file dropped while the push waits (L4)
             return verdict
 
         commands = [Command(update.ref, update.old, update.new) for update in push.updates]
@@ -106,14 +106,14 @@ class Carrier:
                 yield piece
 
     async def place(self, *registers: Register) -> None:
-        """F2: git is about to read their objects."""
+        """Waits until the registers' objects are on disk, because git is about to read them (F2)."""
         for register in registers:
             replica = await self._registry.get(register.repository)
             if not await replica.place(register.position.version, HEAL_S, patient=True):
                 raise ReadUnavailable(f"this node cannot write the files of {register.name} now")
 
     async def share_packs(self, source: Register, target: Register) -> None:
-        """As a fork does. A new outpost then needs no transfer and no disk space, whatever the size of its home."""
+        """Links the source's packs, as a fork does. A new outpost then needs no transfer and no disk space, however large."""
         packs = tuple(pack for pack in source.needs(0).packs if pack.name not in target.packs)
         if not 0 < len(packs) <= PACKS_PER_REQUEST_MAX:
             return
@@ -125,7 +125,7 @@ class Carrier:
         await self.change(ChangeKind.UPDATE, target, packs=packs, marked=target.marked, dropped=target.dropped)
 
     async def upload(self, files: Collection[LargeFile], target: Register) -> None:
-        """H9: those that the target lacks."""
+        """Uploads those of the large files that the target lacks (H9)."""
         listed = (await self._registry.get(target.repository)).register.files
         lacking = [file for file in files if file.sha256 not in listed]
         for first in range(0, len(lacking), FILES_PER_CHANGE):
@@ -146,7 +146,7 @@ class Carrier:
         _require(await self._writes.make(name, SYSTEM, always))
 
     async def change(self, kind: ChangeKind, target: Register, **parts: Any) -> None:
-        """A change without refs, in the node's own name."""
+        """Commits a change without refs, in the node's own name."""
         context, name = self._context, RepositoryName.parse(target.repository)
         request = Request(context.entropy.txn_id(), SYSTEM, context.config.me, context.clock.wall_ms(), **parts)
         alone = INLINE_TOTAL_BYTES_MAX + 1 if request.packs else 0
@@ -159,7 +159,7 @@ def _require(outcome: Outcome) -> None:
 
 
 async def with_blob(pack: AsyncGenerator[bytes, None], content: bytes) -> AsyncGenerator[bytes, None]:
-    """The pack with one more object at its end. See gitformat-pack(5)."""
+    """Yields the pack with one blob appended. See gitformat-pack(5)."""
     checksum, held, counted = sha1(usedforsecurity=False), b"", False
     async for piece in pack:
         held += piece

@@ -9,7 +9,7 @@ from node.protocol.refs import EMPTY, RefTable
 
 
 class Differing:
-    """The refs for which a condition holds in some tables. A common value counts as a change of its ref."""
+    """Tracks the refs for which a condition holds. A change of a ref's common value counts as a change of that ref."""
 
     def __init__(self, tables: int) -> None:
         self._refs: set[RefName] = set()

@@ -1,4 +1,4 @@
-"""H9: gives each end the large files that the other has got. ``carrier.py`` adds those that a push points to.
+"""Copies large files between an outpost and its home (H9). ``carrier.py`` adds those that a push points to.
 
 The outpost gets all of home's. Home gets only what clients have uploaded since the last receipt, so a file that it has dropped
 (L5) does not come back. Methods raise ``NodeError``.
@@ -16,7 +16,7 @@ from node.service.outposts.moves import requests_of
 
 
 class FileSync:
-    """Of one outpost. It compares the lists of files only after one of them has changed."""
+    """Copies one outpost's large files. It compares the lists of files only after one of them has changed."""
 
     def __init__(self, context: Context, carrier: Carrier) -> None:
         self._context = context
@@ -29,7 +29,7 @@ class FileSync:
             self._followed = sums
 
     async def to_home(self, outpost: Register, home: Register, since: int) -> bool:
-        """Whether it has sent any."""
+        """Sends the files that clients uploaded after version ``since`` to home. Returns whether there were any."""
         if self._sent == (sums := (home.files.sum, outpost.files.sum)):
             return False
         lacking = await _lacking(outpost, home, since)

@@ -1,4 +1,4 @@
-"""Who has moved a ref, and when, read from history, newest first and in pages. Functions raise ``NodeError``."""
+"""Finds who moved a ref and when, by reading history in pages, newest first. Functions raise ``NodeError``."""
 
 import asyncio
 from collections.abc import AsyncGenerator, Collection, Mapping
@@ -15,7 +15,7 @@ from node.protocol.register import Register
 from node.replica.context import Context
 
 PAGE_MIN, PAGE_MAX = 4, 128
-"""Most searches end within the last few changes."""
+"""Page sizes start small, because most searches end within the last few changes."""
 ASK_TIMEOUT_S = 10.0
 
 
@@ -34,15 +34,15 @@ class Move(NamedTuple):
 
     common: Oid
     actors: tuple[str, ...]
-    """The last one first."""
+    """The accounts that moved it, most recent first."""
     first_ms: int
     last_ms: int
     admissions: tuple[Admission, ...]
-    """The last and the first one of each actor, whose name may have passed to another credential in between."""
+    """Each actor's last and first admission, because its name may have passed to another credential in between."""
 
 
 class Moves:
-    """Of one outpost. It remembers its last answer, so each change is read once."""
+    """Finds the moves of one outpost's refs. It caches its last result, so each change is read once."""
 
     def __init__(self, context: Context) -> None:
         self._context = context
@@ -50,7 +50,7 @@ class Moves:
         self._version = 0
 
     async def of(self, outpost: Register, refs: Collection[RefName]) -> Mapping[RefName, Move]:
-        """For the refs that differ from their common value: the pushes since they last had it."""
+        """Returns, for each ref that differs from its common value, the pushes since it last had that value."""
         wanted = {ref: found.oid if (found := outpost.refs.get(common_ref(ref))) else ZERO_OID for ref in refs}
         moves: dict[RefName, Move] = {}
         await self._search(outpost, outpost.position.version, self._version, wanted, moves)
@@ -110,7 +110,7 @@ async def last_pushes(context: Context, home: Register, refs: Collection[RefName
 
 
 async def requests_of(context: Context, register: Register, last: int, since: int) -> AsyncGenerator[Request, None]:
-    """Those of the versions after ``since`` up to ``last``, the newest first."""
+    """Yields the requests of the versions after ``since`` up to ``last``, newest first."""
     size = PAGE_MIN
     while last > since:
         first, entries = max(since, last - size), list[HistoryEntry]()
@@ -124,7 +124,7 @@ async def requests_of(context: Context, register: Register, last: int, since: in
 
 
 async def history_page(context: Context, register: Register, since: int, limit: int) -> tuple[HistoryEntry, ...]:
-    """At least one change. After a snapshot this node may lack it, and asks a voter."""
+    """Returns at least one change. If this node skipped it by taking a snapshot, it queries a voter."""
     with suppress(HistorySkipped):
         if entries := await context.journal.history(register.repository, since, limit):
             return entries

@@ -43,11 +43,11 @@ from node.service.read import Reads
 from node.service.transitions import Transitions
 
 PAGE = 1000
-"""Refs in one push. With their common values they stay below the size at which a change is alone (C1)."""
+"""The most refs in one push. With their common values they stay below the size at which a change is not batched (C1)."""
 TRIES = 3
 
 _OVERSIZED = "pack exceeds maximum allowed size"
-"""git's words, which the quarantine also uses."""
+"""git's error message, which the quarantine also uses."""
 
 log = structlog.get_logger()
 
@@ -66,7 +66,7 @@ class Parts:
 
 
 class CutOff(ReadUnavailable):
-    """Another try is useless until a peer comes back."""
+    """Retrying is useless until a peer comes back."""
 
 
 class TooLarge(PackRefused):
@@ -78,7 +78,7 @@ class TooLarge(PackRefused):
 
 
 class Reconciler:
-    """Of one outpost. Methods raise ``NodeError``."""
+    """Reconciles one outpost with its home. Methods raise ``NodeError``."""
 
     def __init__(self, parts: Parts, outpost: RepoId) -> None:
         self._parts = parts
@@ -88,7 +88,7 @@ class Reconciler:
         self._home = RepositoryName.parse(context.catalog.lists.home_id(outpost))
         self._job = context.entropy.txn_id()
         self._receipt = Receipt()
-        """The last one that was read or written."""
+        """The last receipt that was read or written."""
         self._unsent, self._unequal = Differing(1), Differing(2)
         self._moves = Moves(context)
         self._credentials = Credentials(context, parts.registry, parts.access, self._home.key)
@@ -96,11 +96,11 @@ class Reconciler:
         self._verdicts = Verdicts(context, parts.carrier)
         self._page = PAGE
         self._failed: set[tuple[str, ...]] = set()
-        """Authors whose last push failed. They wait for the others."""
+        """Authors whose last push failed. Their refs are sent after the others."""
         self._refused: dict[RefName, PackRefused] = {}
-        """Refs whose objects home has refused even alone. They wait for the others too."""
+        """Refs whose objects home has refused even when sent alone. They too are sent last."""
         self._sending = False
-        """Between rounds: the last one has failed on the way to home."""
+        """Whether a round is sending to home. If it is still set between rounds, the last one failed while sending."""
 
     @property
     def refusal(self) -> PackRefused | None:
@@ -127,7 +127,7 @@ class Reconciler:
         self._require_home()
         home = await self._parts.reads.read(self._home, Consistency.LINEARIZABLE)
         ends = await self._ends(settings, outpost, home)
-        if home_was_recovered(outpost, home):  # H12
+        if home_was_recovered(outpost, home):  # keep the pushes that a recovered home has lost (H12)
             await Salvage(self._context, self._carrier, settings.region, outpost, home).keep_forgotten()
             await self._claim(ends)
             return True
@@ -158,7 +158,7 @@ class Reconciler:
     # ------------------------------------------------------------ reading
 
     async def _open(self, settings: Outpost) -> Register:
-        """Creates the outpost if it is new. H11: if it is being removed, a label ends its pushes first (N5)."""
+        """Reads the outpost, creating it if it is new. If it is being removed, a label first stops its pushes (H11, N5)."""
         reads = self._parts.reads
         try:
             outpost = await reads.read(self._name, Consistency.LINEARIZABLE)
@@ -174,7 +174,7 @@ class Reconciler:
         return outpost
 
     async def _survey(self, outpost: Register) -> Mapping[RefName, Move]:
-        """What is not home. It needs no other region, so the report stays current during a cut."""
+        """Finds and reports the unsent moves. It needs no other region, so the report stays current during a cut."""
         refs, own, key = outpost.refs, self._context.outposts.own, self._name.key
         moves = await self._moves.of(outpost, await self._unsent.update(lambda ref: is_unsent(refs, ref), refs))
         self._refused = {ref: error for ref, error in self._refused.items() if ref in moves}
@@ -185,7 +185,7 @@ class Reconciler:
         return moves
 
     def _require_home(self) -> None:
-        """Waiting for home would take a turn from other outposts."""
+        """Fails fast if home has no reachable majority, because waiting would hold up other outposts."""
         voters = self._context.catalog.wanted(self._home.key)
         if 2 * len(self._context.peers.heartbeats.unanswering.intersection(voters)) >= len(voters):
             raise CutOff(HOME_UNREACHABLE)
@@ -211,13 +211,13 @@ class Reconciler:
     # ------------------------------------------------------------ to home
 
     async def _claim(self, ends: Ends) -> None:
-        """Another job may be at work, so a lost claim is a failure, and is followed by a pause."""
+        """Claims the outpost for this job. Another job may be running, so a lost claim fails and is followed by a pause."""
         outcome = await self._write(ends.claim(self._job), ends.outpost, ends.home)
         if outcome.kind is not OutcomeKind.COMMITTED:
             raise ReadUnavailable(outcome.reason)
 
     async def _to_send(self, ends: Ends, moves: Mapping[RefName, Move]) -> list[RefName]:
-        """The refs that the same accounts have moved, beginning with the oldest push."""
+        """Returns the next page of refs to send, all moved by the same accounts, beginning with the oldest push."""
         groups: dict[tuple[str, ...], list[RefName]] = {}
         for ref in sorted(moves.keys() - self._refused.keys() or moves, key=lambda ref: moves[ref].first_ms):
             groups.setdefault(moves[ref].actors, []).append(ref)
@@ -229,7 +229,7 @@ class Reconciler:
         return []
 
     async def _send(self, ends: Ends, settings: Outpost, moves: Mapping[RefName, Move]) -> Ends:
-        """Returns both ends as they are afterwards."""
+        """Sends these moves to home, and returns both ends as they are afterwards."""
         actors = next(iter(moves.values())).actors
         self._failed.add(actors)
         authors = Authors(self._parts.access, self._parts.protector, self._home, self._credentials)
@@ -259,7 +259,8 @@ class Reconciler:
         return replace(ends, outpost=await self._local(self._name, recorded))
 
     async def _home_times(self, ends: Ends, refs: Collection[RefName]) -> Mapping[RefName, int]:
-        """H10: a push from an outpost has its first time in its receipt, until a sweep removes that."""
+        """Returns when home's conflicting refs were pushed. For an outpost's push, its receipt has the time until swept
+        (H10)."""
         if ends.policy != "last-writer-wins":
             return {}
         conflicts = [ref for ref in refs if compare(ends.values(ref), self._verdicts.contains) is Verdict.CONFLICT]
@@ -273,7 +274,7 @@ class Reconciler:
     # ------------------------------------------------------------ from home
 
     async def _to_follow(self, ends: Ends, without: Collection[RefName] = ()) -> Push | None:
-        """Deletions come first, since they may be in the way of other refs."""
+        """Returns the next push that applies home's values. Deletions come first, since they may block other refs."""
         unequal = await self._unequal.update(lambda ref: not ends.values(ref).equal, ends.home.refs, ends.outpost.refs)
         refs = await asyncio.to_thread(sorted, unequal.difference(without), key=ends.home.refs.__contains__)
         left = iter(refs)
@@ -283,7 +284,7 @@ class Reconciler:
         return None
 
     async def _follow(self, ends: Ends, settings: Outpost) -> bool:
-        """Whether the outpost has got all that it can take from this version of home."""
+        """Applies home's refs to the outpost. Returns whether it has all that it can take from this version of home."""
         moved: set[RefName] = set()
         tries = 0
         while tries < TRIES:
@@ -310,8 +311,9 @@ class Reconciler:
     async def _write(
         self, push: Push, source: Register, target: Register, actor: str = SYSTEM, authors: Authors | None = None
     ) -> Outcome:
-        """Returns a push that is committed, or rejected because of a ref that has moved or that its authors may not move."""
-        job, self._job = self._job, self._context.entropy.txn_id()  # H5: after an unknown outcome, it claims again
+        """Makes a push. Returns its outcome if it committed, or if a ref had moved or was denied to its authors; else
+        raises."""
+        job, self._job = self._job, self._context.entropy.txn_id()  # a new ID forces a new claim after an unknown outcome (H5)
         try:
             outcome = await self._carrier.push(push, source, target, actor, authors.check if authors else None)
         except NodeError as error:  # nothing was written
@@ -335,7 +337,7 @@ class Reconciler:
         return outcome
 
     async def _advance(self, settings: Outpost, home: Register) -> bool:
-        """Both ends are equal, so a new outpost becomes active, and one that is being removed goes."""
+        """Activates a new outpost, or erases one that is being removed. Called when both ends are equal."""
         transitions, key = self._parts.transitions, self._name.key
         if settings.state == "active":
             return False

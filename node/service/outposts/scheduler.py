@@ -21,16 +21,16 @@ from node.service.outposts.reconciler import CutOff, Parts, Reconciler, TooLarge
 
 TICK_S = 0.1
 RETRY_S, RETRY_S_MAX = 1.0, 8.0
-"""The longest pause after a failure doubles up to the second value. It ends when a peer comes or goes."""
+"""The maximum pause after a failure doubles from the first value to the second. It is reset when a peer comes or goes."""
 AT_ONCE = 4
 KEPT_MAX = 256
-"""Reconcilers in memory. Each holds the refs of both ends."""
+"""The most reconcilers kept in memory. Each holds the refs of both ends."""
 
 log = structlog.get_logger()
 
 
 class Scheduler:
-    """Of one node."""
+    """Schedules the reconciliation of outposts on one node."""
 
     def __init__(self, parts: Parts) -> None:
         self.listed: dict[RepoId, Outpost] = {}
@@ -43,7 +43,7 @@ class Scheduler:
         self._due: dict[RepoId, None] = {}
         self._running: set[RepoId] = set()
         self._pauses: dict[RepoId, tuple[float, float]] = {}
-        """After failures: until when, and how long."""
+        """The end and the maximum length of each failed outpost's pause."""
         self._reconcilers = BoundedDict[RepoId, Reconciler](KEPT_MAX)
         self._read = 0, 0
         """The journal's incarnation, and the sequence up to which it was read."""
@@ -84,7 +84,7 @@ class Scheduler:
             self._relisted.set()
 
     def _relist(self) -> None:
-        """The home region takes the voters of a region that has no active node."""
+        """Recomputes the outposts that this node may vote on. The home region takes over for a region without active nodes."""
         self._relisted.clear()
         catalog, region = self._context.catalog, self._context.nodes.region
         ids = [key for key in self.listed if region in (self.listed[key].region, catalog.home_of(key))]
@@ -118,7 +118,7 @@ class Scheduler:
                 return
 
     async def _work(self) -> None:
-        """Takes each outpost once. So a busy one waits for the next tick, and its pushes travel together."""
+        """Reconciles each due outpost once. A busy one thus waits for the next tick, and its pushes are batched."""
         done: set[RepoId] = set()
         while self._parts.registry.open:
             now = self._context.clock.now()
@@ -148,7 +148,7 @@ class Scheduler:
             self._running.discard(outpost)
 
     async def _leads(self, outpost: RepoId) -> bool:
-        """The first live voter also takes the pushes that other nodes forward, so the job does not compete with them."""
+        """Whether this is the first live voter. That one also gets forwarded pushes, so the job does not compete with them."""
         context = self._context
         replica = await self._parts.registry.get(outpost)
         if not replica.votes:
@@ -156,8 +156,8 @@ class Scheduler:
         return replica.votes and context.locator.first(outpost, replica.voters.nodes) == context.config.me
 
     async def _require_voter(self, outpost: RepoId) -> None:
-        """Once lost voters are drained, placement names other nodes, and their silence would mean that all pushes are home. So
-        the first of those nodes reports that the real voters do not answer."""
+        """Raises if the outpost's real voters do not answer, on the first node that placement names. Once lost voters are
+        drained, placement names other nodes, and the lack of a report from them would mean that all pushes are home."""
         context = self._context
         wanted = context.catalog.wanted(outpost)
         reports = wanted and context.locator.first(outpost, wanted) == context.config.me
@@ -180,7 +180,7 @@ class Scheduler:
             self._due[outpost] = None
 
     def _tell(self, outpost: RepoId, error: Exception | None) -> None:
-        """The time of a cut does not count towards a failure after it."""
+        """Updates the outpost's report. The duration of a cut does not count towards a failure after it."""
         own, problem = self._context.outposts.own, _problem(error) if error else ""
         before = own.pop(outpost, OutpostReport(outpost))
         continues = before.problem and (before.problem == HOME_UNREACHABLE) == (problem == HOME_UNREACHABLE)

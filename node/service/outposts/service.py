@@ -1,4 +1,4 @@
-"""``ports.Outposts``: adds, changes and removes outposts in the list of repositories. Their own voters do the rest."""
+"""Implements ``ports.Outposts``: adds, changes and removes outposts in the list of repositories. Their voters do the rest."""
 
 import heapq
 from collections.abc import Sequence
@@ -29,7 +29,7 @@ from node.service.transitions import Transitions
 
 
 class OutpostService:
-    """Of one node."""
+    """Manages outposts on behalf of one node."""
 
     def __init__(
         self,

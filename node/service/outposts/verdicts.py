@@ -10,12 +10,12 @@ from node.replica.context import Context
 from node.service.outposts.carrier import Carrier
 
 FACTS_MAX = 8192
-"""It must hold those of a page of refs, up to three each."""
+"""The size of the ancestry cache. It must hold the results for a page of refs, up to three for each."""
 YIELD_EVERY = 1000
 
 
 class Verdicts:
-    """Of one outpost."""
+    """Computes the verdicts for one outpost's refs, and caches git's ancestry results."""
 
     def __init__(self, context: Context, carrier: Carrier) -> None:
         self._context = context
@@ -23,7 +23,7 @@ class Verdicts:
         self._facts = BoundedDict[tuple[Oid, Oid], bool](FACTS_MAX)
 
     def contains(self, commit: Oid, ancestor: Oid) -> bool:
-        """For decisions about the refs that ``select`` has just returned."""
+        """Returns a cached ancestry result. Use it for decisions about the refs that ``select`` has just returned."""
         try:
             self._facts.move_to_end((commit, ancestor))
         except KeyError:
@@ -31,7 +31,7 @@ class Verdicts:
         return self._facts[commit, ancestor]
 
     async def _verdict(self, ends: Ends, ref: RefName) -> Verdict | None:
-        """``None``: the outpost holds its value. Afterwards ``contains`` knows all that decisions about this ref need."""
+        """Returns the verdict, or ``None`` if the outpost holds its value. Caches all that ``contains`` needs for this ref."""
         values = ends.values(ref)
         while True:
             try:
@@ -43,7 +43,7 @@ class Verdicts:
                 self._facts[unasked.pair] = await reader.contains(ends.home.name, ends.outpost.name, *unasked.pair)
 
     async def select(self, ends: Ends, refs: Iterable[RefName], limit: int, *wanted: Verdict) -> list[RefName]:
-        """A page of those with these verdicts."""
+        """Returns up to ``limit`` of the refs that have one of the ``wanted`` verdicts."""
         page: list[RefName] = []
         for count, ref in enumerate(refs, 1):
             if await self._verdict(ends, ref) in wanted:
