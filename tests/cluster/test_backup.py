@@ -84,7 +84,7 @@ def saved(path: Path, name: str) -> Register:
 
 
 def state_at(site: Site, name: str, version: int) -> dict[str, str]:
-    """By the public history, which knows nothing of snapshots."""
+    """Rebuilds the refs at a version from the public history, independently of snapshots."""
     refs: dict[str, str] = {}
     since = 0
     while since < version:
@@ -95,7 +95,7 @@ def state_at(site: Site, name: str, version: int) -> dict[str, str]:
 
 
 def fill(site: Site, tmp_path: Path) -> tuple[Work, dict[str, str]]:
-    """(the working copy of ``acme/Web``, the tokens by account)"""
+    """Creates accounts and repositories. Returns the working copy of ``acme/Web``, and the tokens by account."""
     people = {name: {"kind": "user"} for name in ("bob", "eve", "left")}
     site.do("PATCH", "/access", {**people, "acme": {"kind": "group"}})
     for name in (*BUSY, "acme/Web", "acme/empty", "bob/own", "acme/gone"):
@@ -171,7 +171,7 @@ def test_a_cluster_that_has_lost_all_disks_comes_back(site: Site, tmp_path: Path
     site.wallet = CredentialStore(Home(site.cluster.home))
     with acting_with(site.wallet):
         site.do("PATCH", "/access", {"new": desk})
-        del rights["eve"]["keys"]  # S3
+        del rights["eve"]["keys"]  # the new admin has this key, and a key has only one holder (S3)
         with pytest.raises(CommandError, match="that this cluster never had"):
             backup(site.url, path, 1, output)
 
@@ -217,7 +217,7 @@ def test_a_cluster_that_has_lost_all_disks_comes_back(site: Site, tmp_path: Path
         assert restore(site.url, path, output, trust_names=True)["restored"] == ["bob/own"]
 
 
-def test_later_backups_copy_what_is_new_and_damage_is_named(
+def test_later_backups_are_incremental_and_verify_reports_damage(
     site: Site, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     path, output = tmp_path / "backups", Recorder(as_json=True)
@@ -249,7 +249,7 @@ def test_later_backups_copy_what_is_new_and_damage_is_named(
     (path / pack).unlink()
     assert backup(site.url, path, None, output)["packs_copied"] == 1
 
-    # A living cluster gets a deleted repository back, without the grants that went with it.
+    # A running cluster gets a deleted repository back, but not the grants that were deleted with it.
     site.do("DELETE", "/repos/acme/Web")
     assert restore(site.url, path, output)["restored"] == ["acme/web"]
     assert site.status_for(tokens["bob"], "/repos/acme/Web") == 404
@@ -277,7 +277,7 @@ def test_later_backups_copy_what_is_new_and_damage_is_named(
     assert not (path / pack).exists()
     verify(path, output)
 
-    # A pack that this node cannot give costs one repository, and no old backup.
+    # An unavailable pack fails only its repository, and no old backup is pruned.
     work.git("push", site.address("acme/r2"), "HEAD:refs/heads/newer")
     monkeypatch.setattr(Source, "copy", lambda *_: False)
     with pytest.raises(CommandError, match="backup 6 has missed 1") as missed:

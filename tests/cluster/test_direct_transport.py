@@ -1,5 +1,5 @@
-"""What is direct HTTP's own: messages in responses, questions, packs as a stream, refusals as problem+json, and peers that
-misbehave."""
+"""Tests what is specific to the direct HTTP transport: messages in responses, queries, streamed packs, refusals as
+problem+json, and misbehaving peers."""
 
 import asyncio
 import json
@@ -59,14 +59,14 @@ async def drained(peers: HttpPeers, message: Download = DOWNLOAD, stall_s: float
 
 
 async def test_a_vote_reaches_a_peer_that_cannot_be_connected_to(cluster: DirectCluster) -> None:
-    """It is in the response to the prepare."""
+    """The vote travels in the response to the request."""
     one, two = await cluster.start(ONE, listens=False), await cluster.start(TWO)
     for number in range(1, 4):
         assert await one.ask(TWO, claim(round_=number)) == refused(number)
     assert not two.lost
 
 
-async def test_requests_ride_in_responses_too(cluster: DirectCluster) -> None:
+async def test_requests_are_also_carried_in_responses(cluster: DirectCluster) -> None:
     one, two = await cluster.start(ONE, listens=False), await cluster.start(TWO, lambda sender, message: None)
     one.post(TWO, claim())
     await until(lambda: two.requests, two)
@@ -75,8 +75,8 @@ async def test_requests_ride_in_responses_too(cluster: DirectCluster) -> None:
     assert one.deliveries == [2]
 
 
-async def test_a_late_vote_travels_by_itself(cluster: DirectCluster) -> None:
-    """The response did not wait for it."""
+async def test_a_late_vote_is_sent_in_its_own_request(cluster: DirectCluster) -> None:
+    """The response was sent before the vote was ready."""
     one, two = await cluster.start(ONE), await cluster.start(TWO, lambda sender, message: None)
     with patch("broker.direct.HOLD_S", 0.1):
         (reply,) = one.post(TWO, claim())
@@ -87,7 +87,7 @@ async def test_a_late_vote_travels_by_itself(cluster: DirectCluster) -> None:
     assert not one.lost + two.lost
 
 
-async def test_unanswered_mail_leaves_connections_for_heartbeats(
+async def test_unanswered_messages_leave_connections_free_for_heartbeats(
     cluster: DirectCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("broker.direct.CONNECTIONS_PER_PEER", HELD_MAX + 1)
@@ -95,17 +95,17 @@ async def test_unanswered_mail_leaves_connections_for_heartbeats(
     for number in range(1, 51):
         one.post(TWO, claim(round_=number))
         await asyncio.sleep(0)
-    await until(lambda: len(two.requests) == 50, two)  # and no response ends by its time
+    await until(lambda: len(two.requests) == 50, two)  # and no held response times out
     assert await cluster.peers[ONE].ask(TWO, Ping(), timeout_s=PATIENCE_S) == Pong("journal", 1, 0, True)
 
 
-async def test_questions_are_answered_by_the_direct_handler(cluster: DirectCluster) -> None:
+async def test_queries_are_answered_by_the_direct_handler(cluster: DirectCluster) -> None:
     await cluster.start(ONE)
     await cluster.start(TWO)
     assert await cluster.peers[ONE].ask(TWO, Ping(), timeout_s=PATIENCE_S) == Pong("journal", 1, 0, True)
 
 
-async def test_an_answer_of_the_wrong_kind_is_no_answer(cluster: DirectCluster) -> None:
+async def test_an_answer_of_the_wrong_kind_is_rejected(cluster: DirectCluster) -> None:
     await cluster.start(ONE)
     await cluster.start(TWO)
     with pytest.raises(NoAnswer, match="a pong is no answer to a query"):
@@ -113,7 +113,7 @@ async def test_an_answer_of_the_wrong_kind_is_no_answer(cluster: DirectCluster) 
     assert cluster.received(ONE).refused == {"wrong answer": 1}
 
 
-async def test_an_answer_to_another_request_is_no_answer(cluster: DirectCluster) -> None:
+async def test_an_answer_to_another_request_is_rejected(cluster: DirectCluster) -> None:
     await cluster.start(ONE)
     await cluster.start(TWO)
     stale = sealed(Pong("old", 1, 0, True), by=TWO, to=ONE)
@@ -155,7 +155,7 @@ async def test_a_stream_that_stalls_ends_too_early_or_too_late_is_an_error(clust
             await drained(cluster.peers[ONE])
 
 
-async def test_a_pack_that_is_not_there_and_a_peer_that_is_not_there_are_unreachable(cluster: DirectCluster) -> None:
+async def test_a_missing_pack_or_an_unknown_peer_raises_peer_unreachable(cluster: DirectCluster) -> None:
     await cluster.start(ONE)
     await cluster.start(TWO)
     with pytest.raises(PeerUnreachable, match="404"):
@@ -164,7 +164,7 @@ async def test_a_pack_that_is_not_there_and_a_peer_that_is_not_there_are_unreach
         await anext(aiter(cluster.peers[ONE].download(GHOST, DOWNLOAD, stall_s=1)))
 
 
-async def test_a_reader_that_leaves_a_stream_early_leaves_nothing_behind(cluster: DirectCluster) -> None:
+async def test_closing_a_stream_early_does_not_affect_the_next_download(cluster: DirectCluster) -> None:
     await cluster.start(ONE)
     await cluster.start(TWO, download=serving([BYTES[:400], BYTES[400:1000]]))
     stream = cluster.peers[ONE].download(TWO, DOWNLOAD, stall_s=PATIENCE_S)
@@ -191,7 +191,7 @@ async def test_a_history_page_that_is_too_large_is_answered_by_its_first_part(
 
 
 @pytest.mark.parametrize(("kind", "status"), [("mail", 404), ("claim", 404), ("nonsense", 404), ("pong", 404), ("ping", 400)])
-async def test_with_a_broker_mail_is_refused_here(kind: str, status: int) -> None:
+async def test_protocol_messages_are_refused_without_a_direct_transport(kind: str, status: int) -> None:
     server = DirectServer(codec(TWO), Answering(pong, nothing), transport=None)
     answer = await server.serve(kind, sealed(claim()))
     assert (answer.status, answer.content_type) == (status, "application/problem+json")
@@ -199,7 +199,7 @@ async def test_with_a_broker_mail_is_refused_here(kind: str, status: int) -> Non
     assert json.loads(answer.body)["status"] == status
 
 
-async def test_bad_envelopes_are_problems_and_counted(cluster: DirectCluster) -> None:
+async def test_bad_envelopes_are_refused_and_counted(cluster: DirectCluster) -> None:
     two = await cluster.start(TWO)
     server, receiver = cluster.servers[TWO], cluster.received(TWO)
     good = sealed(claim())
@@ -219,7 +219,7 @@ async def test_bad_envelopes_are_problems_and_counted(cluster: DirectCluster) ->
     assert (await server.serve("mail", good)).status == 200
 
 
-async def test_a_node_that_stops_says_so_and_lets_nobody_wait(cluster: DirectCluster) -> None:
+async def test_a_stopping_node_releases_held_responses_and_answers_503(cluster: DirectCluster) -> None:
     two = await cluster.start(TWO, lambda sender, message: None)
     server = cluster.servers[TWO]
     waiting = asyncio.create_task(server.serve("mail", sealed(claim())))
@@ -243,7 +243,7 @@ async def test_a_handler_that_fails_is_a_500_without_a_traceback_and_a_busy_one_
     assert b"secret" not in answer.body  # type: ignore[operator]
 
 
-async def test_more_requests_than_the_bound_are_told_so(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_requests_above_the_limit_get_503(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("broker.direct_server.SERVED_MAX", 1)
     release = asyncio.Event()
 
@@ -266,7 +266,7 @@ async def raw_server(cluster: DirectCluster, respond: Any) -> asyncio.Server:
     return await asyncio.start_server(respond, "127.0.0.1", port)
 
 
-async def test_a_peer_that_hangs_up_is_tried_once_more_and_then_told(cluster: DirectCluster) -> None:
+async def test_a_peer_that_hangs_up_is_retried_once_and_then_reported_lost(cluster: DirectCluster) -> None:
     calls = 0
 
     async def hang_up(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -303,7 +303,7 @@ async def test_a_peer_that_answers_without_end_is_cut_off(cluster: DirectCluster
     assert "more than" in one.lost[0][1]
 
 
-async def test_slow_bulk_questions_do_not_keep_a_prepare_waiting(
+async def test_slow_bulk_queries_do_not_delay_protocol_messages(
     cluster: DirectCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("broker.direct.BULK_CONNECTIONS_PER_PEER", 2)

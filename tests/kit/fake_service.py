@@ -1,8 +1,8 @@
-"""``ports.Service`` in memory, for REST: real registers and changes, no peers, no disk; what the quorum does is a test's
-choice. Tests of smart HTTP have a real node (``git_node.py``).
+"""An in-memory ``ports.Service`` for REST tests. It has real registers and changes, but no peers and no disk, and the test
+chooses the quorum's outcome. Tests of smart HTTP use a real node (``git_node.py``).
 
-It obeys the port's contract (idempotency keys, absent repositories, positions that chain), so that what the API makes of a
-real node and of this one is the same.
+It obeys the port's contract (idempotency keys, absent repositories, chained positions), so the API behaves the same with it as
+with a real node.
 """
 
 from collections.abc import Mapping, Sequence
@@ -56,7 +56,7 @@ NOW_MS = 1_795_000_000_000
 
 
 def make_config(tmp_path: Path, **settings: Any) -> Config:
-    """Three members; ``settings`` override."""
+    """Returns a configuration with three members. ``settings`` override the defaults."""
     members = tuple(
         Member(id=node, url=f"http://127.0.0.1:{3001 + n}", public_keys=("key",)) for n, node in enumerate(VOTERS.nodes)
     )
@@ -113,7 +113,7 @@ class FakeUpgrades:
 
 
 class FakeNames:
-    """``ports.Names``: every request finds its wish fulfilled already."""
+    """Implements ``ports.Names`` as if every requested change had already been made."""
 
     async def trash(self, by, after, limit):
         return []
@@ -125,7 +125,7 @@ class FakeNames:
 
 
 class FakeOutposts:
-    """``ports.Outposts``: there are none."""
+    """Implements ``ports.Outposts`` for a cluster without outposts."""
 
     def of(self, *_):
         return []
@@ -138,7 +138,7 @@ class FakeOutposts:
 
 @dataclass
 class FakeService:
-    """See the module's docstring. ``fate`` is what becomes of the next writes; ``reads_fail`` takes the majority away."""
+    """The fake service. ``fate`` is the outcome of the next writes, and ``reads_fail`` simulates a lost majority."""
 
     fate: OutcomeKind = OutcomeKind.COMMITTED
     reads_fail: bool = False
@@ -147,7 +147,7 @@ class FakeService:
     """Raised by every call, if set."""
     calls: list[str] = field(default_factory=list)
     clients: set[str] = field(default_factory=set)
-    """For whom something was read."""
+    """The clients on whose behalf something was read."""
     registers: dict[RepoId, Register] = field(default_factory=dict)
     entries: dict[RepoId, list[HistoryEntry]] = field(default_factory=dict)
     records: dict[TxnId, TransactionRecord] = field(default_factory=dict)
@@ -228,7 +228,7 @@ class FakeService:
         return self._outcome(OutcomeKind.REJECTED, "missing necessary objects")
 
     def update(self, name: str, updates: Sequence[RefUpdate]) -> Outcome:
-        """For tests: a push that was committed."""
+        """Records a committed push, to set up a test."""
         register = self._register(RepositoryName.parse(name).key)
         return self._write(register, ChangeKind.UPDATE, actor="anonymous", head=None, key=None, updates=tuple(updates))
 
@@ -286,7 +286,7 @@ class FakeService:
     async def size_bytes(self, name: RepositoryName) -> int:
         return 4096
 
-    # ------------------------------------------------------------ inside
+    # ------------------------------------------------------------ internals
 
     def _called(self, what: str) -> None:
         self.calls.append(what)
@@ -373,7 +373,7 @@ def _certificate(change: Change) -> Certificate:
 
 
 def committed(txn: TxnId, version: int, rejections: tuple[tuple[RefName, str], ...] = ()) -> Outcome:
-    """On all three."""
+    """Returns an outcome that was committed on all three voters."""
     votes = tuple(VoterReport(node, "yes") for node in VOTERS.nodes)
     position = Position(version, digest_of(str(version)))
     return Outcome(OutcomeKind.COMMITTED, txn, 2, 3, votes, position, rejections=rejections)

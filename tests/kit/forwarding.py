@@ -66,7 +66,7 @@ class ForwardingSite(Site):
         return self.cluster.config(node).urls[node]
 
     async def places(self, name):
-        """(the node without a copy, the voters in the order in which it tries them)"""
+        """Returns the node without a copy, and the voters in the order in which it tries them."""
         location, *_ = await self.service.where(await self.service.access.resolve(RepositoryName.parse(name), OPERATOR))
         outsider = min(set(self.cluster.nodes) - set(location.voters.nodes))
         return outsider, self.service.routing._locator.ranked(location.repository, location.voters.nodes)

@@ -1,4 +1,4 @@
-"""The authorizer: every route and every git path, for everybody who may come."""
+"""Tests the authorizer on every route and git path, for every kind of caller."""
 
 import json
 from base64 import b64encode
@@ -57,7 +57,7 @@ COLUMNS = {
     "operator": "gqo_",
     "limited": "job-write",  # a cluster admin's token for some refs
 }
-"""Who comes, and what they show."""
+"""Each kind of caller, and the secret that it presents."""
 
 PATHS = {"{owner}": "acme", "{repo}": "web", "{slug}": "busy", "{transaction_id}": "tx-9", "{hook}": "ci"}
 PATHS |= {"{member}": ME, "{pack}": "pack-0", "{region}": "eu"}
@@ -70,7 +70,7 @@ def expected(line: str) -> dict[str, int]:
     return dict(zip(COLUMNS, (*row, row[2]), strict=True))  # a limited token gets as far as a writer
 
 
-# What the authorizer says. "." lets in; the handler may still refuse.
+# The authorizer's answers. "." admits the request; the handler may still refuse it.
 #        nobody reader writer admin weak rival disabled expired revoked root operator
 EVERYBODY = expected(" .    .      .      .     .    .     .        .       .      .    .")
 ANYBODY = expected(" 401  .      .      .     .    .     401      401     401    .    .")
@@ -160,11 +160,11 @@ TABLE = {
 
 
 class NotReached(Exception):
-    """The authorizer has let somebody in whom a fake cannot serve."""
+    """The authorizer has admitted a request that the fake cannot serve."""
 
 
 class Anything:
-    """A part of the node that is not reached."""
+    """Stands in for a part of the node, and raises ``NotReached`` when it is used."""
 
     def __getattr__(self, name: str) -> Any:
         raise NotReached(name)
@@ -208,12 +208,14 @@ def test_no_route_is_missing(service: FakeService, tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize(("method", "path"), TABLE)
-async def test_every_route_for_everybody(service: FakeService, tmp_path: Path, method: str, path: str) -> None:
+async def test_every_route_admits_exactly_the_expected_callers(
+    service: FakeService, tmp_path: Path, method: str, path: str
+) -> None:
     app, asked = app_of(service, tmp_path), path
     for pattern, value in PATHS.items():
         asked = asked.replace(pattern, value)
     for who, secret in COLUMNS.items():
-        vars(service).update(vars(await three_repositories()))  # the one before may have deleted a repository
+        vars(service).update(vars(await three_repositories()))  # the previous caller may have deleted a repository
         shown = [("Authorization", f"Bearer {secret}")] if secret else []
         try:
             answer = await ask(app, method, asked, headers=shown)
@@ -230,7 +232,7 @@ async def test_every_route_for_everybody(service: FakeService, tmp_path: Path, m
     ("service_name", "wanted"), [("git-upload-pack", READERS), ("git-receive-pack", WRITERS)], ids=["fetch", "push"]
 )
 @pytest.mark.parametrize("scheme", ["basic", "bearer"])
-async def test_git_for_everybody(
+async def test_git_paths_admit_exactly_the_expected_callers(
     service: FakeService, tmp_path: Path, service_name: str, wanted: dict[str, int], scheme: str
 ) -> None:
     app = app_of(service, tmp_path)
@@ -251,10 +253,10 @@ async def test_git_for_everybody(
 
 
 @pytest.mark.parametrize(("secret", "repository"), [("bob-write", "acme/web"), ("", "acme/open")], ids=["token", "public"])
-async def test_a_fetch_that_is_held_open_outlives_no_right(
+async def test_a_fetch_that_is_held_open_fails_once_its_right_is_revoked(
     service: FakeService, tmp_path: Path, secret: str, repository: str
 ) -> None:
-    """[it was decided once, for the headers: the end of the body, hours later, got the refs and objects of that moment]"""
+    """Access is rechecked at the end of the body, which may arrive hours after the headers and would get the current refs."""
 
     def body() -> Iterator[bytes]:
         yield pkt(b"command=ls-refs")
@@ -277,8 +279,8 @@ async def test_a_fetch_that_is_held_open_outlives_no_right(
     assert not [name for name in answer.headers if name.startswith("x-gitquorum-")], "nor does it tell the version"
 
 
-async def test_private_and_absent_look_alike(service: FakeService, tmp_path: Path) -> None:
-    """In time too: the node is asked for nothing but the decision."""
+async def test_private_and_absent_repositories_are_indistinguishable(service: FakeService, tmp_path: Path) -> None:
+    """Timing must not differ either, so the node is asked for nothing but the access decision."""
     watched = Mock(wraps=service, access=service.access)
     app = app_of(watched, tmp_path)
     for secret in ("", "bob-all"):
@@ -293,8 +295,8 @@ async def test_private_and_absent_look_alike(service: FakeService, tmp_path: Pat
     assert watched.method_calls
 
 
-async def test_a_page_can_neither_read_nor_write(service: FakeService, tmp_path: Path) -> None:
-    """A web page in a developer's browser: a form, a password that the browser has stored, a name that leads to this node."""
+async def test_a_foreign_web_page_can_neither_read_nor_write(service: FakeService, tmp_path: Path) -> None:
+    """A page in a developer's browser tries a form, a stored password, and a host name that resolves to this node."""
     app, form = (
         app_of(service, tmp_path),
         [("Content-Type", "application/x-www-form-urlencoded"), ("Origin", "http://evil.example")],
@@ -309,7 +311,7 @@ async def test_a_page_can_neither_read_nor_write(service: FakeService, tmp_path:
     assert rebound.status == 421
 
 
-async def test_lists_show_what_may_be_read_and_no_page_ends_at_another_name(service: FakeService, tmp_path: Path) -> None:
+async def test_paged_lists_show_only_readable_repositories(service: FakeService, tmp_path: Path) -> None:
     app = app_of(service, tmp_path)
     seen = {}
     for who, secret in COLUMNS.items():
@@ -327,7 +329,7 @@ async def test_lists_show_what_may_be_read_and_no_page_ends_at_another_name(serv
     assert seen["revoked"] == []
 
 
-async def test_a_stranger_sees_of_health_only_whether_the_node_serves(service: FakeService, tmp_path: Path) -> None:
+async def test_health_shows_an_anonymous_client_only_readiness(service: FakeService, tmp_path: Path) -> None:
     app = app_of(service, tmp_path)
     assert json.loads((await ask(app, "GET", "/health")).body).keys() == {"status", "ready", "write_ready", "timestamp"}
     root = json.loads((await ask(app, "GET", "/health", headers=[("Authorization", "Bearer root-all")])).body)
@@ -350,7 +352,7 @@ async def log_of(service: FakeService, folder: Path, secret: str, query: str = "
     return changes
 
 
-async def test_the_log_of_rights_shows_what_its_reader_may_edit(service: FakeService, tmp_path: Path) -> None:
+async def test_the_access_log_shows_only_records_that_its_reader_may_edit(service: FakeService, tmp_path: Path) -> None:
     def changed(version: int, name: str, at_ms: int = NOW_MS + 1) -> RecordChange:
         record = WORLD.records[check_name(name)]
         return RecordChange(version, at_ms, "root/all", ME, check_name(name), None, record)
@@ -378,7 +380,7 @@ async def logged(
     return [(line["account"], line["what"], line["repository"]) for line in logs if line["event"] == "access"]
 
 
-async def test_the_log_says_who_reads_what_is_not_public(service: FakeService, tmp_path: Path) -> None:
+async def test_reads_of_private_repositories_are_logged(service: FakeService, tmp_path: Path) -> None:
     refs = "GET /repos/{owner}/{repo}/refs"
     asked = [("GET", f"/repos/{name}/refs") for name in ("acme/web", "acme/open", "eve/secret")]
     assert await logged(service, tmp_path, "bob-write", *asked) == [("bob/write", refs, "acme/web")]
@@ -386,7 +388,7 @@ async def test_the_log_says_who_reads_what_is_not_public(service: FakeService, t
     assert await logged(service, tmp_path, "bob-write", *asked) == [], "everybody may do everything"
 
 
-async def test_the_log_has_whatever_an_operator_does_but_no_probes(service: FakeService, tmp_path: Path) -> None:
+async def test_operator_requests_are_logged_except_for_probes(service: FakeService, tmp_path: Path) -> None:
     asked = [("GET", "/health"), ("GET", "/whoami"), ("GET", "/repos"), ("GET", "/repos/acme/open"), ("POST", "/scrub")]
     assert await logged(service, tmp_path, "gqo_1", *asked) == [
         ("operator/node-1", "GET /repos", ""),
@@ -415,7 +417,9 @@ async def test_the_log_has_one_line_when_git_lists_refs(service: FakeService, tm
         ("gqo_", "operator/node-1"),
     ],
 )
-async def test_every_read_says_whose_turn_it_is(service: FakeService, tmp_path: Path, secret: str, client: str) -> None:
+async def test_every_read_names_its_client_for_fair_scheduling(
+    service: FakeService, tmp_path: Path, secret: str, client: str
+) -> None:
     shown = [("Authorization", f"Bearer {secret}")] if secret else []
     for path in ("/repos/acme/open/refs", "/acme/open.git/info/refs?service=git-upload-pack"):
         service.clients.clear()
@@ -424,7 +428,7 @@ async def test_every_read_says_whose_turn_it_is(service: FakeService, tmp_path: 
 
 
 @pytest.mark.parametrize("path", ["/repos/acme/web/refs", "/acme/web.git/info/refs?service=git-upload-pack"])
-async def test_a_client_above_the_ceiling_is_sent_away_and_others_are_not(
+async def test_only_the_client_above_the_rate_limit_gets_429(
     service: FakeService, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, path: str
 ) -> None:
     now_s = 5.0
@@ -448,8 +452,8 @@ async def test_a_client_above_the_ceiling_is_sent_away_and_others_are_not(
 
 
 @pytest.mark.parametrize("path", ["/repos", "/repos/acme/web/refs", "/acme/web.git/info/refs?service=git-upload-pack"])
-async def test_whoever_is_nobody_counts_by_address(service: FakeService, tmp_path: Path, path: str) -> None:
-    """[only those who were let in were counted]"""
+async def test_unidentified_clients_are_rate_limited_by_address(service: FakeService, tmp_path: Path, path: str) -> None:
+    """Refused requests must count too, not only admitted ones."""
     config = make_config(tmp_path, client_requests_per_s=1)
     app = create_app(service, config, smart_http=SmartHttp(service, config))
     statuses = [(await ask(app, "GET", path, headers={"Authorization": "Bearer what"})).status for _ in range(12)]
@@ -457,7 +461,7 @@ async def test_whoever_is_nobody_counts_by_address(service: FakeService, tmp_pat
     assert statuses[-1] == 429
 
 
-async def test_a_transaction_is_not_called_unknown_by_a_node_that_cannot_say(
+async def test_a_transaction_lookup_is_503_if_access_cannot_be_decided(
     service: FakeService, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def unsure(*_: Any) -> Decision:
@@ -494,5 +498,5 @@ async def test_a_push_warns_in_the_last_14_days_of_its_token(
     assert (b"\x02warning: the token late/old ends on 2027-05-31" in answer.body) == warned
 
 
-async def test_whoever_may_read_a_repository_sees_its_description(service: FakeService, tmp_path: Path) -> None:
+async def test_readers_of_a_repository_see_its_description(service: FakeService, tmp_path: Path) -> None:
     assert (await ask(app_of(service, tmp_path), "GET", "/repos/acme/open")).json["about"] == "The shop"

@@ -1,4 +1,4 @@
-"""Any node takes any request: git over HTTP and SSH, large files, REST and pages, through a node without a copy."""
+"""Tests forwarding through a node without a copy: git over HTTP and SSH, large files, REST and pages."""
 
 import asyncio
 import os
@@ -64,7 +64,7 @@ async def branches(site):
 
 
 def dying_before(site, node, text):
-    """The node's server dies just before it would send these bytes."""
+    """Returns a fault that kills the node's server just before it would send these bytes."""
 
     async def fault(app, scope, receive, send):
         held = []
@@ -82,7 +82,7 @@ def dying_before(site, node, text):
     return fault
 
 
-async def test_rest_pages_and_large_files(site):
+async def test_rest_pages_and_large_files_are_forwarded(site):
     shown = await call(site, "GET", f"/repos/{WEB}")
     assert (shown.json["version"], site.forwarded) == (2, site.voters[:1])
     assert (await call(site, "GET", f"/repos/{WEB}", If_None_Match=shown.headers["etag"])).status == 304
@@ -122,7 +122,7 @@ async def test_rest_pages_and_large_files(site):
 
 
 @pytest.mark.slow
-async def test_the_github_api(site):
+async def test_github_api_requests_are_forwarded(site):
     one = f"/api/v3/repos/{WEB}"
     assert (await call(site, "PUT", f"{one}/contents/docs%2Fa b", json={"message": "Add", "content": "aGk="})).status == 201
     assert (await call(site, "GET", f"{one}/contents/docs/a b", Accept="application/vnd.github.raw")).body == b"hi"
@@ -177,12 +177,12 @@ async def test_a_push_fails_over_until_its_body_is_sent_and_never_after(site, mo
 
 
 def cut_off(site, node):
-    """The node loses the other voters, and keeps the node that forwards."""
+    """Cuts the node off from the other voters, but not from the node that forwards."""
     site.cluster.network.cut |= {frozenset((node, other)) for other in site.voters if other != node}
 
 
 async def requests_of_every_kind(site, branch):
-    """Returns their statuses, and what became of the push."""
+    """Sends one request of each kind. Returns their statuses, and the outcome of the push."""
     content = os.urandom(100_000)
     file = f"/{WEB}.git/info/lfs/objects/{sha256(content).hexdigest()}"
     answers = [
@@ -353,7 +353,7 @@ async def ssh_port(site):
 
 
 @pytest.mark.slow
-async def test_stock_git_over_http_and_ssh(site):
+async def test_stock_git_is_forwarded_over_http_and_ssh(site):
     need("ssh")
     work, first = site.folder / "work", site.voters[0]
 

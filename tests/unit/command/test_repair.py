@@ -1,4 +1,4 @@
-"""``gitquorum repair``: what it asks the node, and what it says of a repository that is not there."""
+"""Tests the requests and the output of ``gitquorum repair``, including for a repository that does not exist."""
 
 from types import SimpleNamespace
 from typing import Any
@@ -36,7 +36,7 @@ def answers(monkeypatch: pytest.MonkeyPatch, known: NodeAnswer, found: tuple[str
     return asked
 
 
-def test_a_repository_that_is_not_there_is_no_whole_one(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_missing_repository_is_reported_as_not_found(monkeypatch: pytest.MonkeyPatch) -> None:
     answers(monkeypatch, NodeAnswer(404, {"detail": "repository alice/nope does not exist"}))
     with pytest.raises(CommandError, match="alice/nope on node-2: repository alice/nope does not exist") as error:
         command.repair(HOME, "alice/nope", "node-2", Output(as_json=True), yes=False)
@@ -44,7 +44,7 @@ def test_a_repository_that_is_not_there_is_no_whole_one(monkeypatch: pytest.Monk
 
 
 @pytest.mark.parametrize("status", [200, 503], ids=["served", "set aside"])
-def test_without_yes_nothing_is_done_and_the_plan_is_told(
+def test_without_yes_only_the_plan_is_printed(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str], status: int
 ) -> None:
     asked = answers(monkeypatch, NodeAnswer(status, {}), ("pack: p is not what was written",), "the whole node would rejoin")
@@ -56,14 +56,14 @@ def test_without_yes_nothing_is_done_and_the_plan_is_told(
     assert not any(path.startswith("POST") for path in asked)
 
 
-def test_with_yes_it_is_done(monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]) -> None:
+def test_with_yes_the_repair_runs(monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]) -> None:
     asked = answers(monkeypatch, NodeAnswer(200, {}), ("pack: p is not what was written",))
     command.repair(HOME, "alice/one", "node-2", Output(), yes=True)
     assert "pack fetched" in capsys.readouterr().out
     assert asked[-1] == "POST /repair/alice/one"
 
 
-def test_a_replica_that_is_set_aside_is_no_whole_one(
+def test_a_replica_that_is_set_aside_is_not_reported_as_intact(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     answers(monkeypatch, NodeAnswer(503, {}), would="it would stay set aside, for what no repair ends: two digests")

@@ -1,4 +1,4 @@
-"""A file that a node may not use affects one repository, is named, and needs no restart once it is fixed."""
+"""A file that a node may not access affects only one repository, is reported, and needs no restart once it is fixed."""
 
 import asyncio
 import errno
@@ -18,7 +18,7 @@ from tests.kit.runtime import until
 
 @pytest.fixture
 def denied(monkeypatch):
-    """Paths that seem to belong to another user. Modes would not do: tests may run as root."""
+    """Paths that appear to belong to another user. File modes would not work, because tests may run as root."""
     paths, real_open, real_access, me = set(), os.open, os.access, os.geteuid()
 
     def open_(path, *args, **kwargs):
@@ -70,7 +70,7 @@ async def test_a_pack_that_cannot_be_read_is_not_damaged(node, denied, tmp_path)
     await node.runtime.read_repair.whole(replica.register)
 
 
-async def test_a_journal_of_another_user_is_named_and_stays(tmp_path, denied):
+async def test_a_journal_of_another_user_is_reported_and_left_in_place(tmp_path, denied):
     await SqliteJournal.open(tmp_path, node=A, cluster="test").close()
     denied.add(f"{tmp_path}/.journal/journal.sqlite")
     with pytest.raises(PermissionDenied, match=f"journal.sqlite belongs to .*chown -R .* {tmp_path}"):

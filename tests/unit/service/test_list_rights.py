@@ -37,7 +37,7 @@ async def test_clients_of_an_open_cluster_cannot_write_the_lists():
 
 @pytest.mark.parametrize(("keep_access", "shown"), [(False, WEB), (True, "sales/secret")])
 @simulated
-async def test_a_hook_follows_a_transfer_only_if_its_maker_can_still_read(keep_access, shown):
+async def test_a_hook_follows_a_transfer_only_if_its_creator_can_still_read(keep_access, shown):
     async with with_web(access="tokens", hook_targets=[TARGET]) as (cluster, client):
         bob = await account(cluster, "bob")
         await client.service.edit_access(OPERATOR, {WEB: {"grants": {"bob": "admin"}}})

@@ -35,7 +35,7 @@ async def server(tmp_path: Path) -> AsyncIterator[Server]:
 
 
 def now() -> float:
-    """Stalls of the process do not count."""
+    """Returns the event loop's time, which excludes stalls of the process."""
     return asyncio.get_running_loop().time()
 
 
@@ -128,8 +128,8 @@ async def test_well_framed_requests_share_a_connection(server: Server) -> None:
     client.writer.close()
 
 
-async def test_head_and_body_of_an_answer_leave_in_one_write(server: Server, monkeypatch: pytest.MonkeyPatch) -> None:
-    """One system call, one packet, one awakening of whoever waits for it."""
+async def test_headers_and_body_of_a_response_are_sent_in_one_write(server: Server, monkeypatch: pytest.MonkeyPatch) -> None:
+    """This takes one system call and one packet, and wakes the client once."""
     client = await server.connect()
     transport = type(client.writer.transport)  # the server's are of the same kind
     plain, alone = transport.write, []
@@ -146,8 +146,8 @@ async def test_head_and_body_of_an_answer_leave_in_one_write(server: Server, mon
     assert not alone
 
 
-async def test_a_connection_that_was_lost_is_not_watched_again_by_a_late_answer() -> None:
-    """[writelines of Python 3.12 and 3.13 registers the socket that is about to be closed]"""
+async def test_a_late_response_does_not_register_a_lost_connection_with_the_loop() -> None:
+    """In Python 3.12 and 3.13, writelines registers a socket even if it is about to be closed."""
     loop = asyncio.get_running_loop()
     ours, theirs = socket.socketpair()
     inner, _ = await loop.create_connection(asyncio.Protocol, sock=ours)
@@ -162,7 +162,7 @@ async def test_a_connection_that_was_lost_is_not_watched_again_by_a_late_answer(
 
 
 async def test_closing_after_a_reset_is_no_error() -> None:
-    """An error would be logged with a traceback, and any stranger could raise the alert Fault."""
+    """An error would be logged with a traceback, so any client could trigger the Fault alert."""
     loop = asyncio.get_running_loop()
     with socket.create_server(("127.0.0.1", 0)) as listener, socket.create_connection(listener.getsockname()) as theirs:
         inner, _ = await loop.connect_accepted_socket(asyncio.Protocol, listener.accept()[0])
@@ -175,7 +175,7 @@ async def test_closing_after_a_reset_is_no_error() -> None:
     await asyncio.sleep(0)
 
 
-async def test_a_head_without_a_body_is_not_kept_back(server: Server) -> None:
+async def test_headers_without_a_body_are_not_delayed(server: Server) -> None:
     client = await server.connect()
     for _ in range(2):
         await client.send(b"HEAD /livez HTTP/1.1\r\nHost: a\r\n\r\n")
@@ -184,7 +184,7 @@ async def test_a_head_without_a_body_is_not_kept_back(server: Server) -> None:
     client.writer.close()
 
 
-async def test_a_head_is_not_kept_back_while_the_application_waits_for_the_client(tmp_path: Path) -> None:
+async def test_headers_are_not_delayed_while_the_application_waits_for_the_client(tmp_path: Path) -> None:
     async def early(scope: Any, receive: Any, send: Any) -> None:
         if scope["type"] == "lifespan":
             return await lifespan(receive, send)
@@ -257,14 +257,14 @@ async def test_an_upgrade_is_ignored_and_the_connection_closed(server: Server) -
     assert (status, received.count(b"HTTP/1.1 ")) == (200, 1)
 
 
-async def test_a_client_may_close_its_half_and_still_be_answered(server: Server) -> None:
+async def test_a_client_that_half_closes_is_still_answered(server: Server) -> None:
     client = await server.connect()
     await client.send(post(BODY, LENGTH))
     client.writer.write_eof()
     assert (await client.until_closed())[0] == 201
 
 
-async def test_a_browser_that_closes_its_half_has_gone(tmp_path: Path) -> None:
+async def test_a_browser_that_half_closes_counts_as_disconnected(tmp_path: Path) -> None:
     gone = asyncio.Event()
 
     async def app(scope: Any, receive: Any, send: Any) -> None:
@@ -322,12 +322,12 @@ async def test_a_client_that_goes_on_sending_after_a_refusal_still_gets_the_answ
     assert (await client.until_closed())[0] == 413  # a reset would have thrown it away unread
 
 
-async def test_a_body_behind_100_continue_is_not_asked_for_when_it_is_too_large(server: Server) -> None:
+async def test_an_oversized_body_is_refused_without_100_continue(server: Server) -> None:
     status, received = await server.say(post(b"", b"Content-Length: 2000000", b"Expect: 100-continue"))
     assert (status, received.count(b"HTTP/1.1 ")) == (413, 1)
 
 
-async def test_a_body_behind_100_continue_is_taken(server: Server) -> None:
+async def test_a_body_is_accepted_after_100_continue(server: Server) -> None:
     client = await server.connect()
     await client.send(post(b"", LENGTH, b"Expect: 100-continue"))
     async with asyncio.timeout(5):
@@ -361,7 +361,7 @@ async def test_headers_that_trickle_are_408(server: Server) -> None:
     assert (status, seconds < 2.5) == (408, True)
 
 
-async def test_a_connection_that_says_nothing_is_closed(server: Server) -> None:
+async def test_a_silent_connection_is_closed(server: Server) -> None:
     status, seconds = await timed(await server.connect())
     assert (status, seconds < 2.5) == (0, True)
 
@@ -439,7 +439,7 @@ async def test_a_client_that_does_not_read_is_cut_off_and_costs_bounded_memory(t
         await asyncio.sleep(0.5)
         before = written
         await asyncio.sleep(0.2)
-        assert written == before  # back-pressure: the application stands still
+        assert written == before  # back-pressure blocks the application
         assert written < 16 * 1024**2  # what the kernel's and our buffers hold
         await asyncio.sleep(2.0)
         gone.set()
@@ -451,7 +451,7 @@ async def test_a_client_that_does_not_read_is_cut_off_and_costs_bounded_memory(t
 # ---------------------------------------------------------------- crowds
 
 
-async def test_beyond_the_maximum_clients_hear_503_quickly_and_the_others_are_served(tmp_path: Path) -> None:
+async def test_clients_above_the_limit_get_503_quickly_and_the_others_are_served(tmp_path: Path) -> None:
     limits = replace(QUICK, connections_max=20, header_timeout_s=5, crowded_patience_s=5, keep_alive_s=5)
     async with serving(tmp_path, limits) as server:
         served = [await server.connect() for _ in range(20)]
@@ -473,13 +473,13 @@ async def test_beyond_the_maximum_clients_hear_503_quickly_and_the_others_are_se
             client.writer.close()
 
 
-async def test_hundreds_of_slow_clients_do_not_keep_an_honest_one_out(tmp_path: Path) -> None:
+async def test_hundreds_of_slow_clients_do_not_block_a_normal_one(tmp_path: Path) -> None:
     limits = replace(QUICK, connections_max=100, header_timeout_s=30, keep_alive_s=30)
     async with serving(tmp_path, limits) as server:
         slow = [await server.connect() for _ in range(300)]
         for client in slow:
             client.writer.write(b"GET /livez HTTP/1.1\r\nX: ")
-        await asyncio.sleep(1.0)  # the crowd's patience is 0.4 s
+        await asyncio.sleep(1.0)  # crowded_patience_s is 0.4 s
         client = await server.connect()
         await client.send(b"GET /livez HTTP/1.1\r\nHost: a\r\n\r\n")
         assert (await client.answer())[0] == 200
@@ -487,7 +487,7 @@ async def test_hundreds_of_slow_clients_do_not_keep_an_honest_one_out(tmp_path: 
             one.writer.transport.abort()
 
 
-async def test_clients_that_vanish_in_mid_request_leave_nothing(tmp_path: Path) -> None:
+async def test_clients_that_disconnect_in_mid_request_have_no_effect(tmp_path: Path) -> None:
     async with serving(tmp_path, replace(QUICK, connections_max=64)) as server:
         for round_ in range(200):
             client = await server.connect()
@@ -603,7 +603,7 @@ asyncio.run(main())
 """
 
 
-async def test_sigterm_lets_the_process_end_in_its_own_order(tmp_path: Path) -> None:
+async def test_sigterm_shuts_the_process_down_in_order(tmp_path: Path) -> None:
     process = await asyncio.create_subprocess_exec(
         sys.executable, "-c", PROGRAM, str(tmp_path), stdout=asyncio.subprocess.PIPE, cwd=ROOT
     )
@@ -627,8 +627,8 @@ async def test_an_address_in_use_is_an_os_error_for_the_caller(tmp_path: Path) -
             await serve(create_app(FakeService(), config), config)
 
 
-async def test_who_is_cut_off_is_not_waited_for(tmp_path: Path) -> None:
-    """And whoever ran the server is told whether a signal came: then it must not begin again."""
+async def test_cut_stops_the_server_without_waiting_for_requests(tmp_path: Path) -> None:
+    """``serve`` also returns whether a signal arrived, in which case its caller must not restart it."""
 
     async def never(scope: Any, receive: Any, send: Any) -> None:
         if scope["type"] == "lifespan":

@@ -26,7 +26,7 @@ def command(new: str, ref: str) -> bytes:
 
 
 async def test_a_push_ends_with_its_pack_though_the_client_keeps_its_side_open(here: SshSite) -> None:
-    """S5, also if the checksum comes byte by byte."""
+    """The node detects the end of the pack itself, even if the checksum arrives byte by byte (S5)."""
     things = history(3, b"new\n")
     async with here.connect("ada") as connection:
         for ref, cut in (("whole", 0), ("pieces", 30)):
@@ -42,7 +42,7 @@ async def test_a_push_ends_with_its_pack_though_the_client_keeps_its_side_open(h
 
 
 async def test_a_push_may_be_silent_before_its_commands_and_its_pack_but_not_within(tmp_path: Path) -> None:
-    """S6."""
+    """A client may run its hooks or build its pack for a long time, but must not stall within the pack (S6)."""
     async with ssh_site(tmp_path, body_timeout_s=1) as here, here.connect("ada") as connection:
         hook, packing, cut = [await started(connection, "receive-pack") for _ in range(3)]
         packing.stdin.write(command(here.tip, "packing"))
@@ -56,7 +56,7 @@ async def test_a_push_may_be_silent_before_its_commands_and_its_pack_but_not_wit
 
 
 async def test_a_fetch_that_stays_silent_ends_without_an_error(here: SshSite, monkeypatch: pytest.MonkeyPatch) -> None:
-    """S7: git may need long for its deltas, and keeps the command open meanwhile."""
+    """git may take long to resolve its deltas, and keeps the command open meanwhile (S7)."""
     async with here.connect("ada") as connection:
         process = await started(connection, "upload-pack", env={"GIT_PROTOCOL": "version=2"})
         monkeypatch.setattr(fetch, "SILENT_S", 0.1)
@@ -65,7 +65,7 @@ async def test_a_fetch_that_stays_silent_ends_without_an_error(here: SshSite, mo
     assert (ran.exit_status, ran.stderr, b"PACK" in ran.stdout) == (0, b"", True)
 
 
-async def test_the_old_dialogue_finds_what_is_common_with_few_processes(here: SshSite) -> None:
+async def test_v0_negotiation_finds_common_commits_with_few_processes(here: SshSite) -> None:
     """The client has 5,000 commits of its own on top of what is common, and sends them in about twenty rounds."""
     await here.git(*V0, "clone", "--bare", here.url, "copy")
     copy, own = here.folder / "copy", b"commit refs/heads/own\ncommitter A <a@b.c> %d +0000\ndata 1\nx\n"
@@ -81,7 +81,7 @@ async def test_the_old_dialogue_finds_what_is_common_with_few_processes(here: Ss
     assert sum(seconds.counts) - before < rounds
 
 
-async def test_a_client_without_multi_ack_hears_at_the_end_what_is_common(here: SshSite) -> None:
+async def test_a_client_without_multi_ack_gets_its_ack_at_the_end(here: SshSite) -> None:
     old, tip = here.tip, await here.site.commit(WEB, {"new": "file\n"})
     async with here.connect("ada") as connection:
         process = await started(connection, "upload-pack")
@@ -92,7 +92,7 @@ async def test_a_client_without_multi_ack_hears_at_the_end_what_is_common(here: 
     assert answer.startswith(pkt(b"NAK\n") + pkt(f"ACK {old}\n".encode()) + b"PACK\0\0\0\2\0\0\0\3")
 
 
-async def test_an_archive_is_of_a_ref_as_it_is_now(here: SshSite) -> None:
+async def test_an_archive_reflects_the_current_value_of_a_ref(here: SshSite) -> None:
     for text in ("one\n", "two\n", "three\n"):
         tip = await here.site.commit(WEB, {"docs/a": text})
         await here.git("archive", f"--remote={here.url}", "--prefix=web/", "-o", "web.tar.gz", "main", "docs")
@@ -155,7 +155,7 @@ async def test_a_node_that_stops_finishes_the_push_that_is_under_way(tmp_path: P
 
 
 async def test_a_connection_is_not_idle_while_its_client_still_reads(here: SshSite, monkeypatch: pytest.MonkeyPatch) -> None:
-    """The node has written all, and the end of it waits for the client's window."""
+    """The node has written everything, but the last part waits for the client's window."""
     tip = await here.site.commit(WEB, {"some": os.urandom(40_000)})
     async with here.connect("ada") as connection:
         process = await started(connection, "upload-pack", window=4096)
@@ -172,7 +172,9 @@ async def test_a_fetch_that_git_refuses_is_not_counted_as_the_nodes_failure(here
     assert (here.request_log.told["clone", "refused"], here.request_log.told["clone", "failed"]) == (1, 0)
 
 
-async def test_a_client_that_is_faster_than_the_node_fills_no_memory(here: SshSite, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_client_that_is_faster_than_the_node_uses_bounded_memory(
+    here: SshSite, monkeypatch: pytest.MonkeyPatch
+) -> None:
     read = Channel._read
 
     async def slowly(channel: Channel) -> bytes:

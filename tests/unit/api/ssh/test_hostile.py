@@ -1,4 +1,4 @@
-"""A client that is not git tries each rule and limit of the SSH door. Honest clients go on meanwhile."""
+"""Tests each rule and limit of the SSH server with a client that is not git. Legitimate clients must keep working."""
 
 import asyncio
 import os
@@ -42,7 +42,7 @@ async def closed(reader: asyncio.StreamReader) -> None:
 
 
 async def test_the_node_acts_only_for_the_key_that_has_signed(here: SshSite) -> None:
-    """S1, as in CVE-2024-45337."""
+    """A key that was only offered must not determine the identity, as it did in CVE-2024-45337 (S1)."""
     ada, bob, forged = (asyncssh.load_keypairs(str(here.folder / name))[0] for name in ("ada", "bob", "bob"))
     forged.public_data = ada.public_data
     with pytest.raises(asyncssh.PermissionDenied):
@@ -53,7 +53,7 @@ async def test_the_node_acts_only_for_the_key_that_has_signed(here: SshSite) -> 
 
 
 async def test_no_command_runs_before_a_key_has_signed(here: SshSite, monkeypatch: pytest.MonkeyPatch) -> None:
-    """S1, as in CVE-2018-7749."""
+    """A channel must not open before authentication, as it did in CVE-2018-7749 (S1)."""
 
     def opening(self: Any, **_: Any) -> None:
         self._auth_complete = True
@@ -64,8 +64,8 @@ async def test_no_command_runs_before_a_key_has_signed(here: SshSite, monkeypatc
         await here.connect("ada")
 
 
-async def test_a_key_that_is_removed_ends_in_an_open_connection(here: SshSite) -> None:
-    """S2: also between two requests of one command."""
+async def test_a_removed_key_stops_working_on_an_open_connection(here: SshSite) -> None:
+    """Access is rechecked for each request, even within one command (S2)."""
     async with here.connect("ada") as connection:
         fetch, old = await started(connection, "upload-pack", env=V2), await started(connection, "upload-pack")
         push = await started(connection, "receive-pack")
@@ -80,7 +80,7 @@ async def test_a_key_that_is_removed_ends_in_an_open_connection(here: SshSite) -
 
 
 async def test_only_gits_commands_run_and_no_environment_reaches_them(here: SshSite) -> None:
-    """S4."""
+    """A command must match a fixed pattern, and never reaches a shell (S4)."""
     mark = here.folder / "mark"
     async with here.connect("ada") as connection:
         for command in ("id", "git-lfs-transfer ada/web upload", f"git-upload-pack 'ada/web'; touch {mark}", "x" * 100_000):
@@ -115,7 +115,7 @@ async def test_only_gits_commands_run_and_no_environment_reaches_them(here: SshS
 
 
 async def test_weak_or_costly_algorithms_are_not_offered(here: SshSite) -> None:
-    """S11."""
+    """The server offers only a restricted set of algorithms (S11)."""
     for options in (
         {"encryption_algs": ["chacha20-poly1305@openssh.com", "aes128-cbc"]},
         {"encryption_algs": ["aes128-ctr"], "mac_algs": ["hmac-sha2-256-etm@openssh.com", "hmac-sha1"]},
@@ -154,7 +154,9 @@ async def test_an_agent_offers_twenty_keys_and_a_majority_is_asked_once(here: Ss
     assert not isinstance(ended.value, asyncssh.PermissionDenied)
 
 
-async def test_connections_that_never_sign_in_keep_nobody_out(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_connections_that_never_sign_in_do_not_block_other_clients(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(listener, "SIGNING_IN_MAX", 4)
     monkeypatch.setattr(listener, "SIGN_IN_SURE_S", 600)
     async with ssh_site(tmp_path) as here, AsyncExitStack() as stack:
@@ -194,7 +196,7 @@ async def test_one_account_cannot_keep_all_connections(tmp_path: Path, monkeypat
         assert await greeting(bobs[1]) == b"Hello bob"
 
 
-async def test_a_connection_has_ten_commands_and_ends_without_any(here: SshSite, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_connection_allows_ten_commands_and_closes_when_idle(here: SshSite, monkeypatch: pytest.MonkeyPatch) -> None:
     async with here.connect("ada") as connection:
         running = [await started(connection, "receive-pack") for _ in range(ipc.COMMANDS_MAX)]
         with pytest.raises(asyncssh.ChannelOpenError):
@@ -209,8 +211,8 @@ async def test_a_connection_has_ten_commands_and_ends_without_any(here: SshSite,
     await until(lambda: not children() and not here.listener.load.running)
 
 
-async def test_a_client_that_does_not_read_fills_no_memory_and_keeps_no_turn(tmp_path: Path) -> None:
-    """S10: the node sees that it has gone. Its window says that it takes 2 GB, as PuTTY's does."""
+async def test_a_client_that_does_not_read_uses_bounded_memory_and_holds_no_fetch_slot(tmp_path: Path) -> None:
+    """The node notices when it disconnects (S10). The client advertises a 2 GB window, as PuTTY does."""
     async with ssh_site(tmp_path, fetches_max=1, body_timeout_s=600) as here:
         tip = await here.site.commit(WEB, {"large": os.urandom(16 * 1024**2)})
         async with here.connect("ada") as connection:
@@ -227,7 +229,7 @@ async def test_a_client_that_does_not_read_fills_no_memory_and_keeps_no_turn(tmp
         assert not here.site.service.loads["fetches"].running
 
 
-async def test_a_process_that_dies_takes_only_its_own_connection(here: SshSite) -> None:
+async def test_a_crashed_process_ends_only_its_own_connection(here: SshSite) -> None:
     async with here.connect("bob") as first:
         (child,) = children()
         async with here.connect("ada") as second:
@@ -241,7 +243,7 @@ async def test_a_process_that_dies_takes_only_its_own_connection(here: SshSite) 
 
 
 async def test_the_port_is_open_only_while_the_node_serves_and_a_peer_knows_its_keys(here: SshSite) -> None:
-    """S8 and S9."""
+    """Clients must see neither host keys that no peer knows (S8) nor a node that cannot serve them (S9)."""
 
     async def expect(word: str, problem: str = "") -> None:
         await until(lambda: here.state.word == word and problem in here.state.problem and (problem or not here.state.problem))
@@ -261,7 +263,7 @@ async def test_the_port_is_open_only_while_the_node_serves_and_a_peer_knows_its_
 
 
 async def test_a_command_ends_with_its_channel_also_while_it_waits(here: SshSite, monkeypatch: pytest.MonkeyPatch) -> None:
-    """S10. Else a client could open and close channels, and leave any number of commands in the node."""
+    """Otherwise a client could open and close channels, and leave any number of commands running in the node (S10)."""
     waits = asyncio.Event()
 
     async def wait_for_room(*_: object) -> None:
@@ -294,7 +296,7 @@ async def test_git_is_asked_about_a_bounded_number_of_haves(here: SshSite, monke
     assert max(sizes) < 50 * negotiation.HAVES_MAX
 
 
-def test_behind_one_address_an_old_connection_gives_way_to_a_new_one() -> None:
+def test_an_old_connection_is_evicted_for_a_new_one_from_the_same_network() -> None:
     for sure_s, gives_way in ((600, False), (0, True)):
         limiter, old = ConnectionLimiter[Any](1, lead=1, sure_s=sure_s), Mock()
         limiter.take(old, network_of("2001:db8::1"))
