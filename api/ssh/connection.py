@@ -95,9 +95,8 @@ class SshConnection:
                     raise _Ended
 
     async def _known(self, fingerprint: str) -> Known:
-        """Looks up an offered key. An expired key signs in too, so that its commands can explain the problem. An unsure node
-        never refuses, or users would create new keys. Agents offer many keys, so only the first unknown one queries a
-        majority."""
+        """Looks up an offered key. An expired one signs in, so that its commands can explain. An unsure node never refuses, or
+        users would create new keys. Agents offer many keys, so only the first unknown one queries a majority."""
         access = self._access
         if not access.known or (fingerprint not in access.snapshot.keys and not self._asked):
             self._asked = True

@@ -27,8 +27,7 @@ from node.ssh.fork_server import ForkServer
 SIGNING_IN_MAX = 100
 """High enough for legitimate bursts, such as ``git submodule update --jobs 32``."""
 SIGN_IN_SURE_S = 10.0
-"""After this time, even a connection from the same address may evict one. Behind a load balancer all clients share an
-address."""
+"""After this time, a newer connection from the same address may evict one. Clients behind a balancer share an address."""
 SIGNED_IN_MAX = 128
 
 POLL_S, CLOSED_POLL_S = 1.0, 0.1
@@ -38,8 +37,7 @@ log = structlog.get_logger(__name__)
 
 
 class SshListener:
-    """Runs the SSH port, if there are ``host_keys``. ``serves`` returns whether the node serves reads; ``tell`` gets the
-    state."""
+    """Runs the SSH port if there are ``host_keys``. ``serves`` says whether the node serves reads; ``tell`` gets the state."""
 
     def __init__(
         self,

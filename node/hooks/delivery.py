@@ -61,8 +61,7 @@ class Delivery:
         return fingerprint(self._edges.keys()[0])
 
     def secret(self, name: str, hook: Hook) -> str:
-        """Returns the hook's secret. During a rotation it is the new one, except in GitHub's format, which has one
-        signature."""
+        """Returns the secret: during a rotation the new one, except in GitHub's format, which has only one signature."""
         return signatures.secret_of(self._edges.keys()[0 if hook.format == "github" else -1], id_of(name, hook))
 
     def obstacle(self, hook: Hook) -> str:

@@ -75,8 +75,7 @@ class OutpostView:
         return replace(name, id=outpost.id, outpost=outpost)
 
     def in_use(self, home: RepoId, outpost: Outpost) -> bool:
-        """Whether clients use the outpost. With ``cut-off``: while home's majority is cut off, and until those pushes are
-        home."""
+        """Whether clients use it. With ``cut-off``: while home's majority is cut off, and until those pushes are home."""
         if outpost.state != "active" or outpost.writes == "always":
             return outpost.state == "active"
         voters = self._catalog.wanted(home)

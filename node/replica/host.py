@@ -209,8 +209,7 @@ class ReplicaHost:
                 self._messaging.reply(request, refused(message, str(error)))
 
     def _flaw(self, commit: Commit) -> str | None:
-        """Returns why a commit's certificate is invalid. One of another set is checked against history, and only triggers
-        catch-up (P12)."""
+        """Returns the certificate's flaw. Another set's is checked against history, and only triggers catch-up (P12)."""
         voters = self._machine.register.voters
         if commit.voters == voters.digest:
             return commit.certificate.flaw(voters, self._context.signer.verify_history)

@@ -360,8 +360,7 @@ class Access:
             self._catalog.advance(self.stored.lists, version, [tag for tag in changed if tag.startswith(LIST_PREFIXES)])
 
     async def _updated(self, register: Register, read: Mapping[RefName, bytes | None]) -> Snapshot:
-        """Builds the next snapshot. It refuses a list with a gap, which could assign a name twice; a right can just be
-        denied."""
+        """Builds the next snapshot. An unreadable right is denied; a list with a gap could reuse a name, so it raises."""
         if missing := [tag for tag, blob in read.items() if blob == b"" and tag.startswith(LIST_PREFIXES)]:
             self._context.damage_signs.tell(register, f"records are missing: {min(missing)}")
             raise ReadUnavailable(f"the record {min(missing)} is missing on this node; ask another node")

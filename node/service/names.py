@@ -96,8 +96,7 @@ class NameService:
         return replace(outcome, reason=f"{found} exists") if outcome.reason.endswith(" exists") else outcome
 
     async def _reservation(self, name: RepositoryName, parent: Register | None, home: str) -> Callable[[Snapshot], Tags]:
-        """Returns the edit that reserves a name. A fork uses its parent's nodes; a reused name those that have its earlier
-        keys."""
+        """Returns the reserving edit. A fork uses its parent's nodes; a reused name its predecessor's, for earlier keys."""
         catalog = self._catalog
         if not catalog.complete and catalog.get(name.key) is None:
             await self._writer.adopt(name.key)
@@ -220,8 +219,7 @@ class NameService:
         return await self._access.require(by, Right.ADMIN, RepositoryName.parse(repository))
 
     async def _check_exists(self, name: RepositoryName) -> None:
-        """Checks that the repository exists and that its voters can commit a label. Otherwise the change would stay
-        unfinished."""
+        """Checks that it exists and that its voters can commit a label, without which the change would stay unfinished."""
         await self._reads.look(name, Consistency.LINEARIZABLE)
         if not (found := await self._context.locator.find(name.key, fresh=True)).exists:
             raise RepositoryAbsent(f"repository {asked_of(name)} does not exist")
@@ -254,8 +252,7 @@ class NameService:
             return replace(written, kind=OutcomeKind.UNKNOWN, reason=reason)
 
     async def _done_before(self, kind: ChangeKind, name: RepositoryName, key: str | None) -> Outcome | None:
-        """Returns the outcome of an earlier request with this key, so that a retry cannot act on a later repository of the
-        name."""
+        """Returns the outcome of an earlier request with this key. A retry must not affect the name's next holder."""
         repository = self._catalog.id_of(name.key)
         for _ in range(NAMESAKES_MAX):
             if key is None or (listing := self._catalog.get(repository)) is None:

@@ -83,8 +83,7 @@ class NodeRouting:
         return not self._context.peers.silent.issuperset(replica.voters.others(self._context.config.me))
 
     async def cut_off(self, repository: RepoId, *, write: bool) -> bool:
-        """Whether too few voters are reachable. Queries those without a recent heartbeat, which takes seconds to reveal a
-        cut."""
+        """Whether too few voters are reachable. Heartbeats take seconds to show a cut, so quiet voters are queried."""
         context = self._context
         if not context.catalog.source.known:
             return True
@@ -156,8 +155,7 @@ class NodeRouting:
         return sorted((node for node in ranked if self._distance(node) < home), key=self._distance)
 
     def _distance(self, node: NodeId) -> tuple[float, bool]:
-        """Returns a sort key. Within a region only the zone counts: round trips there vary randomly, and would defeat
-        caches."""
+        """Returns a sort key. Within a region only the zone counts, so that random latency does not defeat caching."""
         nodes = self._context.nodes
         if nodes.region_of(node) != nodes.region:
             return self._context.peers.heartbeats.round_trip_s(node), True

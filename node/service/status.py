@@ -150,7 +150,7 @@ class NodeStatus:
         return f"two clusters were founded: this node belongs to {identity.id}, but {others}" if others else identity.problem
 
     def _problem(self, write_ready: bool) -> str:
-        """The worst one; the others follow from it, or can wait."""
+        """Returns the worst problem. The others follow from it, or can wait."""
         context, refusal = self._context, self._context.fence.refusal
         transport = context.peers.transport
         if context.journal.gone:

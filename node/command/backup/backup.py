@@ -204,8 +204,7 @@ class Run:
         return lacking
 
     def _other_cluster(self, name: RepoId) -> CommandError:
-        """Refuses a cluster that lacks saved data. Deletions are remembered, so it lost its disks; ``--keep`` would lose the
-        rest."""
+        """Refuses a cluster that lost its disks (it would remember a deletion), lest ``--keep`` remove the last copy."""
         path = self._folder.path
         return CommandError(
             f"{path} has a version of {name} that this cluster never had. A restored cluster, or another one, needs a new "

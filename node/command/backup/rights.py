@@ -82,8 +82,7 @@ class Rights:
         return "" if harmless or self._trust_names else owner
 
     def restore(self, restored: AbstractSet[str], others: AbstractSet[str]) -> str:
-        """Restores the records and returns a summary. ``others`` are the cluster's repositories that are not from the
-        backup."""
+        """Restores the records and returns a summary. ``others`` are the repositories that are not from the backup."""
         if not self._saved:
             return "the backup has no accounts"
         if not self._is_new or others:

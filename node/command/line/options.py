@@ -42,8 +42,7 @@ class Settings:
 
     @property
     def uses_login(self) -> bool:
-        """Whether to use a login. A named folder never falls back to one, so a typo cannot send a command to another
-        cluster."""
+        """Whether to use a login. A named folder never does, so that a typo cannot send a command to another cluster."""
         return not (self.home_is_named or self.home.exists)
 
 

@@ -259,8 +259,7 @@ class Reconciler:
         return replace(ends, outpost=await self._local(self._name, recorded))
 
     async def _home_times(self, ends: Ends, refs: Collection[RefName]) -> Mapping[RefName, int]:
-        """Returns when home's conflicting refs were pushed. For an outpost's push, its receipt has the time until swept
-        (H10)."""
+        """Returns when home's conflicting refs were pushed. An outpost's receipt has that time until it is swept (H10)."""
         if ends.policy != "last-writer-wins":
             return {}
         conflicts = [ref for ref in refs if compare(ends.values(ref), self._verdicts.contains) is Verdict.CONFLICT]
@@ -311,8 +310,7 @@ class Reconciler:
     async def _write(
         self, push: Push, source: Register, target: Register, actor: str = SYSTEM, authors: Authors | None = None
     ) -> Outcome:
-        """Makes a push. Returns its outcome if it committed, or if a ref had moved or was denied to its authors; else
-        raises."""
+        """Makes a push. Raises unless it commits, or is rejected for a ref that has moved or that its authors may not move."""
         job, self._job = self._job, self._context.entropy.txn_id()  # a new ID forces a new claim after an unknown outcome (H5)
         try:
             outcome = await self._carrier.push(push, source, target, actor, authors.check if authors else None)

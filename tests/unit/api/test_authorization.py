@@ -208,9 +208,7 @@ def test_no_route_is_missing(service: FakeService, tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize(("method", "path"), TABLE)
-async def test_every_route_admits_exactly_the_expected_callers(
-    service: FakeService, tmp_path: Path, method: str, path: str
-) -> None:
+async def test_every_route_checks_its_callers(service: FakeService, tmp_path: Path, method: str, path: str) -> None:
     app, asked = app_of(service, tmp_path), path
     for pattern, value in PATHS.items():
         asked = asked.replace(pattern, value)
@@ -417,9 +415,7 @@ async def test_the_log_has_one_line_when_git_lists_refs(service: FakeService, tm
         ("gqo_", "operator/node-1"),
     ],
 )
-async def test_every_read_names_its_client_for_fair_scheduling(
-    service: FakeService, tmp_path: Path, secret: str, client: str
-) -> None:
+async def test_every_read_names_its_client(service: FakeService, tmp_path: Path, secret: str, client: str) -> None:
     shown = [("Authorization", f"Bearer {secret}")] if secret else []
     for path in ("/repos/acme/open/refs", "/acme/open.git/info/refs?service=git-upload-pack"):
         service.clients.clear()

@@ -172,9 +172,7 @@ async def test_a_fetch_that_git_refuses_is_not_counted_as_the_nodes_failure(here
     assert (here.request_log.told["clone", "refused"], here.request_log.told["clone", "failed"]) == (1, 0)
 
 
-async def test_a_client_that_is_faster_than_the_node_uses_bounded_memory(
-    here: SshSite, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_a_fast_client_uses_bounded_memory(here: SshSite, monkeypatch: pytest.MonkeyPatch) -> None:
     read = Channel._read
 
     async def slowly(channel: Channel) -> bytes:

@@ -115,7 +115,7 @@ async def test_only_gits_commands_run_and_no_environment_reaches_them(here: SshS
 
 
 async def test_weak_or_costly_algorithms_are_not_offered(here: SshSite) -> None:
-    """The server offers only a restricted set of algorithms (S11)."""
+    """This includes ChaCha20-Poly1305 and encrypt-then-MAC, to protect unpatched clients from Terrapin (S11)."""
     for options in (
         {"encryption_algs": ["chacha20-poly1305@openssh.com", "aes128-cbc"]},
         {"encryption_algs": ["aes128-ctr"], "mac_algs": ["hmac-sha2-256-etm@openssh.com", "hmac-sha1"]},
@@ -154,9 +154,7 @@ async def test_an_agent_offers_twenty_keys_and_a_majority_is_asked_once(here: Ss
     assert not isinstance(ended.value, asyncssh.PermissionDenied)
 
 
-async def test_connections_that_never_sign_in_do_not_block_other_clients(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_connections_that_never_sign_in_block_no_client(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(listener, "SIGNING_IN_MAX", 4)
     monkeypatch.setattr(listener, "SIGN_IN_SURE_S", 600)
     async with ssh_site(tmp_path) as here, AsyncExitStack() as stack:
