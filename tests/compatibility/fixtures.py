@@ -21,6 +21,8 @@ from functools import cached_property
 from http.client import HTTPConnection
 from pathlib import Path
 
+import pytest
+
 from tests.cluster.harness import Cluster, free_port_range, run, wait
 
 FOLDER = Path(__file__).parent / "releases"
@@ -103,6 +105,11 @@ class Installation(Cluster):
 def richest(release):
     """The state in which the release used the most features, and made a backup if it could."""
     return "grown" if (FOLDER / release / "grown.tar.xz").exists() else "clean"
+
+
+def marked_if_grown(mark):
+    """All releases as test parameters. Those that could grow have far more to check, and get the mark."""
+    return [pytest.param(release, marks=mark if richest(release) == "grown" else ()) for release in RELEASES]
 
 
 def unpack(release, state, folder):

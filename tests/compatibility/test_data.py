@@ -13,17 +13,15 @@ from standardwebhooks import Webhook
 
 from tests.cluster.harness import Work, git, refs_of, wait
 from tests.compatibility import interface, receiver
-from tests.compatibility.fixtures import FAR_NODE, RELEASES, TIMEOUT_S, Installation, richest, unpack
+from tests.compatibility.fixtures import FAR_NODE, RELEASES, TIMEOUT_S, Installation, marked_if_grown, richest, unpack
 
 WITH_BACKUPS = [release for release in RELEASES if "command gitquorum backup" in interface.recorded(release, "declared")]
 GROWN = [release for release in RELEASES if richest(release) == "grown"]
-LONG = (pytest.mark.slow, pytest.mark.long)
-"""For a fixture whose content is also in the release's grown and killed ones."""
 
 pytestmark = pytest.mark.cluster
 
 
-@pytest.mark.parametrize("release", [pytest.param(each, marks=LONG if each in GROWN else ()) for each in RELEASES])
+@pytest.mark.parametrize("release", marked_if_grown(pytest.mark.slow))
 @pytest.mark.xdist_group("webhook port")
 def test_a_stopped_cluster_starts_with_everything_and_replicates_a_push(release, tmp_path):
     with receiver.receiving() as deliveries, closing(unpack(release, "clean", tmp_path)) as cluster:
@@ -33,6 +31,7 @@ def test_a_stopped_cluster_starts_with_everything_and_replicates_a_push(release,
 
 
 @pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize("release", GROWN)
 @pytest.mark.xdist_group("webhook port")
 def test_a_grown_cluster_keeps_everything_before_and_after_it_is_finalized(release, tmp_path):
@@ -63,7 +62,7 @@ def test_a_grown_cluster_keeps_everything_before_and_after_it_is_finalized(relea
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("release", RELEASES)
+@pytest.mark.parametrize("release", marked_if_grown(pytest.mark.long))
 def test_a_killed_cluster_recovers_and_can_be_finalized_verified_audited_backed_up_and_rejoined(release, tmp_path):
     with closing(unpack(release, "killed", tmp_path)) as cluster:
         start(cluster)

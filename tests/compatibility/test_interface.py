@@ -10,7 +10,7 @@ import pytest
 
 from node.config import Config
 from tests.compatibility import interface
-from tests.compatibility.fixtures import RELEASES, richest, unpack
+from tests.compatibility.fixtures import RELEASES, marked_if_grown, richest, unpack
 
 ROOT = Path(__file__).parents[2]
 
@@ -21,9 +21,6 @@ OBSOLETE_EVENTS = {
     "git refused a plain pack",
 }
 """Failures of steps that no longer exist."""
-
-CALLED_AGAIN = {"bc91165"}
-"""Continuous integration leaves out these releases' calls, because it makes them all for a later release."""
 
 for_each_release = pytest.mark.parametrize("release", RELEASES)
 
@@ -69,7 +66,7 @@ def test_the_name_of_every_log_event_is_still_in_the_source(release):
 @pytest.mark.slow
 @pytest.mark.cluster
 @pytest.mark.xdist_group("webhook port")
-@pytest.mark.parametrize("release", [pytest.param(r, marks=pytest.mark.long if r in CALLED_AGAIN else ()) for r in RELEASES])
+@pytest.mark.parametrize("release", marked_if_grown(pytest.mark.long))
 def test_requests_commands_and_webhooks_give_what_they_gave(release, tmp_path):
     earlier = interface.recorded(release, "observed")
     made = {fact.partition(" => ")[0] for fact in earlier}
