@@ -4,6 +4,7 @@ declared.txt   commands, flags, settings, metrics, log events, chart values, the
 observed.txt   the OpenAPI document, and the results of ``calls.txt``: exit codes, statuses, headers, fields and their types
 """
 
+import ast
 import base64
 import json
 import os
@@ -166,6 +167,10 @@ def missing(earlier, present):
     fields = {fact.rpartition(": ")[0] for fact in present}
 
     def holds(fact):
+        command, requires, options = fact.partition(" requires ")
+        if requires and command.startswith("command "):  # a required option may become optional
+            now = [each.removeprefix(command + requires) for each in present if each.startswith(command + requires)]
+            return any(set(ast.literal_eval(each)) <= set(ast.literal_eval(options)) for each in now)
         field, _, kind = fact.rpartition(": ")
         return f"{field}: null" in earlier and field in fields and (kind == "null" or f"{field}: null" in present)
 
