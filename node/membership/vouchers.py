@@ -50,7 +50,10 @@ class Vouchers:
         A node that is still joining gets none, because its admission may yet be cancelled without a trace.
         """
         nodes = self._context.nodes
-        if nodes.configured(peer) or nodes.state(peer) in (None, "joining", "removed") or not self._identity.founders:
+        founders = nodes.current.founders
+        # An operator may have added a later node to a founder's ``members``, and that file can be rolled back too.
+        remembered = nodes.configured(peer) and (peer in founders or self._context.config.me not in founders)
+        if remembered or nodes.state(peer) in (None, "joining", "removed") or not self._identity.founders:
             return UNSET
         record = nodes.records[peer]
         return self._seal(Voucher(self._identity.founders, peer, record.url, record.public_keys))
