@@ -39,20 +39,20 @@ def rejoin(home: Home, name: str, sources: str | None, output: Output, *, accept
         with output.waiting(f"{result['plan']}; waiting for it …"):
             wait_serving(node, output, lambda: _obstacle(home, node.id, chosen))
         told = f"{node.id} has rejoined"
-    except _NoMajorityYet:
-        told = f"{node.id} is a member again, and restores its repositories once the members are a majority; {DOCTOR}"
+    except _NeedsNextStep:
+        told = f"{node.id} is a member again, but cannot restore all its repositories yet; {DOCTOR}"
     output.result(result, told)
     return result
 
 
-class _NoMajorityYet(Exception):
-    """The node has rejoined, but another one must follow before the list of repositories can be read."""
+class _NeedsNextStep(Exception):
+    """The node has rejoined, but the rest needs another decision: more nodes must rejoin, or a repository has no copy left."""
 
 
 def _obstacle(home: Home, name: str, chosen: list[str]) -> str:
     """The node waits for each of the chosen ones."""
     cluster = Availability.of(home)
-    if name in cluster.working and not cluster.has_majority:
-        raise _NoMajorityYet
+    if name in cluster.working and (not cluster.has_majority or any(each.source is None for each in cluster.stranded)):
+        raise _NeedsNextStep
     absent = [each for each in chosen if each in (*cluster.silent, *cluster.rejoining) or not cluster.working]
     return f"it waits for {', '.join(absent)}, which must be running and have data" if absent else ""

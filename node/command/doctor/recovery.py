@@ -43,7 +43,8 @@ def way_out(cluster: Availability, *, blocked: bool) -> list[Check]:
         later = [*(f"{name} cannot rejoin: {why}" for name, why in stuck.items()), _lost(cluster, lost) if lost else ""]
         fix = f"solve the other problems first, or wait for the nodes that are rejoining; {AGAIN}"
         return [Check("recovery", "problem", detail, fix) for detail in (*later, stranded) if detail]
-    voters = {name for each in cluster.stranded for name in each.unrestored} if cluster.has_majority else ()
+    # A repository of which no copy is left cannot be rejoined. It is given up in step 4.
+    voters = {name for each in cluster.stranded if each.source and cluster.has_majority for name in each.unrestored}
     if first := next((name for name in stuck if name in cluster.rejoining or name in voters), None):
         return [_rejoin(cluster, first, stuck[first])]
     if needed := _indispensable(cluster, lost):
