@@ -146,16 +146,22 @@ class Restorer:
         """Returns why it has failed, or an empty string."""
         context = self._context
         if isinstance(verdict, Wait):
-            if context.catalog.is_abandoned(repository):
-                await context.catalog.refresh()  # a recovery's new id begins in that state
-            return "" if context.catalog.is_abandoned(repository) else verdict.reason
+            return await self._unless_abandoned(repository, verdict.reason)
         if context.config.me in verdict.voters.nodes or await self._has_copy(repository, first_voters):
             for name in await context.store.cleanup.namesakes(repository):
                 await context.store.cleanup.tidy(name, at_start=False)
-            return await Restoring(context, verdict, first_voters, lossy=self.sources is not None).restore()
+            problem = await Restoring(context, verdict, first_voters, lossy=self.sources is not None).restore()
+            return problem and await self._unless_abandoned(repository, problem)
         if verdict.voters.number:  # record the departure: this node may have voted in an earlier set (P7)
             await context.journal.depart(repository, Moved(verdict.committed, verdict.voters))
         return ""
+
+    async def _unless_abandoned(self, repository: RepoId, problem: str) -> str:
+        """A repository that an operator has given up need not be restored, and may have no history left on any node."""
+        catalog = self._context.catalog
+        if catalog.is_abandoned(repository):
+            await catalog.refresh()  # a recovery's new ID begins in that state
+        return "" if catalog.is_abandoned(repository) else problem
 
     async def _has_copy(self, repository: RepoId, first_voters: VoterSet) -> bool:
         """Whether an old disk left a copy. It is brought up to date, and later deleted like any replaced voter's (P13)."""
