@@ -25,6 +25,8 @@ class Accidents:
     def __init__(self, site, ledger, chance):
         self.lost_keys = {}
         """The public keys of the nodes that are lost for good, by name."""
+        self.data_lost = False
+        """Whether a disk was destroyed or rolled back. Otherwise there is no loss to accept."""
         self._site, self._ledger, self._chance = site, ledger, chance
         self._copies = {}
         self._numbers = count(1)
@@ -63,7 +65,7 @@ class Accidents:
             processes.kill(node)
             shutil.rmtree(node.folder)
             self._copies.pop(node.id, None)
-        self._site.tell(f"lost for good: {_names(victims)}")
+        self._lose(f"lost for good: {_names(victims)}")
         return True
 
     def crash(self):
@@ -96,7 +98,7 @@ class Accidents:
         processes.kill(node)
         shutil.rmtree(node.folder / part)
         shutil.copytree(self._copies[node.id] / part, node.folder / part)
-        self._site.tell(f"restored an old copy of {node.id}/{part}")
+        self._lose(f"restored an old copy of {node.id}/{part}")
         self._start(node)
         time.sleep(NOTICED_S)
         return True
@@ -116,7 +118,7 @@ class Accidents:
             processes.kill(node)
         shutil.rmtree(founder.data)
         shutil.copytree(copy / "data", founder.data)
-        self._site.tell(f"stopped all nodes, and restored {founder.id}/data from before the growth")
+        self._lose(f"stopped all nodes, and restored {founder.id}/data from before the growth")
         self._start(founder)
         time.sleep(NOTICED_S)
         return True
@@ -129,7 +131,7 @@ class Accidents:
         for path in node.folder.iterdir():
             if path.name not in SAVED_FILES:
                 shutil.rmtree(path) if path.is_dir() else path.unlink()
-        self._site.tell(f"rebuilt {node.id} from its saved files")
+        self._lose(f"rebuilt {node.id} from its saved files")
         self._start(node)
         time.sleep(NOTICED_S)
         return True
@@ -142,7 +144,7 @@ class Accidents:
             processes.kill(node)
             shutil.rmtree(node.data)
             node.data.mkdir()
-        self._site.tell(f"emptied the data of {_names(victims)}")
+        self._lose(f"emptied the data of {_names(victims)}")
         self._start(*victims)
         return True
 
@@ -153,6 +155,7 @@ class Accidents:
         self._start_unmounted(late)
         self.push(self._chance.choice(late))
         self._mount(late)
+        self.data_lost |= len(late) < len(running)  # a node that has rejoined meanwhile is rolled back by its own volume
         return True
 
     def found_second_cluster(self):
@@ -165,8 +168,9 @@ class Accidents:
             return False
         self._start_unmounted(nodes, forget=True)
         self._mount(self._chance.sample(nodes, self._chance.choice((len(nodes), len(nodes) - 1, 1))))
-        for node in nodes:
-            shutil.rmtree(node.folder / "volume", ignore_errors=True)
+        for node in (node for node in nodes if (node.folder / "volume").exists()):
+            shutil.rmtree(node.folder / "volume")
+            self._lose(f"lost the volume of {node.id}")
         return True
 
     def _start_unmounted(self, nodes, *, forget=False):
@@ -251,6 +255,10 @@ class Accidents:
         return result.code == 0
 
     # ------------------------------------------------------------ choosing nodes
+
+    def _lose(self, what):
+        self.data_lost = True
+        self._site.tell(what)
 
     def _command(self, *arguments):
         return self._site.run(*arguments, "--node", self._any_node().id).code == 0

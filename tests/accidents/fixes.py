@@ -30,26 +30,26 @@ class Fix(NamedTuple):
 FIXES = {
     # Nodes of different foundings ignore each other.
     "cluster-id": Fix(
-        0, [replaced(each, "foreign", lambda *_: False) for each in (founding, identity, membership, node_list, recall)]
+        36, [replaced(each, "foreign", lambda *_: False) for each in (founding, identity, membership, node_list, recall)]
     ),
     # A node that was ever a member does not found again.
-    "founding-file": Fix(0, [replaced(node_list.DiskFolder, "_read_founding", lambda _: None)]),
+    "founding-file": Fix(26, [replaced(node_list.DiskFolder, "_read_founding", lambda _: None)]),
     # An empty journal is no evidence against the disk that is mounted later.
-    "empty-journal": Fix(0, [replaced(membership, "has_been_member", lambda _, record: record.state is not MemberState.NEW)]),
+    "empty-journal": Fix(14, [replaced(membership, "has_been_member", lambda _, record: record.state is not MemberState.NEW)]),
     # The list beside the key shows a founder that its data is from before the growth.
     "list-beside-key": Fix(
-        0,
+        2,
         [
             replaced(recall, "_lacks_growth", lambda *_: False),
             rewritten(recall, "recall", ("newest = key_nodes if", "newest = nodes or key_nodes if")),
         ],
     ),
     # A founder that is shown a growth which it has signed stops serving.
-    "vouchers": Fix(0, [replaced(Vouchers, "issue", lambda *_: UNSET)]),
+    "vouchers": Fix(70, [replaced(Vouchers, "issue", lambda *_: UNSET)]),
     # Recovery finds a repository by its ID, not by a name that has passed to another one.
-    "recovery-by-id": Fix(0, [rewritten(RecoveryService, "_find", ("name.key if by_id else ", ""))]),
+    "recovery-by-id": Fix(60, [rewritten(RecoveryService, "_find", ("name.key if by_id else ", ""))]),
     # Advice names a repository by its ID.
-    "advice-by-id": Fix(0, [rewritten(survey, "recover_command", ("--id {stored.id}", "{stored.name}"))]),
+    "advice-by-id": Fix(60, [rewritten(survey, "recover_command", ("--id {stored.id}", "{stored.name}"))]),
     # Recovery covers repositories in every state, not only live ones.
     "every-state": Fix(
         0,

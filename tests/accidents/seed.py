@@ -113,6 +113,7 @@ class Seed:
             self._follow_advice()
             self._check_nodes()
             self._ledger.audit(self._chance)
+            self._accidents.data_lost = False
         self._counts["pushes lost after an announcement"] += self._ledger.lost
 
     def _found(self, port):
@@ -163,6 +164,8 @@ class Seed:
             return True
         for line in finding["commands"]:
             if "--accept-loss" in line:
+                if not self._accidents.data_lost:
+                    raise Violation(f"all disks are intact, but doctor proposes a loss: {line}")
                 self._ledger.accept(finding["may_lose"])
             result = self._site.paste(line)
             command = re.match(r"gitquorum (?:-C \S+ )?((?:node |repo |link )?\S+)", line)[1]

@@ -6,7 +6,7 @@ from tests.accidents.fixes import FIXES
 from tests.accidents.seed import run
 
 
-@pytest.mark.parametrize("seed", [0, 2, 70])
+@pytest.mark.parametrize("seed", [0, 2, 70, 74])
 def test_doctors_advice_repairs_what_operators_have_done(seed):
     report = run(seed)
     assert not report.violation, "\n".join(report.story)
