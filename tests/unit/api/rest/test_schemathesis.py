@@ -54,6 +54,7 @@ EXPECTED = [
 SERVICE = FakeService()
 APP = create_app(SERVICE, make_config(Path("/nonexistent"), public_url="http://testserver"))
 SCHEMA: Any = schemathesis.openapi.from_asgi("/openapi.json", APP)
+SCHEMA.config.checks.negative_data_rejection.expected_statuses.append("413")  # an invalid body may also be too large
 
 
 @pytest.fixture(autouse=True)
