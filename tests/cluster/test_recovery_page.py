@@ -84,6 +84,7 @@ def test_every_section_with_commands_has_a_test():
 
 @pytest.mark.cluster
 @pytest.mark.slow
+@pytest.mark.long
 def test_recovery_from_lost_disks_and_machines(operator):
     operator.set_up("")
     operator.create("acme/web")
@@ -105,6 +106,7 @@ def test_recovery_from_lost_disks_and_machines(operator):
 
 @pytest.mark.cluster
 @pytest.mark.slow
+@pytest.mark.long
 def test_recovery_from_empty_volumes_and_from_backups(operator):
     operator.set_up("")
     operator.create("acme/web")
@@ -167,6 +169,7 @@ def test_recovery_from_one_lost_machine(operator):
 
 @pytest.mark.cluster
 @pytest.mark.slow
+@pytest.mark.long
 def test_recovery_from_lost_regions(operator):
     def copies(name):
         return len(list(operator.home.glob(f"node-*/data/acme/{name}.git/objects/pack/*.pack")))
