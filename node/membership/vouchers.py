@@ -75,6 +75,9 @@ class Vouchers:
         """Shows each voucher to its issuer while that does not answer heartbeats, and retries a save that has failed."""
         context = self._context
         while self._show is not None:
+            while not (self._identity.vouchers or self._identity.problem):
+                self._identity.changed.clear()
+                await self._identity.changed.wait()
             await asyncio.sleep(context.config.heartbeat_s)
             if self._identity.problem:
                 await self._identity.save()

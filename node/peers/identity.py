@@ -33,6 +33,8 @@ class ClusterIdentity:
         self.vouchers = dict(known.vouchers)
         self.problem = ""
         """Why a copy is not up to date."""
+        self.changed = asyncio.Event()
+        """Set by each save, since a voucher may have arrived or the save may have failed."""
         self._grown_at = known.grown_at
         self._wanted_id = known.wanted_id
         self._epochs = epochs
@@ -103,3 +105,4 @@ class ClusterIdentity:
             if problem and not self.problem:
                 log.error("cluster ID not saved", reason=problem)
             self.problem = problem
+            self.changed.set()

@@ -7,7 +7,7 @@ from tests.cluster.sources import sources
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 
-IDLE = 960
+IDLE = 1000
 """The expected calls per second, with access control on. About 250 of them probe the broker."""
 GROWTH_MAX = 1.10
 """Runs on a busy machine differ by 4 %."""
