@@ -28,7 +28,7 @@ class _RecordChange(NamedTuple):
 
 
 class Credentials:
-    """Of the pushes to one repository's outposts."""
+    """Traces the credentials that made the pushes to one repository's outposts."""
 
     def __init__(self, context: Context, registry: Registry, access: Access, home: RepoId) -> None:
         self._context = context
