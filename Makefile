@@ -59,15 +59,15 @@ format: .venv/.installed ## ruff's formatting and safe fixes
 	$(PY) -m ruff format .
 
 test-accidents: .venv/.installed ## operators' accidents, repaired by doctor's advice alone; SEEDS=480 FROM=0 REAL=20
-	$(PY) -m tests.accidents --seeds $(or $(SEEDS),480) --from $(FROM)
-	$(PY) -m tests.accidents --seeds $(or $(REAL),20) --from $$(($(FROM) + $(or $(SEEDS),480))) --real
+	$(PY) -m tests.longruns.accidents --seeds $(or $(SEEDS),480) --from $(FROM)
+	$(PY) -m tests.longruns.accidents --seeds $(or $(REAL),20) --from $$(($(FROM) + $(or $(SEEDS),480))) --real
 
 test-nemesis: setup ## ten minutes of faults on real nodes; MINUTES=60 SEED=1
-	$(PY) -m tests.nemesis --minutes $(or $(MINUTES),10) $(if $(SEED),--seed $(SEED))
+	$(PY) -m tests.longruns.nemesis --minutes $(or $(MINUTES),10) $(if $(SEED),--seed $(SEED))
 
 test-crash: setup ## a crash at every step, and power cuts (root); CUTS=500 SEED=1
-	$(PY) -m tests.crash.steps --workers 2
-	if [ "$$(id -u)" = 0 ]; then $(PY) -m tests.crash.powercut --cuts $(or $(CUTS),500) --seed $(or $(SEED),1); fi
+	$(PY) -m tests.longruns.crash.steps --workers 2
+	if [ "$$(id -u)" = 0 ]; then $(PY) -m tests.longruns.crash.powercut --cuts $(or $(CUTS),500) --seed $(or $(SEED),1); fi
 
 bench: setup backend clients ## stock git on a real history, against git http-backend and Gitea; REPOSITORY=PATH
 	$(PY) -m bench.real $(if $(REPOSITORY),--repository '$(REPOSITORY)')

@@ -4,7 +4,7 @@ from starlette.types import Scope
 
 from node.access.records import RESERVED, SYSTEM
 from node.config import Config
-from node.protocol.outcome import Outcome
+from node.protocol.consensus.outcome import Outcome
 
 REST_ROOTS = RESERVED - {SYSTEM, "operator", "anonymous", "everybody", "all", "read", "write", "admin"}
 """First path segments that never name an owner. Repositories from before accounts existed may have the other reserved names."""

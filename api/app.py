@@ -31,24 +31,24 @@ from api.replicate import Replicate, require_mutual_tls
 from api.request_log import RequestLog
 from api.rest import openapi
 from api.rest.access import AccessRoutes
-from api.rest.bucket import BucketRoutes
-from api.rest.drills import DrillRoutes
-from api.rest.health import HealthRoutes
 from api.rest.hooks import HookRoutes
 from api.rest.names import NameRoutes
-from api.rest.nodes import NodeRoutes
+from api.rest.operations.bucket import BucketRoutes
+from api.rest.operations.drills import DrillRoutes
+from api.rest.operations.health import HealthRoutes
+from api.rest.operations.nodes import NodeRoutes
+from api.rest.operations.recovery import RecoveryRoutes
+from api.rest.operations.rejoin import RejoinRoutes
+from api.rest.operations.repair import RepairRoutes
+from api.rest.operations.shared_keys import Exchange, SharedKeyRoutes
+from api.rest.operations.snapshots import SnapshotRoutes
+from api.rest.operations.upgrade import UpgradeRoutes
 from api.rest.outposts import OutpostRoutes
 from api.rest.quotas import QuotaRoutes
-from api.rest.recovery import RecoveryRoutes
-from api.rest.rejoin import RejoinRoutes
-from api.rest.repair import RepairRoutes
 from api.rest.repositories import RepositoryRoutes
-from api.rest.shared_keys import Exchange, SharedKeyRoutes
-from api.rest.snapshots import SnapshotRoutes
 from api.rest.ssh import SshRoutes
 from api.rest.transactions import TransactionRoutes
 from api.rest.undo import UndoRoutes
-from api.rest.upgrade import UpgradeRoutes
 from api.rest.voters import VoterRoutes
 from api.search import SearchRoutes
 from api.server.middleware import RequestMiddleware, explained
@@ -57,13 +57,13 @@ from api.ssh.call import SshContext
 from api.ssh.forwarding import ForwardedCommands
 from api.sub_path import SubPath
 from api.web.app import Web
+from node.common.platform.machine import Sampler
 from node.config import Config
-from node.pages.workers import Workers
 from node.peers.partition import Isolation
-from node.platform.machine import Sampler
 from node.ports.maintenance import IntegrityCheck, Rejoins
 from node.ports.service import Service
 from node.ports.transport import DirectEndpoint
+from node.workers.pool import Workers
 
 VERSION = "1.0.0"
 """The version of the API, not of the program."""

@@ -14,7 +14,7 @@ import structlog
 from fastapi import Request
 from starlette.types import Scope
 
-from api.outposts import has_outpost_route, nearest
+from api.outpost_routing import has_outpost_route, nearest
 from api.problems import Problem, problem
 from api.rate_limiter import RateLimiter
 from api.request_log import log_entry_of
@@ -23,8 +23,8 @@ from node.access.rules import ANONYMOUS, CLUSTER, SELF, Credential, Decision, Ri
 from node.ports.errors import AccessRefused
 from node.ports.routing import require_local
 from node.ports.service import AccessControl
-from node.protocol.ids import RepoId
-from node.protocol.names import RepositoryName
+from node.protocol.model.ids import RepoId
+from node.protocol.model.names import RepositoryName
 
 
 class On(Enum):

@@ -16,7 +16,7 @@ from api.problems import problem
 from node.config import CONSISTENCIES, Config, check_consistency
 from node.ports.routing import current
 from node.ports.service import Bounded, Consistency, ReadConsistency
-from node.protocol.ids import Position
+from node.protocol.model.ids import Position
 
 CONSISTENCY_HEADER = "X-Gitquorum-Consistency"
 MIN_VERSION_HEADER = "X-Gitquorum-Min-Version"

@@ -1,5 +1,5 @@
 """Limits each client's request rate, to prevent abuse. A client below the limit may still be queued
-(``node/service/concurrency_limiter.py``)."""
+(``node/common/concurrency_limiter.py``)."""
 
 import time
 

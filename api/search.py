@@ -15,11 +15,11 @@ from api.rest.schemas.common import example
 from api.rest.tagged import TaggedRoute
 from api.web.contents import QUERY_LENGTH_MAX
 from api.web.revisions import rev_of
-from node.pages.jobs import Job
-from node.pages.links import PATH_LENGTH_MAX
-from node.pages.workers import Workers
 from node.ports.errors import FetchBroke
 from node.ports.service import Service
+from node.workers.html.links import PATH_LENGTH_MAX
+from node.workers.jobs import Job
+from node.workers.pool import Workers
 
 _ONE_LINE = r"^[^\x00\n]*$"
 

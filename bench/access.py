@@ -22,7 +22,7 @@ from node.access.records import Group, Record, RepositoryRecord, Role, User, enc
 from node.access.rules import Credential, Right, Ruling, decide
 from node.access.snapshot import Snapshot
 from node.access.tokens import Token, new_secret, sha256_of
-from node.protocol.ids import RefName, RepoId
+from node.protocol.model.ids import RefName, RepoId
 
 ACCOUNTS = REPOSITORIES = 1_000
 TOKENS_EACH, GROUPS, MEMBERS, GRANTS = 10, 50, 40, 5

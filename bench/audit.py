@@ -21,15 +21,15 @@ from pathlib import Path
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
 from bench.journal import MEMBERS, Repository
-from bench.lab import machine, tell
 from node.command.local.home import Cluster, Home
 from node.command.local.init import init
 from node.crypto.keys import read_private
-from node.protocol.acceptor import CommitOp
-from node.protocol.certificate import Certificate, SignedVote, StatementKind
-from node.protocol.change import Change
-from node.protocol.ids import Ballot, NodeId
+from node.protocol.consensus.acceptor import CommitOp
+from node.protocol.model.certificate import Certificate, SignedVote, StatementKind
+from node.protocol.model.change import Change
+from node.protocol.model.ids import Ballot, NodeId
 from node.storage.journal.journal import SqliteJournal
+from tests.support.cluster.lab import machine, tell
 
 REPOSITORIES = 100
 AT_LEAST_PER_S = 2_000

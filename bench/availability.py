@@ -20,8 +20,8 @@ import signal
 import threading
 import time
 
-from bench.lab import Lab, lab, machine, spread, tell, wait
 from node.command.drill.push import ZERO, Fate, Pushed, commit
+from tests.support.cluster.lab import Lab, lab, machine, spread, tell, wait
 
 CASES = ("dead voter", "dead coordinator", "frozen voter", "frozen coordinator")
 COORDINATOR, VOTER = 1, 3

@@ -17,14 +17,14 @@ from typing import Any
 
 import psutil
 
-from bench.lab import Lab, lab, machine, spread, tell, wait
 from broker.topology import INSPECT_QUEUE, OPERATOR, VHOST
 from node.command.drill.load import Lane
 from node.command.drill.push import Fate
 from node.command.local import brokers, docker
 from node.command.local.rabbitmq import PrivateRabbitmq
-from tests.cluster.brokers import rabbitmqctl
-from tests.cluster.management import Management
+from tests.support.cluster.brokers import rabbitmqctl
+from tests.support.cluster.lab import Lab, lab, machine, spread, tell, wait
+from tests.support.cluster.management import Management
 
 NODES = (1, 2, 3)
 HOLD_S = 1.5

@@ -35,10 +35,10 @@ from unittest.mock import patch
 import psutil
 
 from bench.call_table import Counts, elsewhere, growth, mix, table
-from bench.lab import Lab, lab, machine, wait
+from node.command.cluster.selfcheck import git_environment, run_git
 from node.command.local.docker import IMAGE
 from node.command.output import CommandError
-from node.command.selfcheck import git_environment, run_git
+from tests.support.cluster.lab import Lab, lab, machine, wait
 
 COUNTING = Path(__file__).parent / "counting"
 ALONE = "alone"

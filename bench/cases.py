@@ -13,8 +13,8 @@ from functools import partial
 from pathlib import Path
 
 from bench.stock_git import git
-from bench.wire import Remote
 from node.command.drill.push import ZERO, commit
+from tests.support.cluster.remote import Remote
 
 PUSHERS, PUSHES_EACH = 32, 4
 TAGS_AT_ONCE = 2500

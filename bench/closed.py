@@ -17,15 +17,15 @@ from unittest.mock import patch
 
 import msgspec
 
-from bench.lab import Lab, lab, spread, wait
 from bench.stock_git import git
 from node.access.records import User
 from node.access.tokens import Token, new_secret, sha256_of
 from node.command.client import NodeSilent, get, request
 from node.command.local.home import Home
 from node.command.local.init import init
-from tests.cluster.harness import free_port_range
-from tests.kit.certificates import certify
+from tests.support.cluster.harness import free_port_range
+from tests.support.cluster.lab import Lab, lab, spread, wait
+from tests.support.values.certificates import certify
 
 PAIRS = 100
 ACCOUNTS, TOKENS_EACH, PATCHED = 2_000, 10, 40

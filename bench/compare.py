@@ -18,11 +18,11 @@ from pathlib import Path
 from statistics import median
 from typing import TypeVar
 
-from bench.backend import http_backend
 from bench.cases import PUSHERS, WRITES, Server, Work, reads
-from bench.lab import Lab, lab, machine
 from bench.stock_git import git
 from node.command.client import request
+from tests.support.cluster.backend import http_backend
+from tests.support.cluster.lab import Lab, lab, machine
 
 PLAIN, MIRRORED, DEGRADED = "http-backend", "mirrored", "one-dead"
 BROKERS = {"rabbitmq": "local", "direct": "direct", DEGRADED: "local"}

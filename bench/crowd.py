@@ -31,11 +31,11 @@ from urllib.parse import urlsplit
 import psutil
 
 from api.git.pkt import pkt
-from bench.backend import http_backend
-from bench.lab import lab, machine, tell
 from bench.stock_git import git
+from node.command.cluster.selfcheck import git_environment
 from node.command.local import processes
-from node.command.selfcheck import git_environment
+from tests.support.cluster.backend import http_backend
+from tests.support.cluster.lab import lab, machine, tell
 
 CLONE_S = 900
 PAUSE_S = 0.3

@@ -18,9 +18,9 @@ from statistics import median
 
 from bench.cases import Case, Work, ls_remote, push_on_the_wire
 from bench.compare import measure, server_of
-from bench.distance import Distance, apart
-from bench.lab import lab, machine
 from bench.plot import Chart, svg
+from tests.support.cluster.distance import Distance, apart
+from tests.support.cluster.lab import lab, machine
 
 ROUND_TRIPS_MS = (0, 2, 20, 80)
 COPIES = (1, 3, 5)

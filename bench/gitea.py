@@ -10,8 +10,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from bench.lab import wait
 from node.command.local.sockets import connects, free_ports
+from tests.support.cluster.lab import wait
 
 INI = """
 [server]

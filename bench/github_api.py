@@ -14,11 +14,11 @@ import psutil
 import urllib3
 
 from bench.gitea import gitea
-from bench.lab import lab, machine, peak_mib, tell
 from node.command.client import request
 from node.command.local import processes
-from tests.cluster.harness import git
-from tests.kit.github import file
+from tests.support.cluster.harness import git
+from tests.support.cluster.lab import lab, machine, peak_mib, tell
+from tests.support.github import file
 
 WARM_UP, FOLDERS, COMMITS = 3, 50, 1000
 

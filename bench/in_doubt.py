@@ -19,10 +19,10 @@ import random
 import time
 from collections.abc import Iterator
 
-from bench.lab import DEADLINE_S, Lab, lab, machine, spread, tell, wait
 from node.command.drill.doubts import CERTAIN, Doubts
 from node.command.drill.load import Lane
 from node.command.drill.push import ZERO, Client, Fate, Pushed, commit
+from tests.support.cluster.lab import DEADLINE_S, Lab, lab, machine, spread, tell, wait
 
 WAYS = ("before-decision", "before-commit-sent", "at-random")
 COORDINATOR = 1

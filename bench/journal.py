@@ -15,10 +15,10 @@ import time
 from collections.abc import Awaitable, Callable
 from pathlib import Path
 
-from node.protocol.acceptor import AcceptOp, CommitOp, PromiseOp
-from node.protocol.change import Change, ChangeKind, RefUpdate, Request
-from node.protocol.ids import ORIGIN, ZERO_OID, Ballot, NodeId, Oid, Position, RefName, RepoId, TxnId
-from node.protocol.quorum import VoterSet
+from node.protocol.consensus.acceptor import AcceptOp, CommitOp, PromiseOp
+from node.protocol.model.change import Change, ChangeKind, RefUpdate, Request
+from node.protocol.model.ids import ORIGIN, ZERO_OID, Ballot, NodeId, Oid, Position, RefName, RepoId, TxnId
+from node.protocol.model.quorum import VoterSet
 from node.storage.journal.journal import SqliteJournal
 
 ME = NodeId("node-1")

@@ -13,10 +13,10 @@ from hashlib import sha256
 from pathlib import Path
 from statistics import median
 
-from bench.lab import Lab, lab, machine, tell, wait
 from bench.ssh import seconds
 from node.command.client import connection_to, request
-from tests.cluster.harness import Work, git
+from tests.support.cluster.harness import Work, git
+from tests.support.cluster.lab import Lab, lab, machine, tell, wait
 
 ROUNDS = 40
 NODES = (1, 2, 3)

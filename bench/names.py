@@ -11,11 +11,11 @@ import time
 from collections.abc import Callable
 
 from bench.growth.idle import process_of
-from bench.growth.idlers import SEED, list_idlers, seed
-from bench.lab import Lab, lab, machine, tell, wait
 from node.command.client import request
 from node.command.local import processes
 from node.config import Config
+from tests.support.cluster.idle_repositories import SEED, list_idlers, seed
+from tests.support.cluster.lab import Lab, lab, machine, tell, wait
 
 TIMEOUT_S = 300.0
 

@@ -19,13 +19,13 @@ from pathlib import Path
 from unittest.mock import patch
 from urllib.request import urlopen
 
-from bench.lab import Lab, lab, machine, tell, wait
 from node.command.client import request
 from node.command.drill.load import Lane
 from node.command.drill.push import Fate
-from node.storage.journal.blocks import ROWS_MAX
-from node.storage.journal.compaction import NEWEST_PLAIN
 from node.storage.journal.schema import FILE_NAME, FOLDER_NAME, connect_reader
+from node.storage.journal.tables.blocks import ROWS_MAX
+from node.storage.journal.tables.compaction import NEWEST_PLAIN
+from tests.support.cluster.lab import Lab, lab, machine, tell, wait
 
 NAME = "bench/old-history"
 PAGE = 100

@@ -24,12 +24,12 @@ from typing import Any
 import psutil
 
 from bench import large_repository
-from bench.lab import Lab, lab, machine, tell, wait
 from bench.large_repository import LONG_FILE
 from node.command.drill.push import ZERO, Fate, commit
 from node.command.local import processes
 from tests.browser.people import Person
-from tests.cluster.harness import git
+from tests.support.cluster.harness import git
+from tests.support.cluster.lab import Lab, lab, machine, tell, wait
 
 LARGE, SMALL = "ada/large", "ada/small"
 BOUNDS_MS = {  # seen before, for the first time

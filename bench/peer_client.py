@@ -19,9 +19,9 @@ from http.client import HTTPConnection
 from pathlib import Path
 from statistics import median
 
-from bench.lab import Lab, lab, machine, tell
 from node.command.local import processes
-from tests.cluster.harness import Work
+from tests.support.cluster.harness import Work
+from tests.support.cluster.lab import Lab, lab, machine, tell
 
 READS = 20
 """The number of REST reads in one round, on one connection."""

@@ -23,15 +23,15 @@ from hashlib import sha256
 from itertools import cycle, repeat
 from statistics import median
 
-from bench.lab import Lab, lab, machine, peak_mib, wait
-from node.command import nodes
 from node.command.client import get
+from node.command.cluster import nodes
 from node.command.drill.push import ZERO, Fate, Pushed, commit
 from node.command.local import processes
 from node.command.local.up import UpOptions, up
 from node.command.output import Output
 from node.command.transfers import Connection
-from tests.cluster.harness import Work
+from tests.support.cluster.harness import Work
+from tests.support.cluster.lab import Lab, lab, machine, peak_mib, wait
 
 Results = Iterator[dict[str, object]]
 

@@ -20,10 +20,10 @@ from collections.abc import Callable
 from pathlib import Path
 
 from bench.cases import Branch
-from bench.lab import lab
 from bench.stock_git import run
-from bench.wire import Remote
-from node.command.selfcheck import git_environment
+from node.command.cluster.selfcheck import git_environment
+from tests.support.cluster.lab import lab
+from tests.support.cluster.remote import Remote
 
 LOCAL = "X-Gitquorum-Consistency: local"
 LINEARIZABLE = "X-Gitquorum-Consistency: linearizable"

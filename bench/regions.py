@@ -22,16 +22,16 @@ from statistics import median
 
 from bench.cases import Branch, Server, Work, push_by_git, push_on_the_wire
 from bench.compare import measure
-from bench.lab import machine, spread, wait
 from bench.stock_git import git
-from bench.wire import Remote
 from node.command.client import LOCAL, request
 from node.command.local import link, processes, regions
 from node.command.local.home import NodePlace
-from tests.cluster.regions.deployment import FAR, Deployment, deployment
-from tests.cluster.regions.result import Result
-from tests.nemesis.git_session import GitSession
-from tests.nemesis.outposts import Ledger
+from tests.longruns.nemesis.git_session import GitSession
+from tests.longruns.nemesis.outposts import Ledger
+from tests.longruns.regions.deployment import FAR, Deployment, deployment
+from tests.longruns.regions.result import Result
+from tests.support.cluster.lab import machine, spread, wait
+from tests.support.cluster.remote import Remote
 
 ROUND_TRIP_MS = 80
 CLONE_RATIO_MAX, NEARBY_RATIO_MAX, LAG_S_MAX, NODE_MIB_MAX = 0.5, 1.2, 1.0, 200

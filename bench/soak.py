@@ -24,9 +24,9 @@ import psutil
 
 from bench.cases import Branch, Server, Work, push_by_git
 from bench.compare import server_of
-from bench.lab import Lab, lab
 from bench.stock_git import git
 from node.command.client import request
+from tests.support.cluster.lab import Lab, lab
 
 LIMIT_MIB = 150
 REPOSITORIES = 100

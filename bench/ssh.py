@@ -19,14 +19,14 @@ from statistics import median
 from subprocess import DEVNULL, PIPE, Popen
 from threading import Event
 
-from bench.lab import Lab, lab, machine, spread, tell, wait
 from bench.stock_git import run
 from node.command.access.tokens import issue
 from node.command.client import request
 from node.command.local import processes
 from node.command.local.home import SSH_ABOVE
-from tests.cluster.harness import Work, git, git_environment
-from tests.kit.ssh import new_key, ssh_command
+from tests.support.cluster.harness import Work, git, git_environment
+from tests.support.cluster.lab import Lab, lab, machine, spread, tell, wait
+from tests.support.values.ssh import new_key, ssh_command
 
 ROUNDS = 20
 FLOOD_PER_S = 200

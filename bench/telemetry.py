@@ -16,15 +16,15 @@ from statistics import median
 from time import monotonic
 
 from api.request_log import RequestLog, RequestLogEntry
-from bench.lab import machine
 from node.common.counts import Histogram
-from node.protocol.ids import NodeId, TxnId
+from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.messages import Prepare, Vote, VoteKind
-from node.protocol.outcome import Outcome, OutcomeKind
-from node.replica.report import Report
-from node.replica.times import BallotTimes, Stopwatch
+from node.protocol.model.ids import NodeId, TxnId
+from node.replica.transactions.report import Report
+from node.replica.transactions.times import BallotTimes, Stopwatch
 from node.telemetry.hardware import hardware
 from node.telemetry.text import Text
+from tests.support.cluster.lab import machine
 
 PUSHES, SCRAPES, ROUNDS = 10_000, 20, 9
 BOUNDS_US = {"a push, on its coordinator": 100, "a push, on a voter": 40, "a scrape": 20_000}

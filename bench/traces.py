@@ -9,9 +9,9 @@ import os
 import socket
 from contextlib import closing
 
-from bench.lab import lab, machine, spread, tell
 from node.command.drill.push import ZERO, Fate, commit
 from node.command.local import processes
+from tests.support.cluster.lab import lab, machine, spread, tell
 
 
 def main() -> None:

@@ -17,7 +17,7 @@ from broker.publisher import Publisher
 from broker.topology import QueueType, for_node
 from node.ports.errors import PeerUnreachable
 from node.ports.transport import Mailbox, TaggedMessage
-from node.protocol.ids import NodeId
+from node.protocol.model.ids import NodeId
 
 _log = logging.getLogger(__name__)
 

@@ -37,11 +37,11 @@ from node.ports.errors import NodeError
 from node.ports.levels import LevelState
 from node.ports.system import Signer
 from node.ports.transport import TaggedMessage
-from node.protocol.epochs import JournalEpoch
-from node.protocol.ids import NodeId
-from node.protocol.incarnations import Incarnations
 from node.protocol.levels import HIGHEST, LOWEST
 from node.protocol.messages import Message, Ping, Pong
+from node.protocol.model.ids import NodeId
+from node.protocol.recovery.epochs import JournalEpoch
+from node.protocol.recovery.incarnations import Incarnations
 
 VERSIONS = {level: level + 2 for level in range(LOWEST, HIGHEST + 1)}
 """The envelope version of each cluster level."""

@@ -16,7 +16,7 @@ from pika.exceptions import AMQPError, ChannelWrongStateError
 
 from broker.connection import Link, LinkLost, Session
 from broker.topology import INSPECT_QUEUE, Exchange, Queue, Topology, inbox, replies
-from node.protocol.ids import NodeId
+from node.protocol.model.ids import NodeId
 
 PREFETCH = 256
 """Deliveries that the broker sends before the first is acknowledged. With 1, throughput halves."""

@@ -26,8 +26,8 @@ from node.crypto.tls import peer_context, unverified_context
 from node.peers.retry_budget import RetryBudget
 from node.ports.errors import NoAnswer, PeerUnreachable, TransportError
 from node.ports.transport import VOUCHER, VOUCHER_BYTES_MAX, Answers, Mailbox, TaggedMessage
-from node.protocol.ids import NodeId
 from node.protocol.messages import AnyDownload, Commit, DirectReply, DirectRequest, Message, Query
+from node.protocol.model.ids import NodeId
 
 OUTSTANDING_MAX = 4096
 CONNECTIONS_PER_PEER = 64

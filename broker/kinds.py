@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from functools import cached_property
 
 from node.protocol import messages as m
-from node.protocol.locations import Latest, LatestPage, Locate, Locations
+from node.protocol.location_queries import Latest, LatestPage, Locate, Locations
 
 _KIB, _MIB = 1024, 1024 * 1024
 

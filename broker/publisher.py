@@ -21,8 +21,8 @@ from broker.connection import Link, LinkLost, Session
 from broker.kinds import BY_MESSAGE, MANY, REPLIES, REQUESTS, TRANSPORT_REQUESTS
 from broker.topology import EXCHANGE, replies, routing_key
 from node.ports.transport import TaggedMessage
-from node.protocol.ids import NodeId
 from node.protocol.messages import Message, Prepare
+from node.protocol.model.ids import NodeId
 
 EXPIRATION_MS = 24 * 60 * 60 * 1000
 """Only for cleaning up, and for copies on ``gitquorum.inspect``. Queues that nodes consume have a shorter limit of their own

@@ -29,7 +29,7 @@ from hashlib import sha256
 from typing import Any, Literal
 
 from broker.kinds import REPLIES, REQUESTS, TRANSPORT_REPLIES, TRANSPORT_REQUESTS
-from node.protocol.ids import NodeId
+from node.protocol.model.ids import NodeId
 
 VHOST = "gitquorum"
 EXCHANGE = "gitquorum"

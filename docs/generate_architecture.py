@@ -24,7 +24,7 @@ def layers() -> list[list[str]]:
 
 def unassigned() -> set[str]:
     """Returns the modules that belong to no layer."""
-    known = {module for layer in layers() for module in layer}
+    known = {".".join(module.split(".")[:2]) for layer in layers() for module in layer}
     found = {f"node.{path.stem}" for path in (*(ROOT / "node").glob("*.py"), *(ROOT / "node").glob("*/"))}
     return found - known - {"node.__init__", "node.__pycache__"}
 

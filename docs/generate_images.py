@@ -19,9 +19,9 @@ sys.path.insert(0, str(ROOT))
 
 from playwright.sync_api import Page  # noqa: E402
 
-from bench.lab import Lab, lab, wait  # noqa: E402
 from tests.browser.chromium import CHROMIUM, chromium, tab  # noqa: E402
 from tests.browser.people import History, Person, edit  # noqa: E402
+from tests.support.cluster.lab import Lab, lab, wait  # noqa: E402
 
 IMAGES = ROOT / "docs" / "images"
 BYTES_MAX = 100_000

@@ -12,8 +12,9 @@ from pathlib import Path
 from types import ModuleType
 from typing import TypeVar
 
-from node.protocol import coordinator_states, rejoin_states, session
-from node.protocol.quorum import blocking, majority
+from node.protocol.consensus import coordinator_states, session
+from node.protocol.model.quorum import blocking, majority
+from node.protocol.recovery import rejoin_states
 
 S = TypeVar("S", bound=Enum)
 T = TypeVar("T", bound=Enum)

@@ -55,8 +55,8 @@ from node.command.line.sections import SectionedGroup
 from node.command.local.home import FOLDER, Home, NoCluster
 from node.command.output import CommandError, Exit, Output
 from node.command.remote import trust
-from node.text.files import InvalidFile
-from node.text.printable import printable_lines
+from node.common.text.files import InvalidFile
+from node.common.text.printable import printable_lines
 
 app = typer.Typer(
     name="gitquorum",
@@ -179,7 +179,7 @@ def init(
     if helm is not None:
         if compose or force or observability or broker_cluster:
             raise CommandError("--helm takes only --nodes, --url, --cluster and --removed", Exit.USAGE)
-        from node.command.local.helm import init_helm
+        from node.command.deploy.helm import init_helm
 
         output.result(init_helm(Path.cwd(), helm, nodes, url or [], cluster, output, removed or []))
         return
@@ -190,7 +190,7 @@ def init(
         source = context.parent and context.parent.get_parameter_source("directory")
         if source and source.name == "COMMANDLINE":
             raise CommandError("--compose writes to the current folder: omit --directory", Exit.USAGE)
-        from node.command.local.compose import ComposeOptions, init_compose
+        from node.command.deploy.compose import ComposeOptions, init_compose
 
         images = {"BASE_IMAGE": base_image, "RABBITMQ_IMAGE": rabbitmq_image}
         given = {name: image for name, image in images.items() if image}
@@ -207,7 +207,7 @@ def init(
         output.result(init_observability(home, receiver, output))
         return
     if url:
-        from node.command.local.machines import init_machines
+        from node.command.deploy.machines import init_machines
 
         output.result(init_machines(Path.cwd(), url, cluster, output))
         return
@@ -285,10 +285,10 @@ def up(
     as_json: Json = False,
 ) -> None:
     """Start the cluster, or the parts of it that are down. Returns when every node can accept writes."""
+    from node.command.cluster.selfcheck import selfcheck as check
     from node.command.local import docker
     from node.command.local.up import UpOptions, next_steps
     from node.command.local.up import up as start
-    from node.command.selfcheck import selfcheck as check
 
     home, output = home_of(context), Output(as_json)
     options = UpOptions(nodes, base_port, broker, image or docker.IMAGE, admin, access, regions, delay, bandwidth)
@@ -326,7 +326,7 @@ def down(
 @app.command()
 def status(context: typer.Context, node: At = None, as_json: Json = False) -> None:
     """Show nodes, broker, and the version of each repository on each node."""
-    from node.command.status import status as show
+    from node.command.cluster.status import status as show
 
     show(cluster_of(context, node, partial=True), Output(as_json))
 
@@ -339,7 +339,7 @@ def open_(
     as_json: Json = False,
 ) -> None:
     """Open the web UI in a browser, signed in as operator for an hour."""
-    from node.command.browser import open_page
+    from node.command.cluster.browser import open_page
 
     open_page(home_of(context), url_of(context, node), repository, Output(as_json))
 
@@ -392,7 +392,7 @@ def node_key(
 @app.command()
 def selfcheck(context: typer.Context, node: At = None, as_json: Json = False) -> None:
     """Push a commit to one node, clone it from another, and compare."""
-    from node.command.selfcheck import selfcheck as check
+    from node.command.cluster.selfcheck import selfcheck as check
 
     output = Output(as_json)
     output.result(check(cluster_of(context, node), output))
@@ -453,7 +453,7 @@ def verify(
     as_json: Json = False,
 ) -> None:
     """Check everything that the nodes store, and repair damage. Exit code 1 if there was any."""
-    from node.command.verify import verify as look
+    from node.command.recovery.verify import verify as look
 
     look(cluster_of(context, node), repository, Output(as_json), by_id=by_id)
 
@@ -468,7 +468,7 @@ def repair(
     as_json: Json = False,
 ) -> None:
     """Repair a repository on one node from the other nodes. A dry run without --yes."""
-    from node.command.repair import repair as repair_one
+    from node.command.recovery.repair import repair as repair_one
 
     repair_one(cluster_of(context), name, node, Output(as_json), yes=yes, by_id=by_id)
 
@@ -489,7 +489,7 @@ def rejoin(
     as_json: Json = False,
 ) -> None:
     """Let a node that lost its data rejoin without a majority of the others. A dry run without --yes."""
-    from node.command.rejoin import rejoin as take
+    from node.command.recovery.rejoin import rejoin as take
 
     take(cluster_of(context), node, sources, Output(as_json), accept_loss=accept_loss, yes=yes)
 
@@ -497,7 +497,7 @@ def rejoin(
 @app.command()
 def dataloss(context: typer.Context, node: At = None, as_json: Json = False) -> None:
     """Show what would be lost if the cluster continued with the reachable nodes. Changes nothing."""
-    from node.command.dataloss import dataloss as look
+    from node.command.recovery.dataloss import dataloss as look
 
     look(cluster_of(context, node), Output(as_json))
 

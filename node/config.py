@@ -17,11 +17,11 @@ from pydantic_settings import BaseSettings, PydanticBaseSettingsSource, Settings
 
 from node.access.hooks import split_url
 from node.common.fault_points import FaultPoint
-from node.protocol.ids import NodeId
-from node.protocol.names import check_node_id, check_token_name
-from node.protocol.quorum import VoterSet, majority, quorum
+from node.common.text.files import read_toml
+from node.protocol.model.ids import NodeId
+from node.protocol.model.names import check_node_id, check_token_name
+from node.protocol.model.quorum import VoterSet, majority, quorum
 from node.protocol.timing import Timing
-from node.text.files import read_toml
 
 Positive = Annotated[float, Field(gt=0, le=86_400)]
 

@@ -1,6 +1,7 @@
 """A running node: builds its components, starts them in order (``start``), and ends every task (``stop``).
 
-``replica/host.py`` performs one repository's effects, ``service/peers.py`` answers other nodes, ``service/clients.py`` the API.
+``replica/host.py`` performs one repository's effects, ``service/cluster/peer_requests.py`` answers other nodes, ``services.py``
+the API.
 """
 
 import asyncio
@@ -14,21 +15,18 @@ from node.config import Config
 from node.crypto.host_keys import HostKeys
 from node.crypto.tls import ServerCertificate
 from node.hooks.sender import Sender
-from node.maintenance.anti_entropy import AntiEntropy
-from node.maintenance.backfill import Backfill
-from node.maintenance.history_compaction import HistoryCompaction
-from node.maintenance.incoming_copies import IncomingCopies
-from node.maintenance.lag_detector import LagDetector
-from node.maintenance.lfs_reconciler import LfsReconciler
-from node.maintenance.pack_replacement import PackReplacement
-from node.maintenance.pack_scheduler import PackScheduler
-from node.maintenance.read_repair import ReadRepair
-from node.maintenance.read_replicas import ReadReplicas
-from node.maintenance.rebalancer import Rebalancer
-from node.maintenance.repair import Repair
-from node.maintenance.replica_check import ReplicaChecker
-from node.maintenance.scrub import Scrub
-from node.maintenance.usage import Usage
+from node.maintenance.housekeeping.history_compaction import HistoryCompaction
+from node.maintenance.housekeeping.pack_replacement import PackReplacement
+from node.maintenance.housekeeping.pack_scheduler import PackScheduler
+from node.maintenance.housekeeping.usage import Usage
+from node.maintenance.repair.anti_entropy import AntiEntropy
+from node.maintenance.repair.backfill import Backfill
+from node.maintenance.repair.lag_detector import LagDetector
+from node.maintenance.repair.lfs_reconciler import LfsReconciler
+from node.maintenance.repair.read_repair import ReadRepair
+from node.maintenance.repair.repairer import Repair
+from node.maintenance.repair.replica_check import ReplicaChecker
+from node.maintenance.repair.scrub import Scrub
 from node.membership.membership import Membership
 from node.membership.node_list import NodeListKeeper
 from node.peers.catalog import Catalog
@@ -38,9 +36,12 @@ from node.peers.identity import ClusterIdentity
 from node.peers.locator import Locator
 from node.peers.majority import Majority
 from node.peers.nodes import Nodes
-from node.peers.outposts import OutpostView
+from node.peers.outpost_view import OutpostView
 from node.peers.peers import Peers
 from node.peers.retry_budget import RetryBudget
+from node.placement.moves.incoming_copies import IncomingCopies
+from node.placement.moves.read_replicas import ReadReplicas
+from node.placement.moves.rebalancer import Rebalancer
 from node.ports.hooks import HookEdges
 from node.ports.identity import ShowVoucher
 from node.ports.journal import Journal
@@ -49,29 +50,29 @@ from node.ports.nodes import Probe
 from node.ports.objects import ObjectStore
 from node.ports.system import Clock, Entropy, Signer, StampFile
 from node.ports.transport import Direct, Transport
-from node.protocol.epochs import MemberState
-from node.protocol.ids import NodeId
 from node.protocol.messages import Ping, Pong
+from node.protocol.model.ids import NodeId
+from node.protocol.recovery.epochs import MemberState
 from node.replica.alarms import Alarms
 from node.replica.context import Context
 from node.replica.damage_signs import DamageSigns
 from node.replica.dirty_set import DirtySet
-from node.replica.distribute import Distributor
-from node.replica.file_copies import FileCopies
-from node.replica.records import Records
 from node.replica.registry import Registry
-from node.replica.relay import Relays
-from node.replica.report import Report
-from node.replica.transactions import Transactions
-from node.replica.transfers import Transfers
-from node.service.access import Access
-from node.service.clients import ClientService
+from node.replica.transactions.lookup import Records
+from node.replica.transactions.recorder import Transactions
+from node.replica.transactions.report import Report
+from node.replica.transfer.distribute import Distributor
+from node.replica.transfer.file_copies import FileCopies
+from node.replica.transfer.moves import Transfers
+from node.replica.transfer.relay import Relays
+from node.service.access.authorizer import Access
+from node.service.cluster.nodes import NodeService
+from node.service.cluster.overview import NodeOverview
+from node.service.cluster.peer_requests import PeerService
+from node.service.cluster.shared_keys import SharedKeyService
+from node.service.cluster.status import NodeStatus
 from node.service.disk import Disk
-from node.service.nodes import NodeService
-from node.service.overview import NodeOverview
-from node.service.peers import PeerService
-from node.service.shared_keys import SharedKeyService
-from node.service.status import NodeStatus
+from node.services import ClientService
 from node.telemetry.readings import Readings
 from node.telemetry.traces import Traces
 

@@ -37,8 +37,10 @@ from broker.amqp import AmqpTransport
 from broker.codec import Codec
 from broker.direct import DirectTransport, HttpPeers
 from broker.direct_server import DirectServer
-from node.access.nodes import NodeRecord
+from node.catalog.nodes import NodeRecord
 from node.common.logs import configure
+from node.common.platform.system import VERSION, SystemClock, SystemEntropy
+from node.common.text.files import InvalidFile
 from node.config import Config, plain
 from node.crypto.hook_keys import HookKeys
 from node.crypto.host_keys import HostKeys
@@ -47,18 +49,16 @@ from node.crypto.peer_tls import PeerTls
 from node.crypto.tls import CertificateRefused, ServerCertificate
 from node.hooks.receivers import HttpReceivers
 from node.membership.recall import recall
-from node.pages.workers import Workers
 from node.peers.epochs import SeenEpochs
 from node.peers.nodes import Nodes
 from node.peers.partition import GatedEndpoint, GatedPeers, GatedTransport, Isolation
 from node.peers.retry_budget import RetryBudget
-from node.platform.system import VERSION, SystemClock, SystemEntropy
 from node.ports.errors import NodeError
 from node.ports.hooks import HookEdges
 from node.ports.large_files import Bucket
 from node.ports.transport import Direct, DirectEndpoint, Transport
-from node.protocol.ids import NodeId
 from node.protocol.messages import Ping, Pong
+from node.protocol.model.ids import NodeId
 from node.runtime import Runtime
 from node.storage.access_stamp import AccessStampFile
 from node.storage.environment import check_environment
@@ -66,15 +66,15 @@ from node.storage.git.process import GitLimits
 from node.storage.git.store import DiskObjects
 from node.storage.hook_marks import SqliteMarks
 from node.storage.journal.journal import SqliteJournal
-from node.storage.journal.migration_settings import STAYS_OPEN, migrate_settings
-from node.storage.journal.reopen import Open, another
+from node.storage.journal.startup.migration_settings import STAYS_OPEN, migrate_settings
+from node.storage.journal.startup.reopen import Open, another
 from node.storage.node_list import DiskFolder, load_nodes
 from node.storage.reset import reset_if_requested
 from node.telemetry.port import MetricsPort
 from node.telemetry.readings import each, of_limiter
 from node.telemetry.scrapes import Scrapes, Source
 from node.telemetry.text import Reading
-from node.text.files import InvalidFile
+from node.workers.pool import Workers
 
 log = structlog.get_logger()
 

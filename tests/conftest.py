@@ -90,7 +90,7 @@ def pytest_collection_finish(session: pytest.Session) -> None:
     """Notes where RabbitMQ comes from, if any selected test may need it."""
     if not any(item.get_closest_marker("cluster") for item in session.items):
         return
-    from tests.cluster.sources import SourceRefused, sources
+    from tests.support.cluster.sources import SourceRefused, sources
 
     try:
         _notes.update(dict.fromkeys(sources().lines()))

@@ -18,9 +18,9 @@ from broker.codec import MESSAGES_BYTES_MAX, MESSAGES_MAX, VERSION, VERSIONS, En
 from broker.kinds import MANY, REPLIES, REQUESTS, TRANSPORT_REPLIES, TRANSPORT_REQUESTS, Kind
 from broker.publisher import EXPIRATION_MS, NAMED_MAX, VERSIONED
 from broker.topology import DEAD_QUEUE, EXCHANGE, INSPECT_QUEUE, VHOST, Queue, Topology, inbox, replies, whole
-from node.protocol.epochs import JournalEpoch
-from node.protocol.ids import NodeId
 from node.protocol.messages import Claim, Prepare
+from node.protocol.model.ids import NodeId
+from node.protocol.recovery.epochs import JournalEpoch
 
 EXAMPLE = NodeId("node-1")
 INSPECT_LENGTH = 1000

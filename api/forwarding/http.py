@@ -28,7 +28,7 @@ from api.server.connection import RELAYED
 from node.config import Config
 from node.ports.errors import ReadUnavailable
 from node.ports.routing import Elsewhere, RoutedRequest
-from node.protocol.ids import RepoId
+from node.protocol.model.ids import RepoId
 
 KEPT_BYTES_MAX = 64 * 1024
 

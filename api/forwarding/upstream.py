@@ -24,7 +24,7 @@ from api.problems import problem
 from api.request_log import log_entry_of
 from node.ports.errors import ReadUnavailable
 from node.ports.routing import RoutedRequest, Routing
-from node.protocol.ids import NodeId, RepoId, TxnId
+from node.protocol.model.ids import NodeId, RepoId, TxnId
 
 PATH = "/replicate/forward/"
 CONTEXT_HEADER, SIGNATURE_HEADER = "x-gitquorum-forwarded", "x-gitquorum-signature"

@@ -13,10 +13,10 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from api.git.fetch_request import LsRefs
 from api.git.pkt import FLUSH_PKT, pkt, pkt_lines
 from node import __version__
-from node.protocol.ids import ZERO_OID, RefName
-from node.protocol.outpost_refs import KEPT_PREFIXES, below, is_kept_ref, visible
-from node.protocol.refs import Ref
-from node.protocol.register import Register
+from node.protocol.model.ids import ZERO_OID, RefName
+from node.protocol.model.outpost_refs import KEPT_PREFIXES, below, is_kept_ref, visible
+from node.protocol.model.refs import Ref
+from node.protocol.model.register import Register
 
 AGENT = f"agent=gitquorum/{__version__}".encode()
 

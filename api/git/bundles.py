@@ -15,7 +15,7 @@ from api.etags import names_etag
 from api.git.exchange import GitExchange, Header
 from api.git.pkt import FLUSH_PKT, pkt_lines
 from api.git.problems import git_problem
-from api.outposts import region_of
+from api.outpost_routing import region_of
 from api.ranges import file_headers, range_of
 from node.access.rules import Credential, Right, Ruling
 from node.config import Config
@@ -23,8 +23,8 @@ from node.ports.bundles import Bundle
 from node.ports.errors import NodeError
 from node.ports.routing import require_first
 from node.ports.service import Service
-from node.protocol.names import RepositoryName
-from node.protocol.register import Register
+from node.protocol.model.names import RepositoryName
+from node.protocol.model.register import Register
 
 PATH = re.compile(r"bundles/([0-9a-f]{8})-([0-9a-f]{64})\.bundle")
 

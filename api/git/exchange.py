@@ -23,11 +23,11 @@ from api.git.pkt import pkt
 from api.problems import CONTENT_TYPE as PROBLEM_JSON
 from api.problems import Problem
 from api.request_log import log_entry_of
+from node.common.text.printable import printable_lines
 from node.config import Config
 from node.ports.objects import Stored
 from node.ports.service import ReadConsistency
-from node.protocol.ids import Position
-from node.text.printable import printable_lines
+from node.protocol.model.ids import Position
 
 Header = tuple[bytes, bytes]
 

@@ -10,9 +10,9 @@ from http import HTTPStatus
 from api.git.exchange import GitExchange
 from api.git.fetch_request import Objects
 from api.git.pkt import FLUSH_PKT, pkt
+from node.common.text.printable import printable_lines
 from node.ports.objects import Stored
 from node.ports.service import Waiting
-from node.text.printable import printable_lines
 
 RESULT = b"application/x-git-upload-pack-result"
 ERROR_BYTES_MAX = 1000

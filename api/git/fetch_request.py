@@ -15,7 +15,7 @@ from operator import itemgetter
 from typing import TYPE_CHECKING
 
 from api.git.pkt import BadPktLine, Special, framed, packets, pkt
-from node.protocol.ids import RefName
+from node.protocol.model.ids import RefName
 
 if TYPE_CHECKING:
     from hashlib import _Hash

@@ -9,9 +9,9 @@ from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
 from node.ports.service import Command
-from node.protocol.ids import ZERO_OID, RefName
-from node.protocol.outpost_refs import KEPT_PREFIXES, is_kept_ref, recovered_ref
-from node.protocol.refs import Ref
+from node.protocol.model.ids import ZERO_OID, RefName
+from node.protocol.model.outpost_refs import KEPT_PREFIXES, is_kept_ref, recovered_ref
+from node.protocol.model.refs import Ref
 
 
 class Translated(NamedTuple):

@@ -20,7 +20,7 @@ from node.ports.errors import (
     StorageError,
     VersionNotReached,
 )
-from node.protocol.names import BadRepositoryName
+from node.protocol.model.names import BadRepositoryName
 
 FAILURES = (
     Problem, AccessRefused, BadRepositoryName, RepositoryAbsent, ReadUnavailable, Busy, StorageError, FetchBroke,

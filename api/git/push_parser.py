@@ -1,7 +1,7 @@
 """Parses the part of a push before its pack: shallow lines, ref commands with the client's capabilities, and push options.
 
 It is sans-IO, like ``pkt.py``: feed bytes until it returns a ``PushRequest``; ``rest()`` is then the start of the pack. Only
-the syntax is validated here; ``node/service/push.py`` decides which refs may be written.
+the syntax is validated here; ``node/service/write/push.py`` decides which refs may be written.
 Reference: gitprotocol-pack(5), "Reference Update Request".
 """
 
@@ -10,7 +10,7 @@ from dataclasses import dataclass
 
 from api.git.pkt import BadPktLine, PktParser, Special
 from node.ports.service import Command
-from node.protocol.ids import Oid
+from node.protocol.model.ids import Oid
 
 PUSH_OPTIONS_MAX = 256
 PUSH_OPTION_BYTES_MAX = 4096

@@ -8,8 +8,8 @@ from api.git.exchange import GitExchange
 from node.ports.errors import ReadUnavailable, RepositoryAbsent, VersionNotReached
 from node.ports.routing import current
 from node.ports.service import Consistency, Service
-from node.protocol.names import RepositoryName
-from node.protocol.register import Register
+from node.protocol.model.names import RepositoryName
+from node.protocol.model.register import Register
 
 READ_TO_PUSH_S = 0.3
 """How long a push waits for the newest refs. It is short, so that a push does not wait twice for unresponsive peers."""

@@ -1,7 +1,7 @@
 """Serves a push: reads its commands, passes them and the pack to the node, and reports the outcome.
 
-The node decides everything (``node/service/push.py``). dulwich's own receive-pack handler must not be used: it says "ok" for
-updates whose compare-and-swap failed, and has no quarantine.
+The node decides everything (``node/service/write/push.py``). dulwich's own receive-pack handler must not be used: it says "ok"
+for updates whose compare-and-swap failed, and has no quarantine.
 """
 
 import asyncio
@@ -17,7 +17,7 @@ from api.git.pkt import FLUSH_PKT, TooManyBytes, pkt
 from api.git.push_parser import BadPushRequest, PushRequest, PushRequestParser
 from api.git.report_status import LimitExceeded, remark, report
 from api.git.side_band import RESULT, SideBand
-from api.outposts import region_of
+from api.outpost_routing import region_of
 from api.problems import Problem
 from api.request_log import RequestLogEntry, Told
 from node.access.rules import Credential, Ruling
@@ -25,10 +25,10 @@ from node.config import Config
 from node.ports.errors import AccessRefused, DiskRefused, NodeError, PackRefused, PreReceiveBroke, RepositoryAbsent
 from node.ports.objects import EMPTY_PACK
 from node.ports.service import Command, Consistency, Service
-from node.protocol.ids import TxnId
-from node.protocol.names import RepositoryName
-from node.protocol.outcome import Outcome, OutcomeKind
-from node.protocol.outpost_refs import RECOVERED_PREFIX
+from node.protocol.consensus.outcome import Outcome, OutcomeKind
+from node.protocol.model.ids import TxnId
+from node.protocol.model.names import RepositoryName
+from node.protocol.model.outpost_refs import RECOVERED_PREFIX
 
 SKIP_BYTES_MAX = 256 * 1024
 SKIP_S = 2.0

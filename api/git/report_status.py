@@ -9,10 +9,10 @@ from types import MappingProxyType
 
 from api.addresses import transaction_path
 from api.git.pkt import FLUSH_PKT, pkt
+from node.common.text.printable import printable
 from node.ports.errors import Busy, NodeError, PreReceiveBroke
 from node.ports.service import Command
-from node.protocol.outcome import Outcome, OutcomeKind
-from node.text.printable import printable
+from node.protocol.consensus.outcome import Outcome, OutcomeKind
 
 REASON_LENGTH_MAX = 1000
 

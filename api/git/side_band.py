@@ -12,7 +12,7 @@ from http import HTTPStatus
 
 from api.git.exchange import ClientStalled, GitExchange
 from api.git.pkt import FLUSH_PKT, PACKET_BYTES_MAX, pkt
-from node.text.printable import printable_lines
+from node.common.text.printable import printable_lines
 
 RESULT = b"application/x-git-receive-pack-result"
 KEEPALIVE_S = 5.0

@@ -29,7 +29,7 @@ from api.git.problems import FAILURES, git_problem, problem_of
 from api.git.receive_pack import receive_pack, refuse_oversized
 from api.git.upload_pack import send_pieces, upload_pack
 from api.hosts import check_host
-from api.outposts import nearest
+from api.outpost_routing import nearest
 from api.problems import problem
 from api.rate_limiter import RateLimiter
 from node.access.rules import Credential, warning
@@ -39,9 +39,9 @@ from node.ports.errors import (
 )
 from node.ports.routing import Elsewhere, require_node
 from node.ports.service import Service
-from node.protocol.ids import RepoId
-from node.protocol.names import RepositoryName
-from node.protocol.register import Register
+from node.protocol.model.ids import RepoId
+from node.protocol.model.names import RepositoryName
+from node.protocol.model.register import Register
 
 QUERY_FIELDS_MAX = 16
 

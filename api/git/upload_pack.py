@@ -19,7 +19,7 @@ from node.config import Config
 from node.ports.errors import FetchBroke, FetchRefused, NodeError, RepositoryAbsent, TooSlow
 from node.ports.objects import Stored
 from node.ports.service import Service, Waiting, Wanted
-from node.protocol.register import Register
+from node.protocol.model.register import Register
 
 BundleList = Callable[[Register], Awaitable[bytes]]
 """Makes the answer to ``bundle-uri``."""

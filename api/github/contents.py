@@ -12,11 +12,11 @@ from api.problems import problem
 from api.web.contents import make
 from api.web.downloads import ARCHIVES, TEXT, download
 from api.web.revisions import Rev
-from node.pages.github.calls import NewMerge
-from node.pages.jobs import Made
-from node.pages.revisions import link_name
 from node.ports.object_reader import Export
-from node.protocol.ids import RefName
+from node.protocol.model.ids import RefName
+from node.workers.jobs import Made
+from node.workers.objects.calls import NewMerge
+from node.workers.revisions import link_name
 
 COMMIT_FILES, COMPARED_COMMITS = 300, 250
 """GitHub's page sizes."""

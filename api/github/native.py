@@ -22,11 +22,11 @@ from api.rest.parameters import KeyHeader, Name, key_of, only
 from api.rest.schemas.commits import EXAMPLE, FilesCommitted
 from api.rest.schemas.outcomes import Unsettled
 from api.web.revisions import Rev
-from node.pages.github.calls import CommitFiles, CommitTarget
-from node.pages.jobs import Made
-from node.protocol.change import RefUpdate
-from node.protocol.ids import RefName
-from node.protocol.outcome import Outcome, OutcomeKind
+from node.protocol.consensus.outcome import Outcome, OutcomeKind
+from node.protocol.model.change import RefUpdate
+from node.protocol.model.ids import RefName
+from node.workers.jobs import Made
+from node.workers.objects.calls import CommitFiles, CommitTarget
 
 _PROBLEMS = ("bad-name", "repository-absent", "content-absent", "conflict", "push-refused", "read-unavailable", "not-ready")
 

@@ -9,13 +9,13 @@ from api.freshness import position_headers
 from api.github.request import ApiRequest
 from api.problems import Problem, ProblemType, problem
 from api.rest.outcomes import note, raise_aborted
-from node.pages.jobs import Made
 from node.ports.errors import PackRefused, PreReceiveBroke
 from node.ports.objects import EMPTY_PACK
 from node.ports.service import Command
-from node.protocol.ids import ZERO_OID, Oid, RefName, RepoId
-from node.protocol.names import check_writable_ref
-from node.protocol.outcome import Outcome, OutcomeKind
+from node.protocol.consensus.outcome import Outcome, OutcomeKind
+from node.protocol.model.ids import ZERO_OID, Oid, RefName, RepoId
+from node.protocol.model.names import check_writable_ref
+from node.workers.jobs import Made
 
 TRIES, PAUSE_S = 12, 0.01
 """Writes to one ref are serialized on each node. One that loses a race with another node is rebuilt after a random pause."""

@@ -12,13 +12,13 @@ from api.github.request import NO_REV, NOT_OFFERED, ApiRequest, Paging, inflated
 from api.problems import problem
 from api.rest.repositories import REFS_INLINE_MAX
 from api.web.revisions import Rev
-from node.pages.github.calls import Sha
-from node.pages.github.shapes import Json, escaped
-from node.pages.jobs import Made
-from node.pages.revisions import short_name
-from node.protocol.ids import RefName
-from node.protocol.names import HIDDEN_PREFIX, check_deletable_ref, check_writable_ref
-from node.protocol.outpost_refs import visible
+from node.protocol.model.ids import RefName
+from node.protocol.model.names import HIDDEN_PREFIX, check_deletable_ref, check_writable_ref
+from node.protocol.model.outpost_refs import visible
+from node.workers.jobs import Made
+from node.workers.objects.calls import Sha
+from node.workers.objects.shapes import Json, escaped
+from node.workers.revisions import short_name
 
 REFS_PER_PAGE = 1000
 

@@ -18,11 +18,11 @@ from api.rest.parameters import PAGE_MAX
 from node.access.rules import CLUSTER, Right
 from node.config import Config
 from node.hooks import github
-from node.pages.github.shapes import Json, timestamp
 from node.ports.errors import HistorySkipped
-from node.protocol.names import RepositoryName, check_owner
-from node.protocol.outcome import Outcome, OutcomeKind
-from node.protocol.register import Register
+from node.protocol.consensus.outcome import Outcome, OutcomeKind
+from node.protocol.model.names import RepositoryName, check_owner
+from node.protocol.model.register import Register
+from node.workers.objects.shapes import Json, timestamp
 
 _PERMISSIONS = {"admin": Right.ADMIN, "maintain": Right.ADMIN, "push": Right.WRITE, "triage": Right.WRITE, "pull": Right.FETCH}
 _PROFILE = {

@@ -25,14 +25,14 @@ from api.web.revisions import Rev, rev_of
 from node.access import rules
 from node.access.records import RepositoryRecord
 from node.access.rules import ANONYMOUS, Right, Who
+from node.common.concurrency_limiter import ConcurrencyLimiter
 from node.config import Config
-from node.pages.github.calls import Body, Call, Refused, decoded
-from node.pages.jobs import Made
-from node.pages.workers import Workers
 from node.ports.service import Consistency, Service
-from node.protocol.names import RepositoryName
-from node.protocol.register import Register
-from node.service.concurrency_limiter import ConcurrencyLimiter
+from node.protocol.model.names import RepositoryName
+from node.protocol.model.register import Register
+from node.workers.jobs import Made
+from node.workers.objects.calls import Body, Call, Refused, decoded
+from node.workers.pool import Workers
 
 PREFIX = "/api/v3"
 JSON = "application/json; charset=utf-8"
@@ -165,7 +165,7 @@ class ApiRequest(PageRequest):
     async def run(
         self, operation: str, rev: Rev = NO_REV, path: str = "", base: Rev = NO_REV, page: int = 1, **more: Any
     ) -> Made:
-        """Runs one of ``node.pages.github.operations``. Raises ``Problem`` if it refuses."""
+        """Runs one of ``node.workers.objects.operations``. Raises ``Problem`` if it refuses."""
         call = Call(operation, self.api_url, self.web_url, self.media, body=self.body, **more)
         call.login = "" if self.reads else self.login
         request = msgspec.msgpack.encode(call)

@@ -15,13 +15,13 @@ from api.lfs import locks, transfer
 from api.lfs.batch import batch
 from api.lfs.call import MEDIA_TYPE, Call, shown
 from api.lfs.problems import FAILURES, for_batch, problem_of
-from api.outposts import nearest
+from api.outpost_routing import nearest
 from api.problems import Problem, problem
 from api.rate_limiter import RateLimiter
+from node.common.text.printable import printable_lines
 from node.config import Config
 from node.ports.service import Service
-from node.protocol.names import RepositoryName
-from node.text.printable import printable_lines
+from node.protocol.model.names import RepositoryName
 
 PATH = re.compile(r"/([^/]+)/([^/]+)\.git/info/lfs/(.*)", re.DOTALL)
 

@@ -13,9 +13,9 @@ from api.lfs.links import RIGHTS, action
 from api.lfs.problems import problem_of
 from api.problems import problem
 from node.access.rules import Right
-from node.protocol.ids import Digest
-from node.protocol.lfs import LargeFile
-from node.protocol.register import Register
+from node.protocol.model.ids import Digest
+from node.protocol.model.lfs import LargeFile
+from node.protocol.model.register import Register
 
 FILES_MAX = 1000
 """The most files in one batch. git-lfs sends 100 at a time."""

@@ -5,7 +5,7 @@ from typing import Any
 from node.access.rules import Credential, Right
 from node.access.tickets import LIFETIME_S
 from node.ports.service import AccessControl
-from node.protocol.names import RepositoryName
+from node.protocol.model.names import RepositoryName
 
 RIGHTS = {"download": Right.FETCH, "upload": Right.WRITE}
 """The permission that each direction requires."""

@@ -17,8 +17,8 @@ from api.lfs.call import Call
 from api.lfs.problems import lfs_problem
 from api.problems import problem
 from node.access.rules import Right, holder_of_locks
-from node.protocol.lfs import Lock
-from node.protocol.outcome import OutcomeKind
+from node.protocol.consensus.outcome import OutcomeKind
+from node.protocol.model.lfs import Lock
 
 PAGE = 1000
 

@@ -7,7 +7,7 @@ from api.git import problems as git
 from api.problems import Problem, ProblemType, problem
 from api.ranges import BAD_RANGE
 from node.ports.errors import BucketUnavailable, DiskFull, FileRefused, FileTooLarge, QuotaExceeded, StorageError
-from node.protocol.names import BadIdentifier
+from node.protocol.model.names import BadIdentifier
 
 FAILURES = (*git.FAILURES, FileRefused, QuotaExceeded, BadIdentifier)
 

@@ -11,8 +11,8 @@ from api.lfs.call import Call
 from api.lfs.problems import lfs_problem
 from api.ranges import file_headers, range_of
 from node.access.rules import Right
-from node.protocol.ids import Digest
-from node.protocol.lfs import LargeFile
+from node.protocol.model.ids import Digest
+from node.protocol.model.lfs import LargeFile
 
 
 async def upload(call: Call, sha256: str) -> None:

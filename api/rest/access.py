@@ -38,8 +38,8 @@ from node.access.snapshot import Snapshot
 from node.access.tokens import MINUTES_MAX
 from node.config import Config
 from node.ports.service import Consistency, Service, TokenRequest
-from node.protocol.names import RepositoryName, check_owner
-from node.protocol.outcome import Outcome, OutcomeKind
+from node.protocol.consensus.outcome import Outcome, OutcomeKind
+from node.protocol.model.names import RepositoryName, check_owner
 
 Account = Annotated[str | None, Query(max_length=64, description="What this account did, and what was changed about it.")]
 

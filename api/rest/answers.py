@@ -8,7 +8,7 @@ from pydantic import BaseModel
 
 from api.freshness import consistency_headers, position_headers
 from node.ports.service import ReadConsistency
-from node.protocol.register import Register
+from node.protocol.model.register import Register
 
 
 def answer(

@@ -5,10 +5,10 @@ from collections.abc import Sequence
 
 from api.rest.schemas.common import at
 from api.rest.schemas.history import CertificateState, Entry, HandoverState, HistoryAnswer, SignatureBy, Submission, Update
-from node.protocol.certificate import Certificate, SignedVote
-from node.protocol.change import Request
 from node.protocol.messages import HistoryEntry
-from node.protocol.register import Register
+from node.protocol.model.certificate import Certificate, SignedVote
+from node.protocol.model.change import Request
+from node.protocol.model.register import Register
 
 UPDATES_PER_REQUEST_SHOWN = 1_000
 UPDATES_PER_PAGE_SHOWN = 10_000

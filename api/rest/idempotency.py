@@ -10,9 +10,9 @@ from collections import OrderedDict
 from dataclasses import dataclass
 
 from api.problems import problem
-from node.protocol.change import ChangeKind
-from node.protocol.ids import RefName, RepoId
-from node.protocol.outcome import Outcome
+from node.protocol.consensus.outcome import Outcome
+from node.protocol.model.change import ChangeKind
+from node.protocol.model.ids import RefName, RepoId
 
 KEYS_MAX = 4096
 

@@ -18,8 +18,8 @@ from api.rest.tagged import TaggedRoute
 from node.config import Config
 from node.ports.names import TRASH_DAYS_MAX
 from node.ports.service import Service
-from node.protocol.names import RepositoryName
-from node.protocol.outcome import Outcome, OutcomeKind
+from node.protocol.consensus.outcome import Outcome, OutcomeKind
+from node.protocol.model.names import RepositoryName
 
 TRASH = "/-/trash"
 

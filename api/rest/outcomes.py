@@ -5,14 +5,14 @@ from typing import Any, NoReturn
 from fastapi import Request, Response
 
 from api.addresses import transaction_path
-from api.outposts import region_of
+from api.outpost_routing import region_of
 from api.problems import problem
 from api.request_log import log_entry_of
 from api.rest.answers import answer
 from api.rest.schemas.outcomes import NodeVote, Unsettled
-from node.protocol.ids import NodeId
-from node.protocol.names import RepositoryName
-from node.protocol.outcome import Outcome, VoterReport
+from node.protocol.consensus.outcome import Outcome, VoterReport
+from node.protocol.model.ids import NodeId
+from node.protocol.model.names import RepositoryName
 
 
 def note(request: Request, outcome: Outcome | None) -> None:

@@ -16,16 +16,15 @@ from api.rest.openapi import BODY_PROBLEMS, READ_PROBLEMS, WRITE_PROBLEMS, body_
 from api.rest.parameters import Cursor, Fresh, Limit, Name, only, read_cursor, write_cursor
 from api.rest.schemas.outposts import Conflict, ConflictPage, OutpostInfo, OutpostPage
 from api.rest.tagged import TaggedRoute
-from node.access.lists import Writes, asked_of
-from node.access.node_edits import REGION_PATTERN
+from node.catalog.node_edits import REGION_PATTERN
+from node.catalog.repositories import Writes, asked_of
 from node.config import Config
 from node.ports.errors import RepositoryAbsent
 from node.ports.outposts import OutpostState
 from node.ports.service import Service
-from node.protocol.names import CONFLICTS_PREFIX, RepositoryName
-from node.protocol.outpost_refs import conflict_of
+from node.protocol.model.names import CONFLICTS_PREFIX, RepositoryName
+from node.protocol.model.outpost_refs import Policy, conflict_of
 from node.protocol.outpost_reports import OutpostReport
-from node.protocol.outposts import Policy
 
 _ONE = "/repos/{owner}/{repo}"
 

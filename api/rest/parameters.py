@@ -14,7 +14,7 @@ from api.authorization import named
 from api.freshness import CONSISTENCY_HEADER, MIN_VERSION_HEADER, VERSION_MAX, Freshness, freshness_of
 from api.problems import problem
 from node.config import CONSISTENCY_SCHEMAS
-from node.protocol.names import RepositoryName
+from node.protocol.model.names import RepositoryName
 
 NAME_PATTERN = r"^[A-Za-z0-9][A-Za-z0-9._-]{0,63}$"
 REPO_PATTERN = r"^[A-Za-z0-9._][A-Za-z0-9._-]{0,63}$"

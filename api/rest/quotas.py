@@ -13,7 +13,7 @@ from api.rest.schemas.common import example
 from api.rest.tagged import TaggedRoute
 from node.access.rules import Right
 from node.ports.service import Consistency, Service
-from node.protocol.names import check_owner
+from node.protocol.model.names import check_owner
 
 Owner = Annotated[str, Path(description="An account or a group.", examples=["alice"])]
 

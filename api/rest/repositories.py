@@ -52,17 +52,17 @@ from api.rest.schemas.repositories import (
     SweepState,
 )
 from api.rest.tagged import TaggedRoute
-from node.access.lists import asked_of
 from node.access.records import REGISTER, RecordRefused
 from node.access.rules import Right, Who, right_of
+from node.catalog.repositories import asked_of
 from node.config import Config
 from node.ports.lfs import Forked
 from node.ports.service import Consistency, Service
-from node.protocol.change import ChangeKind
-from node.protocol.ids import RefName, RepoId
-from node.protocol.names import HIDDEN_PREFIX, RESTORE_KEY_PREFIX, RepositoryName, check_repo_id, check_writable_ref
-from node.protocol.outcome import Outcome, OutcomeKind
-from node.protocol.register import Register
+from node.protocol.consensus.outcome import Outcome, OutcomeKind
+from node.protocol.model.change import ChangeKind
+from node.protocol.model.ids import RefName, RepoId
+from node.protocol.model.names import HIDDEN_PREFIX, RESTORE_KEY_PREFIX, RepositoryName, check_repo_id, check_writable_ref
+from node.protocol.model.register import Register
 from node.protocol.repack import size_of
 
 LISTS_MAX = 4

@@ -19,9 +19,9 @@ from node.access.rules import Credential, Right, Ruling
 from node.ports.errors import AccessRefused
 from node.ports.journal import TransactionRecord
 from node.ports.service import AccessControl, Consistency, Service
-from node.protocol.ids import TxnId
-from node.protocol.names import RepositoryName, check_txn_id
-from node.protocol.outcome import Base, OutcomeKind, VoterReport
+from node.protocol.consensus.outcome import Base, OutcomeKind, VoterReport
+from node.protocol.model.ids import TxnId
+from node.protocol.model.names import RepositoryName, check_txn_id
 
 TxnPath = Annotated[str, Path(examples=["tx-01jd6w0v9k"], json_schema_extra={"pattern": TXN_PATTERN, "maxLength": 128})]
 RepoQuery = Annotated[

@@ -18,10 +18,10 @@ from api.rest.schemas.undo import RESTORE_BODY, RefChange, Reflog, RefRestored, 
 from api.rest.tagged import TaggedRoute
 from node.config import Config
 from node.ports.service import Consistency, Service
-from node.protocol.change import RefUpdate
-from node.protocol.ids import ZERO_OID, Oid, RefName
-from node.protocol.outcome import OutcomeKind
-from node.service.undo import NotRestored, ReflogEntry, reflog, restore_ref
+from node.protocol.consensus.outcome import OutcomeKind
+from node.protocol.model.change import RefUpdate
+from node.protocol.model.ids import ZERO_OID, Oid, RefName
+from node.service.write.undo import NotRestored, ReflogEntry, reflog, restore_ref
 
 RefFilter = Annotated[str, Query(max_length=1024, description="Only this ref. A short name matches a branch and a tag.")]
 Until = Annotated[int, Query(ge=0, le=VERSION_MAX, description="The newest version to show.")]

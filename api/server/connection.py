@@ -33,7 +33,7 @@ from api.request_log import RequestLog, log_entry_of
 from api.server.client_transport import ClientTransport
 from api.server.limits import Limits
 from node.common.counts import Load
-from node.platform.system import TCP_NOTSENT_LOWAT
+from node.common.platform.system import TCP_NOTSENT_LOWAT
 
 PLUG_BYTES = 16 * 1024
 """How much of a file goes through an ordinary write between sendfile calls, so that asyncio signals when there is room."""

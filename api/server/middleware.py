@@ -23,8 +23,8 @@ from api.hosts import check_host
 from api.problems import Problem, problem, request_id_of
 from api.request_log import RequestLog, RequestLogEntry, log_entry_of
 from node.access.edit import HookAbsent, HookExists, TokenExists
-from node.access.naming import NameTaken
 from node.access.records import RecordRefused
+from node.catalog.repository_edits import NameTaken
 from node.config import Config
 from node.ports.errors import (
     AccessRefused,
@@ -37,7 +37,7 @@ from node.ports.errors import (
     VersionNotReached,
 )
 from node.ports.levels import UpgradeRefused
-from node.protocol.names import NameRefused
+from node.protocol.model.names import NameRefused
 
 log = structlog.get_logger(__name__)
 

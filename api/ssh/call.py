@@ -23,8 +23,8 @@ from node.config import Config
 from node.ports.errors import FetchRefused
 from node.ports.routing import Elsewhere
 from node.ports.service import Service
-from node.protocol.names import RepositoryName
-from node.protocol.register import Register
+from node.protocol.model.names import RepositoryName
+from node.protocol.model.register import Register
 
 
 class Failed(Exception):

@@ -16,9 +16,9 @@ from api.git.budget import Share
 from api.git.exchange import ClientStalled, GitExchange
 from api.git.pkt import FLUSH_PKT, PktParser, Special, framed
 from api.request_log import RequestLogEntry, log_entry_of
+from node.common.text.printable import printable_lines
 from node.config import Config
 from node.ssh import ipc
-from node.text.printable import printable_lines
 
 READ_BYTES = 64 * 1024
 CHECKSUM_BYTES = 20

@@ -7,7 +7,7 @@ import msgspec
 
 from api.git import reads
 from api.lfs.links import RIGHTS, action
-from api.outposts import nearest
+from api.outpost_routing import nearest
 from api.ssh.archive import archive
 from api.ssh.call import Call, Failed, SshContext, not_found
 from api.ssh.channel import Channel
@@ -17,7 +17,7 @@ from api.ssh.push import push
 from node.access.rules import SELF, Credential, Right
 from node.ports.errors import AccessRefused
 from node.ports.routing import Elsewhere, RoutedRequest
-from node.protocol.names import BadRepositoryName, RepositoryName
+from node.protocol.model.names import BadRepositoryName, RepositoryName
 from node.ssh.ipc import Command
 
 NOT_AVAILABLE = 127

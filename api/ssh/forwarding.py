@@ -24,7 +24,7 @@ from api.ssh.channel import DELIVERY_S, Channel
 from node.access.rules import Credential
 from node.ports.errors import ReadUnavailable
 from node.ports.routing import Elsewhere, require_local
-from node.protocol.ids import RepoId
+from node.protocol.model.ids import RepoId
 from node.ssh import ipc
 
 DATA, END, PADDING = b"\x01", b"\x02", b"\x03"

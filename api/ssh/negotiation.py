@@ -18,7 +18,7 @@ from api.ssh.call import Call
 from node.ports.errors import TooSlow
 from node.ports.objects import Stored
 from node.ports.service import Waiting, Wanted
-from node.protocol.register import Register
+from node.protocol.model.register import Register
 
 NAK = pkt(b"NAK\n")
 ASKED_SHARE = 8

@@ -11,7 +11,7 @@ from node.access.edit import TokenExists
 from node.access.records import tokens_of
 from node.access.rules import SELF, Right
 from node.ports.service import TokenRequest
-from node.protocol.names import check_token_name
+from node.protocol.model.names import check_token_name
 
 MAY: dict[Literal["read", "write", "all"], str] = {
     "read": "read",

@@ -22,7 +22,7 @@ from node.common.bounded_dict import BoundedDict
 from node.ports.errors import AccessRefused, ReadUnavailable
 from node.ports.routing import require_local
 from node.ports.service import Consistency
-from node.protocol.names import BadRepositoryName, RepositoryName
+from node.protocol.model.names import BadRepositoryName, RepositoryName
 
 MAJORITY_S = 0.3
 """How long a page waits for a majority. After that it shows this node's local data, with a notice."""

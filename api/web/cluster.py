@@ -10,11 +10,11 @@ from typing import Any
 
 from api.web.page_request import Page, PageRequest
 from node.access.rules import CLUSTER, Right
-from node.pages.html import counted, number
 from node.ports.errors import NodeError
 from node.ports.outposts import OutpostState
 from node.ports.overview import Activity
 from node.ports.service import NodeState, PeerState
+from node.workers.html.formatting import counted, number
 
 SHOWN = 20
 OUTPOSTS_SHOWN = 50

@@ -1,4 +1,4 @@
-"""Pages that show a repository's content. Each handler defines a job, and a worker renders the body (``node/pages``)."""
+"""Pages that show a repository's content. Each handler defines a job, and a worker renders the body (``node/workers/html``)."""
 
 import asyncio
 from typing import Any
@@ -9,9 +9,9 @@ from starlette.responses import RedirectResponse, Response
 from api.web.page_request import NotFound, Page, PageRequest
 from api.web.revisions import Rev, branches, default_branch, guess, place_of, qualified, rev_of
 from node.access.rules import Right
-from node.pages.jobs import Job, Made
-from node.pages.links import fits
 from node.ports.errors import FetchBroke
+from node.workers.html.links import fits
+from node.workers.jobs import Job, Made
 
 PAGES_MAX = 100_000
 QUERY_LENGTH_MAX = 200

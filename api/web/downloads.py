@@ -20,12 +20,12 @@ from api.web.contents import make
 from api.web.frame import GUARDS
 from api.web.page_request import Page, PageRequest
 from api.web.revisions import place_of, rev_of
-from node.pages.jobs import BEYOND_GIT, IMAGES, Made
-from node.pages.revisions import short_name
 from node.ports.errors import Busy, FetchBroke, NodeError, TooSlow
 from node.ports.object_reader import Export
-from node.protocol.ids import Digest
-from node.protocol.lfs import LargeFile
+from node.protocol.model.ids import Digest
+from node.protocol.model.lfs import LargeFile
+from node.workers.jobs import BEYOND_GIT, IMAGES, Made
+from node.workers.revisions import short_name
 
 TEXT = "text/plain; charset=utf-8"
 POLICY = "default-src 'none'; style-src 'unsafe-inline'; sandbox; frame-ancestors 'none'"

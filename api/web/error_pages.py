@@ -5,8 +5,8 @@ from api.request_log import log_entry_of
 from api.server.middleware import noted
 from api.web.page_request import NotFound, Page, PageRequest
 from node.access.rules import Ruling
-from node.pages.html import number
 from node.ports.errors import AccessRefused, Busy, ReadUnavailable, RepositoryAbsent
+from node.workers.html.formatting import number
 
 NOTHING = "This page does not exist, or you do not have access to it."
 

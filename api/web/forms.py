@@ -19,9 +19,9 @@ from node.access.records import RecordRefused, RepositoryRecord
 from node.access.rules import Ruling
 from node.ports.errors import AccessRefused, Busy, QuotaExceeded, ReadUnavailable
 from node.ports.levels import UpgradeRefused
-from node.protocol.ids import RefName
-from node.protocol.names import NameRefused, check_writable_ref
-from node.protocol.outcome import Outcome, OutcomeKind
+from node.protocol.consensus.outcome import Outcome, OutcomeKind
+from node.protocol.model.ids import RefName
+from node.protocol.model.names import NameRefused, check_writable_ref
 
 ROWS_MAX = 200
 SAID_LENGTH_MAX = 400

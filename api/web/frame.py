@@ -14,7 +14,7 @@ from api.web import static
 from api.web.compression import digest, gzipped
 from api.web.page_request import Page, PageRequest
 from node.access.rules import Right
-from node.pages.html import with_times
+from node.workers.html.formatting import with_times
 
 THREAD_ABOVE_BYTES = 48 * 1024
 """Hashing and compressing this much takes a millisecond."""

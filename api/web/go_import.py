@@ -10,7 +10,7 @@ from starlette.types import Scope
 
 from api.web.frame import GUARDS, POLICY
 from api.web.page_request import PageRequest
-from node.protocol.names import BadRepositoryName, RepositoryName
+from node.protocol.model.names import BadRepositoryName, RepositoryName
 
 _PAGE = Markup('<!doctype html>\n<meta name="go-import" content="{module} git {url}.git">\n<title>go get {module}</title>\n')
 

@@ -5,7 +5,7 @@ from api.web.forms import Fields, NotDone
 from api.web.page_request import Page, PageRequest
 from node.access.records import keys_of
 from node.access.ssh_keys import public_key
-from node.protocol.names import check_token_name
+from node.protocol.model.names import check_token_name
 
 
 async def add(req: PageRequest, holder: str, fields: Fields) -> Page | None:

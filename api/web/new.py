@@ -13,9 +13,9 @@ from node.access.records import Group, User
 from node.access.rules import CLUSTER, Right
 from node.ports.errors import RepositoryAbsent
 from node.ports.service import Consistency
-from node.protocol.ids import OwnerId
-from node.protocol.names import RepositoryName
-from node.protocol.outcome import OutcomeKind
+from node.protocol.consensus.outcome import OutcomeKind
+from node.protocol.model.ids import OwnerId
+from node.protocol.model.names import RepositoryName
 
 _KEY = re.compile(r"[0-9a-f]{32}")
 

@@ -16,12 +16,12 @@ from api.sub_path import root_of
 from node.access.records import Name
 from node.access.rules import ANONYMOUS, Credential, Right, Who, right_of
 from node.config import Config
-from node.pages.html import environment
-from node.pages.links import Links
-from node.pages.workers import Workers
 from node.ports.service import Service
-from node.protocol.names import RepositoryName
-from node.protocol.register import Register
+from node.protocol.model.names import RepositoryName
+from node.protocol.model.register import Register
+from node.workers.html.formatting import environment
+from node.workers.html.links import Links
+from node.workers.pool import Workers
 
 FORM_BYTES_MAX = 16 * 1024
 FIELDS_MAX = 64

@@ -11,16 +11,16 @@ from api.web.page_request import NotFound, Page, PageRequest
 from node.access.records import REGISTER
 from node.access.rules import CLUSTER, Right
 from node.common import timeline
-from node.pages.links import Links
 from node.ports.errors import ReadUnavailable, RepositoryAbsent
 from node.ports.journal import TransactionRecord
 from node.ports.overview import Push
 from node.ports.service import Consistency
-from node.protocol.change import ChangeKind, RefUpdate
-from node.protocol.ids import ZERO_OID
+from node.protocol.consensus.outcome import Base
 from node.protocol.messages import HistoryEntry
-from node.protocol.names import BadIdentifier, RepositoryName, check_txn_id
-from node.protocol.outcome import Base
+from node.protocol.model.change import ChangeKind, RefUpdate
+from node.protocol.model.ids import ZERO_OID
+from node.protocol.model.names import BadIdentifier, RepositoryName, check_txn_id
+from node.workers.html.links import Links
 
 CHANGES_SHOWN = 30
 ROWS_MAX = 136

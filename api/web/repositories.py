@@ -10,7 +10,7 @@ from api.web.page_request import NotFound, Page, PageRequest
 from node.access.records import SYSTEM
 from node.access.rules import Right
 from node.ports.journal import Changed
-from node.protocol.names import looks_like_txn
+from node.protocol.model.names import looks_like_txn
 
 SHOWN = 50
 PAGES_MAX = 1000

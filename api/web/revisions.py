@@ -5,9 +5,9 @@ import re
 from dataclasses import dataclass
 
 from node.common.bounded_dict import BoundedDict
-from node.pages.revisions import FULL_ID, link_name, resolve
-from node.protocol.ids import Position, RefName, RepoId
-from node.protocol.register import Register
+from node.protocol.model.ids import Position, RefName, RepoId
+from node.protocol.model.register import Register
+from node.workers.revisions import FULL_ID, link_name, resolve
 
 MENU_MAX = 30
 """How many branches the menu shows. The refs page lists all of them."""

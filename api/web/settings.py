@@ -19,7 +19,7 @@ from node.access.protect import ALWAYS, full_pattern
 from node.access.records import SYSTEM, Protection, RepositoryRecord
 from node.access.rules import CLUSTER, Right, Ruling, roles_of
 from node.ports.errors import AccessRefused
-from node.protocol.names import RepositoryName
+from node.protocol.model.names import RepositoryName
 
 HEADS = "refs/heads/"
 

@@ -7,7 +7,7 @@ from api.web import forms
 from api.web.forms import ROWS_MAX, NotDone, Typed
 from api.web.page_request import Page, PageRequest
 from node.ports.errors import RepositoryAbsent
-from node.protocol.names import RepositoryName, check_repo_id
+from node.protocol.model.names import RepositoryName, check_repo_id
 
 
 async def show(req: PageRequest, typed: Typed | None = None) -> Page:

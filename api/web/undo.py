@@ -6,9 +6,9 @@ from api.problems import problem
 from api.web import forms
 from api.web.forms import Fields, NotDone, Typed
 from api.web.page_request import Page, PageRequest
-from node.protocol.change import RefUpdate
-from node.protocol.ids import ZERO_OID, Oid, RefName
-from node.service.undo import NotRestored, restore_ref
+from node.protocol.model.change import RefUpdate
+from node.protocol.model.ids import ZERO_OID, Oid, RefName
+from node.service.write.undo import NotRestored, restore_ref
 
 
 async def ask(req: PageRequest) -> Page:

@@ -19,7 +19,7 @@ from typing import Any
 from bench.growth import idle, missed, pushes, refs
 from bench.growth.curve import Curve, Points, say
 from bench.growth.picture import svg
-from bench.lab import Lab, lab, machine, tell
+from tests.support.cluster.lab import Lab, lab, machine, tell
 
 ROOT = Path(__file__).parents[2]
 CURVES = {"pushes": pushes.CURVE, "idle": idle.CURVE, "refs": refs.CURVE, "missed": missed.CURVE}

@@ -11,9 +11,9 @@ from pathlib import Path
 from secrets import token_hex
 from statistics import median
 
-from bench.lab import Lab
 from node.command.drill.load import Lane
 from node.command.drill.push import Fate, Pushed
+from tests.support.cluster.lab import Lab
 
 Point = Mapping[str, float]
 """What was measured at one size, by the figure's key."""

@@ -12,11 +12,11 @@ from collections.abc import Iterator, Sequence
 import psutil
 
 from bench.growth.curve import Curve, Figure, Point, on_disk, say
-from bench.growth.idlers import Idlers, list_idlers, name_of, seed
-from bench.lab import Lab, wait
 from node.command.local import processes
 from node.command.local.up import why_not_ready
 from node.config import Config
+from tests.support.cluster.idle_repositories import Idlers, list_idlers, name_of, seed
+from tests.support.cluster.lab import Lab, wait
 
 TIMEOUT_S = 1800.0
 QUIET_S, QUIET_SHARE = 6.0, 0.1

@@ -15,12 +15,12 @@ from contextlib import closing
 
 from bench.growth.curve import PUSH_TIMEOUT_S, on_disk, say
 from bench.growth.idle import TIMEOUT_S, process_of, ready_s
-from bench.growth.idlers import Idlers, list_idlers, name_of, seed
-from bench.lab import Lab, lab, machine, spread, tell
 from node.command.client import request
 from node.command.drill.push import ZERO, Fate, Pushed, commit
 from node.command.local import processes
 from node.config import Config
+from tests.support.cluster.idle_repositories import Idlers, list_idlers, name_of, seed
+from tests.support.cluster.lab import Lab, lab, machine, spread, tell
 
 PORTION = 50_000
 PAUSE_S = 0.2

@@ -12,9 +12,9 @@ from pathlib import Path
 from secrets import token_hex
 
 from bench.growth.curve import PUSH_TIMEOUT_S, Curve, Figure, Point, fill
-from bench.lab import Lab, wait
 from node.command.drill.load import Lane
 from node.command.local.up import why_not_ready
+from tests.support.cluster.lab import Lab, wait
 
 AWAY = 3
 TIMEOUT_S = 1800.0

@@ -11,8 +11,8 @@ from statistics import median
 from tempfile import TemporaryDirectory
 
 from bench.growth.curve import TIMED_PUSHES, Curve, Figure, Point, fill, on_disk, push_ms
-from bench.lab import Lab
-from node.command.selfcheck import git_environment
+from node.command.cluster.selfcheck import git_environment
+from tests.support.cluster.lab import Lab
 
 CLONES = 3
 REST_S, RESTS_MAX = 5.0, 60

@@ -7,10 +7,10 @@ from http.client import HTTPConnection
 
 from api.git.pkt import FLUSH_PKT, pkt
 from bench.growth.curve import FAILURES_MAX, PUSH_TIMEOUT_S, Curve, Figure, Point, push_ms, say
-from bench.lab import Lab
 from node.command.drill.load import Lane
 from node.command.drill.push import CAPABILITIES, ZERO, Fate, meaning
 from node.ports.objects import EMPTY_PACK
+from tests.support.cluster.lab import Lab
 
 TAGS_AT_ONCE = 1000
 REST_S = 3.0

@@ -17,14 +17,14 @@ from dataclasses import asdict
 from pathlib import Path
 from statistics import median
 
-from bench.backend import http_backend
 from bench.gitea import gitea
-from bench.lab import machine
 from bench.real import servers
 from bench.real.cases import PUSHES_EACH, Cases
 from bench.real.history import History
 from bench.real.meter import Cell
-from tests.kit.ssh import new_key
+from tests.support.cluster.backend import http_backend
+from tests.support.cluster.lab import machine
+from tests.support.values.ssh import new_key
 
 PLAIN, PASSWORD, GITEA, ONE_NODE, IN_TURN, BEFORE = "http-backend", "password", "gitea", "one-node", "in-turn", "before"
 PARTS = ("first", "push", "ssh", "protected", "shallow", "pushers", "fleet")

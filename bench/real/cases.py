@@ -10,10 +10,10 @@ from functools import partial
 from pathlib import Path
 from subprocess import CalledProcessError
 
-from bench.lab import peak_mib, spread
 from bench.real.history import History, edits
 from bench.real.meter import Meter
 from bench.real.servers import Server
+from tests.support.cluster.lab import peak_mib, spread
 
 BLOCK = 10
 """Commits that one server gets before the next has its turn."""

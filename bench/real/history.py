@@ -8,8 +8,8 @@ from pathlib import Path
 from random import Random
 
 from bench.stock_git import run
-from node.command.selfcheck import git_environment
-from tests.kit.ssh import ssh_command
+from node.command.cluster.selfcheck import git_environment
+from tests.support.values.ssh import ssh_command
 
 TIMEOUT_S = 1800
 FILES_MAX = 200

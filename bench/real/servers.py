@@ -10,13 +10,13 @@ from unittest.mock import patch
 
 import urllib3
 
-from bench.backend import PASSWORD, Backend
 from bench.gitea import Gitea
-from bench.lab import Lab, lab, wait
 from bench.stock_git import git
 from node.command.client import request
 from node.command.local import processes
 from node.command.local.home import SSH_ABOVE
+from tests.support.cluster.backend import PASSWORD, Backend
+from tests.support.cluster.lab import Lab, lab, wait
 
 
 @dataclass(frozen=True, slots=True)

@@ -9,7 +9,7 @@ from typing import Annotated, Literal, NewType
 
 import msgspec
 
-from node.protocol.names import NameRefused, check_owner, check_repo_id
+from node.protocol.model.names import NameRefused, check_owner, check_repo_id
 
 HookName = NewType("HookName", str)
 """The name of a hook's record: ``hook:ci``. No account and no repository has a colon."""

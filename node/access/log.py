@@ -7,11 +7,11 @@ from collections.abc import Iterator, Mapping
 from typing import NamedTuple
 
 from node.access.hooks import Hook
-from node.access.lists import LIST_PREFIXES
 from node.access.records import Group, Name, Record, RecordRefused, RepositoryRecord, decode, name_of
-from node.protocol.change import Change, RefUpdate
-from node.protocol.ids import ZERO_OID, NodeId, Oid
-from node.protocol.names import NameRefused
+from node.catalog.repositories import LIST_PREFIXES
+from node.protocol.model.change import Change, RefUpdate
+from node.protocol.model.ids import ZERO_OID, NodeId, Oid
+from node.protocol.model.names import NameRefused
 
 
 class RecordChange(NamedTuple):

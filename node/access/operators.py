@@ -11,8 +11,8 @@ from collections.abc import Callable
 from datetime import UTC, datetime
 
 from node.access.rules import Credential
-from node.protocol.ids import NodeId
-from node.protocol.names import NameRefused, check_node_id
+from node.protocol.model.ids import NodeId
+from node.protocol.model.names import NameRefused, check_node_id
 
 PREFIX = "gqo_"
 VALID_S = 600

@@ -7,7 +7,7 @@ from dulwich.object_format import DEFAULT_OBJECT_FORMAT
 from dulwich.objects import Blob
 from dulwich.pack import write_pack_objects
 
-from node.protocol.ids import Oid
+from node.protocol.model.ids import Oid
 
 
 def packed(contents: Collection[bytes]) -> tuple[bytes, Mapping[bytes, Oid]]:

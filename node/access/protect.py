@@ -11,10 +11,10 @@ from typing import NamedTuple
 from node.access.records import Protection
 from node.access.rules import RIGHTS, Right, Who, right_of
 from node.access.snapshot import Snapshot
-from node.protocol.change import RefUpdate
-from node.protocol.ids import ZERO_OID, RefName, RepoId
-from node.protocol.names import STANDARD_NAMESPACES
-from node.protocol.refs import Ref
+from node.protocol.model.change import RefUpdate
+from node.protocol.model.ids import ZERO_OID, RefName, RepoId
+from node.protocol.model.names import STANDARD_NAMESPACES
+from node.protocol.model.refs import Ref
 
 ALWAYS = {"HEAD": Protection(), "refs/tags/*": Protection()}
 """The default rules of every repository. A repository's own rule for the same pattern replaces the default."""

@@ -14,9 +14,9 @@ from node.access.hooks import PREFIX, Hook, HookName, hook_name
 from node.access.ref_patterns import check_pattern
 from node.access.ssh_keys import Key
 from node.access.tokens import Token
-from node.protocol.ids import OwnerId, RefName, RepoId
 from node.protocol.levels import too_low
-from node.protocol.names import (
+from node.protocol.model.ids import OwnerId, RefName, RepoId
+from node.protocol.model.names import (
     NameRefused,
     RepositoryName,
     check_name_level,
@@ -30,7 +30,7 @@ Role = Literal["read", "write", "admin"]
 ROLES = ("read", "write", "admin")
 
 Quota = Annotated[int, msgspec.Meta(ge=0, lt=2**53)]
-"""The most bytes that a repository, or all repositories of an owner, may store (``service/quotas.py``)."""
+"""The most bytes that a repository, or all repositories of an owner, may store (``service/write/quotas.py``)."""
 
 SYSTEM = "gitquorum"
 """Repositories below this name belong to the program: only operators write them."""

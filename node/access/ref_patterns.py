@@ -2,7 +2,7 @@
 
 from collections.abc import Sequence
 
-from node.protocol.names import NameRefused, check_writable_ref
+from node.protocol.model.names import NameRefused, check_writable_ref
 
 LIMIT_PATTERNS_MAX = 20
 

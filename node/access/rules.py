@@ -13,13 +13,13 @@ from shlex import quote
 from typing import NamedTuple
 
 from node.access.hooks import OPERATOR, PREFIX
-from node.access.lists import asked_of
 from node.access.records import REGISTER, RESERVED, SYSTEM, Name, keys_of, tokens_of
 from node.access.snapshot import Snapshot
 from node.access.ssh_keys import Key
 from node.access.tokens import Token, sha256_of
-from node.protocol.ids import NodeId, OwnerId, RepoId
-from node.protocol.names import RepositoryName
+from node.catalog.repositories import asked_of
+from node.protocol.model.ids import NodeId, OwnerId, RepoId
+from node.protocol.model.names import RepositoryName
 
 CLUSTER = OwnerId("*")
 """Stands for the cluster where a repository, an account or a group is expected."""

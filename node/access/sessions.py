@@ -6,7 +6,7 @@ host. The token is looked up at each request like any other, so revoking it ends
 
 from node.access.rules import Credential
 from node.access.signed import Form, Sign, Verify
-from node.protocol.ids import NodeId
+from node.protocol.model.ids import NodeId
 
 ACCOUNT_S = 30 * 86_400
 OPERATOR_S = 3600

@@ -4,8 +4,8 @@ from base64 import urlsafe_b64decode, urlsafe_b64encode
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
-from node.protocol.ids import NodeId
-from node.protocol.names import check_node_id
+from node.protocol.model.ids import NodeId
+from node.protocol.model.names import check_node_id
 
 LENGTH_MAX = 1024
 

@@ -8,7 +8,6 @@ from dataclasses import dataclass, field, replace
 from typing import NamedTuple, TypeVar
 
 from node.access.hooks import Hook
-from node.access.lists import LIST_PREFIXES, Lists
 from node.access.records import (
     KEYS_TAG,
     Group,
@@ -24,8 +23,9 @@ from node.access.records import (
     tokens_of,
 )
 from node.access.tokens import Token
-from node.protocol.ids import RefName
-from node.protocol.names import NameRefused
+from node.catalog.repositories import LIST_PREFIXES, Lists
+from node.protocol.model.ids import RefName
+from node.protocol.model.names import NameRefused
 
 Entry = TypeVar("Entry")
 

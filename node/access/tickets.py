@@ -3,7 +3,7 @@ request like any other. Only the Git LFS endpoints accept tickets."""
 
 from node.access.rules import Credential, Right
 from node.access.signed import Form, Sign, Verify
-from node.protocol.ids import NodeId, RepoId
+from node.protocol.model.ids import NodeId, RepoId
 
 PREFIX = "gqs_"
 LIFETIME_S = 3600

@@ -11,7 +11,7 @@ from typing import Annotated, Literal
 import msgspec
 
 from node.access.ref_patterns import check_limit
-from node.protocol.names import check_digest
+from node.protocol.model.names import check_digest
 
 RANDOM_BYTES = 24
 MINUTES_MAX = 525_600

@@ -18,7 +18,7 @@ from node.command.local.home import Cluster, Home, NodePlace
 from node.command.local.link_files import LinkPlace
 from node.command.output import CommandError, Exit
 from node.command.remote import store
-from node.text.files import read_toml
+from node.common.text.files import read_toml
 
 TOKEN_VARIABLE = "GITQUORUM_TOKEN"
 RENEWED_AFTER_S = 240.0
@@ -86,7 +86,7 @@ class CredentialStore:
         from node.access import operators
         from node.command.local.folders import newest_list
         from node.crypto.keys import KeyRefused, read_private
-        from node.protocol.ids import NodeId
+        from node.protocol.model.ids import NodeId
 
         cluster = self._cluster()
         listed = newest_list(cluster.nodes) if cluster else None

@@ -9,7 +9,7 @@ from urllib.parse import quote
 
 from node.command.client import NodeAnswer, NodeSilent, answer_of, authorization, get, refuse, request
 from node.command.output import CommandError, Exit, Output, table
-from node.command.repos import counted, repository_name
+from node.command.repo.repositories import counted, repository_name
 from node.command.transfers import Connection
 
 SILENCE_S = 60.0

@@ -14,7 +14,7 @@ from rich.console import Console, RenderableType
 from rich.table import Table
 from rich.text import Text
 
-from node.text.printable import printable, printable_lines
+from node.common.text.printable import printable, printable_lines
 
 PIPE_WIDTH = 400
 

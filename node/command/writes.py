@@ -9,8 +9,8 @@ import secrets
 from typing import Any
 
 from node.command.client import TIMEOUT_S, NodeAnswer, NodeSilent, refuse, request
+from node.command.cluster.transactions import command_for
 from node.command.output import CommandError, Exit
-from node.command.transactions import command_for
 
 
 def write(

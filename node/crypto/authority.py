@@ -17,10 +17,10 @@ from cryptography.hazmat.primitives.hashes import SHA256
 from cryptography.hazmat.primitives.serialization import Encoding, load_pem_private_key
 from cryptography.x509.oid import ExtendedKeyUsageOID
 
+from node.common.text.files import read_text
 from node.crypto.certificates import AUTHORITY_NAME, common_name, draft, private_pem
 from node.crypto.key_files import replace_file
 from node.crypto.keys import KeyRefused
-from node.text.files import read_text
 
 CA, CA_KEY = "ca.pem", "ca.key"
 AUTHORITY_DAYS = 20 * 365

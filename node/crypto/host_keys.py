@@ -19,10 +19,10 @@ from cryptography.hazmat.primitives.serialization import (
 )
 
 from node.access.ssh_keys import fingerprint_of_line
+from node.common.text.files import decode
 from node.crypto.key_files import state_of
 from node.crypto.keys import KeyRefused, read_secret
-from node.protocol.ids import NodeId
-from node.text.files import decode
+from node.protocol.model.ids import NodeId
 
 PAIR = ("ssh-ed25519", "ecdsa-sha2-nistp256")
 

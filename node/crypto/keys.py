@@ -23,8 +23,8 @@ from nacl.bindings import crypto_sign, crypto_sign_BYTES, crypto_sign_seed_keypa
 from nacl.exceptions import CryptoError
 from nacl.signing import VerifyKey
 
-from node.protocol.ids import NodeId
-from node.text.files import InvalidFile, decode, read_limited
+from node.common.text.files import InvalidFile, decode, read_limited
+from node.protocol.model.ids import NodeId
 
 HOOK_KEY_BYTES_MIN = 32
 

@@ -18,7 +18,7 @@ from cryptography.hazmat.primitives.serialization import Encoding
 
 from node.crypto.certificates import common_name, draft, private_pem
 from node.crypto.tls import NO_CHECK_TIME, piped
-from node.protocol.ids import NodeId
+from node.protocol.model.ids import NodeId
 
 ALPN = "gitquorum-peer/1"
 CONTEXTS_MAX = 128

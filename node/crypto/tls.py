@@ -17,9 +17,9 @@ from typing import Any
 import structlog
 from cryptography import x509
 
+from node.common.text.files import InvalidFile, read_text
 from node.config import Config
 from node.crypto.key_files import state_of
-from node.text.files import InvalidFile, read_text
 
 WARN_BEFORE = timedelta(days=14)
 POLL_S = 1.0

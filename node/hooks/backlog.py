@@ -11,8 +11,8 @@ from itertools import islice
 from math import inf
 
 from node.access.hooks import Hook
-from node.protocol.ids import RepoId
 from node.protocol.messages import HookPause
+from node.protocol.model.ids import RepoId
 
 AT_ONCE = 4
 PAUSE_S, PAUSE_S_MAX = 1.0, 600.0

@@ -8,7 +8,7 @@ from itertools import islice
 
 from node.ports.errors import FetchBroke
 from node.ports.object_reader import Log, ObjectReader
-from node.protocol.ids import ZERO_OID, Oid
+from node.protocol.model.ids import ZERO_OID, Oid
 
 COMMITS_MAX = 100
 LOG_BYTES_MAX = 256 * 1024

@@ -21,8 +21,8 @@ from node.hooks.events import NAMES_MAX, Movement, Past
 from node.ports.errors import ReadUnavailable
 from node.ports.hooks import HookEdges, Reception
 from node.ports.service import AccessControl
-from node.protocol.ids import ZERO_OID, RepoId
-from node.protocol.register import Register
+from node.protocol.model.ids import ZERO_OID, RepoId
+from node.protocol.model.register import Register
 from node.replica.context import Context
 from node.replica.reads import Reader
 from node.replica.registry import Registry

@@ -5,13 +5,13 @@ from dataclasses import dataclass, field
 
 import msgspec
 
-from node.access.lists import Event
 from node.access.rules import client_of
+from node.catalog.repositories import Event
 from node.ports.errors import ReadUnavailable
 from node.ports.journal import Journal
-from node.protocol.change import Change, ChangeKind
-from node.protocol.ids import Oid, RefName, RepoId
-from node.protocol.names import HIDDEN_PREFIX
+from node.protocol.model.change import Change, ChangeKind
+from node.protocol.model.ids import Oid, RefName, RepoId
+from node.protocol.model.names import HIDDEN_PREFIX
 
 CHANGES_MAX, UPDATES_MAX = 1000, 100_000
 """How much history is read for one event."""

@@ -9,8 +9,8 @@ import structlog
 from node.access.records import RecordRefused
 from node.peers.peers import Peers
 from node.ports.errors import TransportError
-from node.protocol.ids import NodeId, RepoId
 from node.protocol.messages import HookMark, HookMarkPage, HookMarks, HookPause
+from node.protocol.model.ids import NodeId, RepoId
 from node.protocol.unset import UNSET
 
 ASK_S = 2.0

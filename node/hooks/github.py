@@ -11,7 +11,7 @@ from node.access.hooks import Hook
 from node.access.records import RepositoryRecord
 from node.config import Config
 from node.hooks.commits import Added, Commit
-from node.protocol.ids import ZERO_OID, Oid, RefName
+from node.protocol.model.ids import ZERO_OID, Oid, RefName
 
 Json = dict[str, Any]
 

@@ -12,8 +12,8 @@ import structlog
 
 from node.ports.errors import StorageError
 from node.ports.hooks import MarkFile
-from node.protocol.ids import RepoId, digest_of
 from node.protocol.messages import HookMark, HookMarkPage, HookMarks
+from node.protocol.model.ids import RepoId, digest_of
 
 PAGE = 500
 

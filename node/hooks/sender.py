@@ -28,10 +28,10 @@ from node.ports.errors import NodeError
 from node.ports.hooks import HookEdges, Reception
 from node.ports.journal import Held
 from node.ports.service import AccessControl
-from node.protocol.ids import NodeId, RepoId
 from node.protocol.messages import HookMark, HookMarkPage, HookMarks, HookPause
-from node.protocol.quorum import VoterSet
-from node.protocol.register import preferred
+from node.protocol.model.ids import NodeId, RepoId
+from node.protocol.model.quorum import VoterSet
+from node.protocol.model.register import preferred
 from node.replica.context import Context
 from node.replica.registry import Registry
 

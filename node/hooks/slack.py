@@ -6,7 +6,7 @@ from html import escape
 import msgspec
 
 from node.hooks.events import Movement
-from node.protocol.ids import ZERO_OID, Oid
+from node.protocol.model.ids import ZERO_OID, Oid
 
 LISTED_MAX = 5
 

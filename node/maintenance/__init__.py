@@ -1,1 +1,1 @@
-"""Keeps stored data correct: scrub, repair, comparison with other nodes."""
+"""Background work on stored data."""

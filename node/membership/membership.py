@@ -30,11 +30,11 @@ from node.membership.upgrade import Upgrade
 from node.membership.vouchers import Vouchers
 from node.ports.errors import RejoinRefused, StorageError, TransportError
 from node.ports.identity import ShowVoucher
-from node.protocol.epochs import MemberRecord, MemberState
-from node.protocol.founding import Found, Lost, foreign, founding, has_been_member
-from node.protocol.ids import NodeId
 from node.protocol.levels import LOWEST
 from node.protocol.messages import Ping, Pong, Seen
+from node.protocol.model.ids import NodeId
+from node.protocol.recovery.epochs import MemberRecord, MemberState
+from node.protocol.recovery.founding import Found, Lost, foreign, founding, has_been_member
 from node.protocol.unset import UNSET, Unset
 from node.replica.context import Context
 from node.replica.registry import Registry

@@ -12,15 +12,15 @@ from functools import partial
 import structlog
 from msgspec.structs import replace
 
-from node.access import node_edits
-from node.access.lists import Lists
-from node.access.node_edits import NodeChangeRefused
-from node.access.nodes import LIST_BYTES_MAX, NODES_KEY, NodeList, decode_nodes, encode_nodes
 from node.access.records import SYSTEM, RecordRefused
+from node.catalog import node_edits
+from node.catalog.node_edits import NodeChangeRefused
+from node.catalog.nodes import LIST_BYTES_MAX, NODES_KEY, NodeList, decode_nodes, encode_nodes
+from node.catalog.repositories import Lists
 from node.ports.errors import NodeError, TransportError
-from node.protocol.epochs import MemberState
-from node.protocol.ids import NodeId
 from node.protocol.messages import Pong
+from node.protocol.model.ids import NodeId
+from node.protocol.recovery.epochs import MemberState
 from node.replica.context import Context
 
 ANSWER_S = 2.0

@@ -9,7 +9,7 @@ import asyncio
 import structlog
 
 from node.ports.errors import JournalDamaged, WrongKind
-from node.protocol.ids import RepoId
+from node.protocol.model.ids import RepoId
 from node.replica.context import Context
 from node.replica.replay import set_aside
 

@@ -8,14 +8,14 @@ from contextlib import suppress
 
 import structlog
 
-from node.access.nodes import NodeList
+from node.catalog.nodes import NodeList
 from node.config import Config
 from node.peers.identity import ClusterIdentity
 from node.peers.nodes import Nodes
 from node.ports.epochs import Epochs
 from node.ports.identity import FoundingRecord, NodeFolder
-from node.protocol.epochs import JournalEpoch, MemberState
-from node.protocol.founding import EMPTIED, RESET, cluster_id, foreign
+from node.protocol.recovery.epochs import JournalEpoch, MemberState
+from node.protocol.recovery.founding import EMPTIED, RESET, cluster_id, foreign
 
 log = structlog.get_logger()
 

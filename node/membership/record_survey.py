@@ -7,12 +7,12 @@ from contextlib import suppress
 import structlog
 
 from node.ports.errors import TransportError
-from node.protocol.ids import NodeId, RepoId
-from node.protocol.incarnations import merged, newest
 from node.protocol.messages import AcceptorPage, AcceptorRecords
-from node.protocol.quorum import VoterSet
-from node.protocol.rejoin import ANSWER_S, Restore
-from node.protocol.rejoin_repository import Wait, decide
+from node.protocol.model.ids import NodeId, RepoId
+from node.protocol.model.quorum import VoterSet
+from node.protocol.recovery.incarnations import merged, newest
+from node.protocol.recovery.rejoin import ANSWER_S, Restore
+from node.protocol.recovery.rejoin_repository import Wait, decide
 from node.replica.context import Context
 
 log = structlog.get_logger()

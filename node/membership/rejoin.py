@@ -1,4 +1,5 @@
-"""Drives the state machine of a rejoining node (``protocol/rejoin.py``): queries, stores, restores, and clears the mark.
+"""Drives the state machine of a rejoining node (``protocol/recovery/rejoin.py``): queries, stores, restores, and clears the
+mark.
 
 One attempt follows another until the machine is done or the task is cancelled. Meanwhile the node answers nothing for any
 repository; ``membership.py`` ensures that. In a cluster with lists this restores only ``gitquorum/access``, and
@@ -17,10 +18,10 @@ from node.membership.restore_lists import may_be_complete, restore_lists
 from node.ports.errors import DamagedPart, MembersChanged, StorageError, TransportError
 from node.protocol.effects import Note, Wake
 from node.protocol.events import Tick
-from node.protocol.ids import NodeId
 from node.protocol.messages import AcceptorPage, AcceptorRecords, Enrol, Enrolment
-from node.protocol.quorum import VoterSet
-from node.protocol.rejoin import (
+from node.protocol.model.ids import NodeId
+from node.protocol.model.quorum import VoterSet
+from node.protocol.recovery.rejoin import (
     ANSWER_S,
     Answered,
     Ask,
@@ -35,7 +36,7 @@ from node.protocol.rejoin import (
     Restore,
     Restored,
 )
-from node.protocol.rejoin_states import RejoinStep
+from node.protocol.recovery.rejoin_states import RejoinStep
 from node.replica.context import Context
 from node.replica.registry import Registry
 

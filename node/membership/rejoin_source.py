@@ -5,10 +5,10 @@ from dataclasses import replace
 import structlog
 
 from node.peers.fencing import UNRESTORED
-from node.protocol.ids import NO_BALLOT, ORIGIN, NodeId, RepoId
-from node.protocol.incarnations import newest
 from node.protocol.messages import AcceptorPage, AcceptorRecords, Enrolment, HeldRecord, Status
-from node.protocol.rejoin import RECORDS_PAGE
+from node.protocol.model.ids import NO_BALLOT, ORIGIN, NodeId, RepoId
+from node.protocol.recovery.incarnations import newest
+from node.protocol.recovery.rejoin import RECORDS_PAGE
 from node.replica.context import Context
 from node.replica.registry import Registry
 

@@ -12,19 +12,19 @@ import structlog
 
 from node.ports.errors import DiskFailed, JournalDamaged, NodeError, StorageError, WrongKind
 from node.ports.journal import Loaded
-from node.protocol.acceptor import CommitOp, RejoinOp, SnapshotOp, WriteVerdict
-from node.protocol.catch_up import HistoryRefused, Step
-from node.protocol.ids import NodeId, RepoId
+from node.protocol.consensus.acceptor import CommitOp, RejoinOp, SnapshotOp, WriteVerdict
+from node.protocol.consensus.set_aside import Cause, SetAside
 from node.protocol.messages import InlinePack
-from node.protocol.quorum import VoterSet
-from node.protocol.register import Register
-from node.protocol.rejoin import Restore
-from node.protocol.set_aside import Cause, SetAside
+from node.protocol.model.ids import NodeId, RepoId
+from node.protocol.model.quorum import VoterSet
+from node.protocol.model.register import Register
+from node.protocol.recovery.catch_up import HistoryRefused, Step
+from node.protocol.recovery.rejoin import Restore
 from node.replica.catch_up import CatchUpFailed, TakeSnapshot, staged_history
 from node.replica.context import Context
-from node.replica.packs import Packs
 from node.replica.replay import replay_one, set_aside
 from node.replica.snapshots import staged_snapshot
+from node.replica.transfer.packs import Packs
 
 log = structlog.get_logger()
 

@@ -6,15 +6,15 @@ A repository is listed before any node votes on it (N1), so the lost journal kne
 
 import asyncio
 
-from node.access.lists import COMPLETE_TAG, cluster_tag, key_of
-from node.access.nodes import decode_nodes
 from node.access.records import REGISTER
+from node.catalog.nodes import decode_nodes
+from node.catalog.repositories import COMPLETE_TAG, cluster_tag, key_of
 from node.membership.record_survey import survey
 from node.membership.restore import Restoring
-from node.protocol.change import Change
-from node.protocol.ids import NodeId, RefName, RepoId
-from node.protocol.register import Register
-from node.protocol.rejoin import RESEND_S, TRIES_MAX, Restore
+from node.protocol.model.change import Change
+from node.protocol.model.ids import NodeId, RefName, RepoId
+from node.protocol.model.register import Register
+from node.protocol.recovery.rejoin import RESEND_S, TRIES_MAX, Restore
 from node.replica.context import Context
 
 KEYS_PAGE = 1024

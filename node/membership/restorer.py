@@ -9,17 +9,17 @@ from collections.abc import Sequence
 
 import structlog
 
-from node.access.references import reference_in
+from node.catalog.references import reference_in
 from node.common.tasks import Tasks
 from node.membership.pack_check import report_missing_packs
 from node.membership.record_survey import survey
 from node.membership.restore import Restoring
 from node.ports.errors import JournalDamaged, NodeError
-from node.protocol.ids import NO_BALLOT, ORIGIN, NodeId, RepoId
 from node.protocol.messages import Moved
-from node.protocol.quorum import VoterSet
-from node.protocol.rejoin import RECORDS_PAGE, RESTORES_MAX, Restore
-from node.protocol.rejoin_repository import Wait
+from node.protocol.model.ids import NO_BALLOT, ORIGIN, NodeId, RepoId
+from node.protocol.model.quorum import VoterSet
+from node.protocol.recovery.rejoin import RECORDS_PAGE, RESTORES_MAX, Restore
+from node.protocol.recovery.rejoin_repository import Wait
 from node.replica.context import Context
 
 URGENT_MAX = 8

@@ -5,12 +5,12 @@ from dataclasses import replace
 
 import structlog
 
-from node.platform.system import VERSION
+from node.common.platform.system import VERSION
 from node.ports.errors import StorageError, TransportError
 from node.ports.levels import MemberLevels, UpgradeRefused, UpgradeState
-from node.protocol.epochs import MemberState
-from node.protocol.ids import NodeId
 from node.protocol.levels import HIGHEST, UNAWARE, Levels, advance, common
+from node.protocol.model.ids import NodeId
+from node.protocol.recovery.epochs import MemberState
 from node.replica.context import Context
 
 log = structlog.get_logger()

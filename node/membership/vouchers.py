@@ -13,11 +13,11 @@ from contextlib import suppress
 
 import msgspec
 
-from node.access.nodes import NodeRecord
+from node.catalog.nodes import NodeRecord
 from node.ports.errors import StorageError, TransportError
 from node.ports.identity import ShowVoucher
-from node.protocol.founding import Founders
-from node.protocol.ids import NodeId
+from node.protocol.model.ids import NodeId
+from node.protocol.recovery.founding import Founders
 from node.protocol.unset import UNSET, Unset
 from node.replica.context import Context
 

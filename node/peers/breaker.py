@@ -24,7 +24,7 @@ from enum import Enum
 
 import structlog
 
-from node.protocol.ids import NodeId
+from node.protocol.model.ids import NodeId
 
 log = structlog.get_logger()
 

@@ -1,7 +1,7 @@
 """The lists in ``gitquorum/access``, as every part of a node sees them: ids, names, first voters and cluster records.
 
-This is an in-memory view. ``service/access.py`` keeps it current, and ``service/lists.py`` performs its writes. Until the lists
-are enabled it is empty, and all members vote on everything.
+This is an in-memory view. ``service/access/authorizer.py`` keeps it current, and ``service/admin/lists.py`` performs its
+writes. Until the lists are enabled it is empty, and all members vote on everything.
 """
 
 from bisect import bisect_left, bisect_right
@@ -9,13 +9,13 @@ from collections.abc import Callable, Collection, Mapping
 from itertools import islice
 from typing import Protocol, TypeVar
 
-from node.access.lists import Listing, Lists, Resolved, key_of
 from node.access.records import REGISTER
+from node.catalog.repositories import Listing, Lists, Resolved, key_of
 from node.peers.nodes import Nodes
 from node.ports.errors import ReadUnavailable, RepositoryAbsent
-from node.protocol.ids import NodeId, RefName, RepoId
-from node.protocol.names import RepositoryName
-from node.protocol.quorum import VoterSet
+from node.protocol.model.ids import NodeId, RefName, RepoId
+from node.protocol.model.names import RepositoryName
+from node.protocol.model.quorum import VoterSet
 
 INSERTS_MAX = 100
 """With more new keys than this, the index is sorted again instead of inserting each."""

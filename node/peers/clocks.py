@@ -11,9 +11,9 @@ from collections.abc import Callable
 from node.peers.peers import Peers
 from node.ports.errors import ReadUnavailable, TransportError
 from node.ports.system import Clock
-from node.protocol.ids import NodeId
 from node.protocol.messages import DirectReply, DirectRequest, History, HistoryEntry, HistoryPage, Pong
-from node.protocol.quorum import VoterSet, majority
+from node.protocol.model.ids import NodeId
+from node.protocol.model.quorum import VoterSet, majority
 
 TIMEOUT_S = 2.0
 

@@ -13,10 +13,10 @@ import structlog
 
 from node.ports.epochs import Epochs, Origin
 from node.ports.errors import StorageError
-from node.protocol.epochs import JournalEpoch, merge_epochs, together
-from node.protocol.ids import NodeId
-from node.protocol.incarnations import Incarnations, merged
 from node.protocol.messages import Seen
+from node.protocol.model.ids import NodeId
+from node.protocol.recovery.epochs import JournalEpoch, merge_epochs, together
+from node.protocol.recovery.incarnations import Incarnations, merged
 
 log = structlog.get_logger()
 

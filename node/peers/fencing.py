@@ -11,7 +11,7 @@ from collections.abc import Collection
 from typing import Protocol
 
 from node.ports.errors import NotAMember
-from node.protocol.ids import RepoId
+from node.protocol.model.ids import RepoId
 
 RESTORE_WAIT_S = 5.0
 """How long a request waits for its repository to be restored."""

@@ -23,10 +23,10 @@ from node.ports.journal import Journal
 from node.ports.service import PeerState
 from node.ports.system import Clock
 from node.ports.transport import Direct
-from node.protocol.epochs import MemberState
-from node.protocol.ids import NodeId
-from node.protocol.incarnations import newest
 from node.protocol.messages import Ping, Pong
+from node.protocol.model.ids import NodeId
+from node.protocol.recovery.epochs import MemberState
+from node.protocol.recovery.incarnations import newest
 from node.protocol.unset import UNSET, Unset
 
 IDLE_BEATS = 20

@@ -10,9 +10,9 @@ import structlog
 
 from node.ports.epochs import Epochs
 from node.ports.identity import FoundingRecord, NodeFolder
-from node.protocol.epochs import MemberState
-from node.protocol.founding import Founders, cluster_id, foreign
-from node.protocol.ids import NodeId
+from node.protocol.model.ids import NodeId
+from node.protocol.recovery.epochs import MemberState
+from node.protocol.recovery.founding import Founders, cluster_id, foreign
 
 CONFLICT_S = 15.0
 """How long a conflict is reported after the peer has last confirmed it."""

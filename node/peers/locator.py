@@ -15,9 +15,9 @@ from node.peers.catalog import Catalog
 from node.peers.nodes import Nodes
 from node.peers.peers import Peers
 from node.ports.errors import NodeError, ReadUnavailable
-from node.protocol.ids import NodeId, RepoId
-from node.protocol.locations import LOCATIONS_MAX, Locate, Location, Locations
-from node.protocol.quorum import VoterSet
+from node.protocol.location_queries import LOCATIONS_MAX, Locate, Location, Locations
+from node.protocol.model.ids import NodeId, RepoId
+from node.protocol.model.quorum import VoterSet
 
 ASK_TIMEOUT_S = 2.0
 KNOWN_MAX = 16_384
@@ -27,7 +27,7 @@ class Locator:
     """One node's view of where repositories are."""
 
     answer: Callable[[Locate], Awaitable[Locations]]
-    """This node's own answer. ``service/directory.py`` provides it."""
+    """This node's own answer. ``service/read/directory.py`` provides it."""
 
     def __init__(self, config: Config, peers: Peers, nodes: Nodes, catalog: Catalog) -> None:
         self.known = BoundedDict[RepoId, VoterSet](KNOWN_MAX)

@@ -12,10 +12,10 @@ from node.peers.peers import Peers
 from node.peers.shared_queries import SharedQueries
 from node.ports.errors import ReadUnavailable, TransportError
 from node.ports.system import Clock
-from node.protocol.barrier import fresh, moved
-from node.protocol.ids import NodeId
 from node.protocol.messages import Moved, Query, Status
-from node.protocol.quorum import VoterSet
+from node.protocol.model.ids import NodeId
+from node.protocol.model.quorum import VoterSet
+from node.protocol.reads.barrier import fresh, moved
 
 ASK_TIMEOUT_S = 1.0
 

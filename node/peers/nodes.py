@@ -13,13 +13,13 @@ from collections.abc import Awaitable, Callable
 import structlog
 from msgspec.structs import replace
 
-from node.access.nodes import NodeList, NodeRecord, NodeStanding, decode_nodes, encode_nodes
 from node.access.records import REGISTER, RecordRefused
+from node.catalog.nodes import NodeList, NodeRecord, NodeStanding, decode_nodes, encode_nodes
 from node.config import Config
-from node.protocol.ids import NodeId
+from node.placement.voter_choice import Candidate, place
 from node.protocol.messages import Ping, Pong
-from node.protocol.placement import Candidate, place
-from node.protocol.quorum import VoterSet
+from node.protocol.model.ids import NodeId
+from node.protocol.model.quorum import VoterSet
 
 ACCESS_VOTERS = 5
 """Every request depends on ``gitquorum/access``, so it survives two failures if there are enough nodes."""

@@ -27,7 +27,6 @@ from node.peers.router import Router
 from node.ports.errors import PeerUnreachable
 from node.ports.system import Clock
 from node.ports.transport import TaggedMessage
-from node.protocol.ids import NodeId, RepoId
 from node.protocol.messages import (
     Abort,
     Claim,
@@ -40,6 +39,7 @@ from node.protocol.messages import (
     Vote,
     refused,
 )
+from node.protocol.model.ids import NodeId, RepoId
 
 WAITING_MAX = 4096
 """The most requests of this node that await a reply. Further ones are not sent."""
@@ -58,7 +58,7 @@ log = structlog.get_logger()
 
 
 class MessageHandler(Protocol):
-    """Handles incoming messages. ``service/peers.py`` implements it."""
+    """Handles incoming messages. ``service/cluster/peer_requests.py`` implements it."""
 
     def on_request(self, sender: NodeId, number: str, message: TransportRequest) -> None:
         """Handles a request. Except for a commit, ``Outbox.reply`` answers it with this number once its effects are durable."""

@@ -1,9 +1,9 @@
 """A partition for drills: for a while this node exchanges nothing with its peers, but stays up and serves clients.
 
-For staging only, and only if the setting ``drills`` allows it (``api/rest/drills.py`` is the switch). A gate drops messages in
-both directions. Queries wait at the gate, like packets on a cut link: one that exceeds its own time limit gets no answer, and
-those still waiting when the gate opens continue, late. The gate opens by itself after ``ISOLATION_S_MAX`` at most, even if the
-client that closed it is gone.
+For staging only, and only if the setting ``drills`` allows it (``api/rest/operations/drills.py`` is the switch). A gate drops
+messages in both directions. Queries wait at the gate, like packets on a cut link: one that exceeds its own time limit gets no
+answer, and those still waiting when the gate opens continue, late. The gate opens by itself after ``ISOLATION_S_MAX`` at most,
+even if the client that closed it is gone.
 
 The broker and clients stay reachable: only the link between the nodes is cut.
 """
@@ -17,8 +17,8 @@ import structlog
 
 from node.ports.errors import NoAnswer
 from node.ports.transport import Answers, Direct, DirectAnswer, DirectEndpoint, Mailbox, TaggedMessage, Transport
-from node.protocol.ids import NodeId
 from node.protocol.messages import AnyDownload, DirectReply, DirectRequest, Query
+from node.protocol.model.ids import NodeId
 
 log = structlog.get_logger()
 

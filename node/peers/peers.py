@@ -32,8 +32,6 @@ from node.ports.journal import Journal
 from node.ports.service import PeerState
 from node.ports.system import Clock
 from node.ports.transport import Answers, Direct, Transport
-from node.protocol.founding import cluster_id
-from node.protocol.ids import NodeId
 from node.protocol.messages import (
     AcceptorPage,
     AcceptorRecords,
@@ -70,7 +68,9 @@ from node.protocol.messages import (
     UploadPage,
     Uploads,
 )
-from node.protocol.quorum import quorum
+from node.protocol.model.ids import NodeId
+from node.protocol.model.quorum import quorum
+from node.protocol.recovery.founding import cluster_id
 
 GUARDED = (Query, History, SnapshotWanted, Summaries, Stage, StageFile, Transaction, Download)
 QUICK = (Ping, Query, Transaction)

@@ -22,8 +22,8 @@ from node.common.bounded_dict import BoundedDict
 from node.ports.errors import PeerUnreachable
 from node.ports.system import Clock
 from node.ports.transport import Mailbox, TaggedMessage, Transport
-from node.protocol.ids import NodeId
 from node.protocol.messages import Commit, Pong, TransportReply
+from node.protocol.model.ids import NodeId
 
 HEDGE_S = 0.25
 """How long the broker may be silent while a reply is due. A frozen broker delays a push by about this much."""

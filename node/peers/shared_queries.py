@@ -11,8 +11,8 @@ from typing import Any, TypeVar
 
 from node.ports.errors import PeerUnreachable
 from node.ports.transport import TOGETHER_MAX, Answers, Direct
-from node.protocol.ids import NodeId
 from node.protocol.messages import DirectReply, Query
+from node.protocol.model.ids import NodeId
 
 GATHER_S = 0.005
 

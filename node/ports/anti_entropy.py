@@ -6,9 +6,9 @@ All of it can be rebuilt. It is stored in the journal so that it is never newer 
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple, Protocol
 
-from node.protocol.hash_tree import Difference, Subtree
-from node.protocol.ids import NodeId
 from node.protocol.messages import Summary
+from node.protocol.model.ids import NodeId
+from node.protocol.recovery.hash_tree import Difference, Subtree
 
 
 class Bookmark(NamedTuple):

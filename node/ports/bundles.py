@@ -4,7 +4,7 @@ from collections.abc import AsyncGenerator
 from typing import Protocol
 
 from node.ports.objects import Stored
-from node.protocol.ids import NodeId, RepoId
+from node.protocol.model.ids import NodeId, RepoId
 
 
 class Bundle(Protocol):

@@ -8,7 +8,7 @@ from typing import Protocol
 from node.ports.journal import Changed
 from node.ports.object_reader import Export, RemoteArchive
 from node.ports.objects import Stored
-from node.protocol.register import Register
+from node.protocol.model.register import Register
 
 
 @dataclass(frozen=True, slots=True)

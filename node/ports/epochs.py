@@ -4,11 +4,11 @@ from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Protocol
 
-from node.protocol.epochs import JournalEpoch, MemberRecord
-from node.protocol.ids import NodeId, RepoId
-from node.protocol.incarnations import Incarnations
 from node.protocol.messages import Enrolment, HeldRecord
-from node.protocol.quorum import VoterSet
+from node.protocol.model.ids import NodeId, RepoId
+from node.protocol.model.quorum import VoterSet
+from node.protocol.recovery.epochs import JournalEpoch, MemberRecord
+from node.protocol.recovery.incarnations import Incarnations
 
 
 class Epochs(Protocol):

@@ -39,8 +39,8 @@ from collections.abc import Sequence
 from enum import Enum
 
 from node.access.rules import Decision
-from node.protocol.ids import Position, RepoId
-from node.protocol.quorum import VoterSet
+from node.protocol.model.ids import Position, RepoId
+from node.protocol.model.quorum import VoterSet
 
 
 class NodeError(Exception):

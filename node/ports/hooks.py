@@ -6,8 +6,8 @@ from typing import Protocol
 
 from node.access.hooks import Format, Hook
 from node.access.rules import Credential, Who
+from node.protocol.consensus.outcome import Outcome
 from node.protocol.messages import HookMark
-from node.protocol.outcome import Outcome
 
 
 @dataclass(frozen=True, slots=True)

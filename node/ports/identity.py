@@ -5,10 +5,10 @@ from typing import Protocol
 
 import msgspec
 
-from node.access.nodes import NodeList
-from node.protocol.epochs import JournalEpoch
-from node.protocol.founding import Founders
-from node.protocol.ids import NodeId
+from node.catalog.nodes import NodeList
+from node.protocol.model.ids import NodeId
+from node.protocol.recovery.epochs import JournalEpoch
+from node.protocol.recovery.founding import Founders
 
 
 class FoundingRecord(msgspec.Struct, frozen=True):

@@ -4,12 +4,12 @@ from collections.abc import Sequence
 from typing import NamedTuple, Protocol
 
 from node.ports.errors import JournalDamaged
-from node.protocol.change import PackRef
-from node.protocol.ids import Digest, Position, RepoId
-from node.protocol.lfs import LargeFile
+from node.protocol.consensus.set_aside import Cause, SetAside
 from node.protocol.messages import HistoryEntry, InlinePack
-from node.protocol.register import Register
-from node.protocol.set_aside import Cause, SetAside
+from node.protocol.model.change import PackRef
+from node.protocol.model.ids import Digest, Position, RepoId
+from node.protocol.model.lfs import LargeFile
+from node.protocol.model.register import Register
 
 
 class NamedFiles(NamedTuple):

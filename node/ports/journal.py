@@ -10,15 +10,15 @@ from node.ports.epochs import Epochs
 from node.ports.errors import JournalDamaged
 from node.ports.integrity import JournalIntegrity
 from node.ports.levels import LevelStore
-from node.protocol.acceptor import AcceptorRecord, Op, WriteVerdict
-from node.protocol.certificate import Certificate
-from node.protocol.change import PackRef
-from node.protocol.ids import NodeId, Position, RefName, RepoId, TxnId
+from node.protocol.consensus.acceptor import AcceptorRecord, Op, WriteVerdict
+from node.protocol.consensus.outcome import OutcomeKind, VoterReport
+from node.protocol.consensus.set_aside import SetAside
 from node.protocol.messages import HistoryEntry, InlinePack, Moved, Summary
-from node.protocol.outcome import OutcomeKind, VoterReport
-from node.protocol.quorum import VoterSet
-from node.protocol.register import Register
-from node.protocol.set_aside import SetAside
+from node.protocol.model.certificate import Certificate
+from node.protocol.model.change import PackRef
+from node.protocol.model.ids import NodeId, Position, RefName, RepoId, TxnId
+from node.protocol.model.quorum import VoterSet
+from node.protocol.model.register import Register
 
 
 class Changed(NamedTuple):
@@ -96,7 +96,7 @@ class TransactionRecord:
     votes: tuple[VoterReport, ...] = ()
     rejections: tuple[tuple[RefName, str], ...] = ()
     phases_ms: Mapping[str, float] = field(default_factory=dict)
-    """How long each phase took: ``replica/times.py`` has their names."""
+    """How long each phase took: ``replica/transactions/times.py`` has their names."""
     retry_of: TxnId | None = None
     """The aborted transaction that this one retries."""
     settled_at_ms: int | None = None

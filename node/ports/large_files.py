@@ -5,7 +5,7 @@ from contextlib import AbstractContextManager, aclosing, suppress
 from typing import Protocol
 
 from node.ports.errors import NodeError
-from node.protocol.lfs import LargeFile
+from node.protocol.model.lfs import LargeFile
 
 SYNC_BYTES = 64 * 1024**2
 """A node syncs a file after this many bytes, and an upload never runs further ahead of a quorum (L2)."""

@@ -4,8 +4,8 @@ from dataclasses import dataclass
 from typing import Protocol
 
 from node.ports.errors import NodeError
-from node.protocol.ids import NodeId
 from node.protocol.levels import FINAL, Levels
+from node.protocol.model.ids import NodeId
 
 
 class UpgradeRefused(NodeError):

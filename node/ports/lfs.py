@@ -6,10 +6,10 @@ from typing import Protocol
 
 from node.access.rules import Credential
 from node.ports.errors import NodeError
-from node.protocol.lfs import LargeFile, Lock
-from node.protocol.names import RepositoryName
-from node.protocol.outcome import Outcome
-from node.protocol.register import Register
+from node.protocol.consensus.outcome import Outcome
+from node.protocol.model.lfs import LargeFile, Lock
+from node.protocol.model.names import RepositoryName
+from node.protocol.model.register import Register
 
 
 @dataclass(frozen=True, slots=True)

@@ -3,7 +3,7 @@
 from dataclasses import dataclass
 from typing import Protocol
 
-from node.protocol.ids import NodeId, RepoId
+from node.protocol.model.ids import NodeId, RepoId
 
 
 @dataclass(frozen=True, slots=True)
@@ -55,7 +55,7 @@ class ScrubState:
 
 
 class IntegrityCheck(Protocol):
-    """Lets operators check and repair a node's data (``node.maintenance.scrub.Scrub``)."""
+    """Lets operators check and repair a node's data (``node.maintenance.repair.scrub.Scrub``)."""
 
     def state(self) -> ScrubState: ...
 

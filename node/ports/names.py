@@ -3,11 +3,11 @@
 from collections.abc import Sequence
 from typing import Protocol
 
-from node.access.lists import Listing
 from node.access.rules import Credential
-from node.protocol.ids import RepoId
-from node.protocol.names import RepositoryName
-from node.protocol.outcome import Outcome
+from node.catalog.repositories import Listing
+from node.protocol.consensus.outcome import Outcome
+from node.protocol.model.ids import RepoId
+from node.protocol.model.names import RepositoryName
 
 TRASH_DAYS_MAX = 3650
 

@@ -4,10 +4,10 @@ from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from typing import Literal, Protocol
 
-from node.access.nodes import UNNAMED_HOME, NodeRecord
+from node.catalog.nodes import UNNAMED_HOME, NodeRecord
 from node.crypto.invitations import JoinRequest
-from node.protocol.ids import NodeId
 from node.protocol.messages import Pong
+from node.protocol.model.ids import NodeId
 
 Probe = Callable[[NodeId, NodeRecord], Awaitable[Pong]]
 """Sends one empty heartbeat to an address and key that are not listed yet. Raises ``TransportError``."""

@@ -4,8 +4,8 @@ from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Protocol
 
-from node.protocol.change import PackRef
-from node.protocol.register import Register
+from node.protocol.model.change import PackRef
+from node.protocol.model.register import Register
 
 
 @dataclass(frozen=True, slots=True)

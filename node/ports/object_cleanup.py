@@ -3,8 +3,8 @@
 from collections.abc import AsyncGenerator, Collection, Mapping, Sequence
 from typing import Protocol
 
-from node.protocol.ids import RepoId
-from node.protocol.register import Register
+from node.protocol.model.ids import RepoId
+from node.protocol.model.register import Register
 
 
 class Cleanup(Protocol):

@@ -4,9 +4,9 @@ from collections.abc import AsyncGenerator, AsyncIterator, Collection, Mapping, 
 from dataclasses import dataclass
 from typing import Literal, Protocol
 
-from node.protocol.change import PackRef
-from node.protocol.ids import Oid
 from node.protocol.messages import InlinePack
+from node.protocol.model.change import PackRef
+from node.protocol.model.ids import Oid
 
 
 class ObjectReader(Protocol):

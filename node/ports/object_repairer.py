@@ -3,9 +3,9 @@
 from collections.abc import AsyncIterator, Callable, Sequence
 from typing import Protocol
 
-from node.protocol.change import PackRef
 from node.protocol.messages import InlinePack
-from node.protocol.register import Register
+from node.protocol.model.change import PackRef
+from node.protocol.model.register import Register
 
 
 class Repairer(Protocol):

@@ -12,12 +12,12 @@ from node.ports.object_cleanup import Cleanup
 from node.ports.object_reader import ObjectReader
 from node.ports.object_repairer import Repairer
 from node.ports.packing import ObsoletePacks, Repacker
-from node.protocol.change import Change, Needs, PackRef, RefUpdate
-from node.protocol.ids import Digest, Oid, RefName, TxnId
 from node.protocol.messages import InlinePack
-from node.protocol.names import RepositoryName
-from node.protocol.refs import RefTable
-from node.protocol.register import Register
+from node.protocol.model.change import Change, Needs, PackRef, RefUpdate
+from node.protocol.model.ids import Digest, Oid, RefName, TxnId
+from node.protocol.model.names import RepositoryName
+from node.protocol.model.refs import RefTable
+from node.protocol.model.register import Register
 
 EMPTY_PACK = bytes.fromhex("5041434b0000000200000000029d08823bd8a8eab510ad6ac75c823cfd3ed31e")
 """The pack that git sends if the server already has all objects. It also stands in for the pack of a push that only deletes."""

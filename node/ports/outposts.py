@@ -4,12 +4,12 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Protocol
 
-from node.access.lists import Outpost, Writes
 from node.access.rules import Credential
-from node.protocol.ids import RepoId
-from node.protocol.names import RepositoryName
+from node.catalog.repositories import Outpost, Writes
+from node.protocol.model.ids import RepoId
+from node.protocol.model.names import RepositoryName
+from node.protocol.model.outpost_refs import Policy
 from node.protocol.outpost_reports import OutpostReport
-from node.protocol.outposts import Policy
 
 
 @dataclass(frozen=True, slots=True)

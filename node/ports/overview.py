@@ -4,11 +4,11 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Protocol
 
-from node.access.lists import Event
-from node.protocol.change import Change, ChangeKind, RefUpdate, Request
-from node.protocol.ids import NodeId, RefName, RepoId, TxnId
+from node.catalog.repositories import Event
+from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.messages import HistoryEntry
-from node.protocol.outcome import OutcomeKind
+from node.protocol.model.change import Change, ChangeKind, RefUpdate, Request
+from node.protocol.model.ids import NodeId, RefName, RepoId, TxnId
 
 UPDATES_KEPT = 3
 

@@ -5,9 +5,9 @@ from collections.abc import Set as AbstractSet
 from dataclasses import dataclass
 from typing import Protocol
 
-from node.protocol.change import PackRef
-from node.protocol.ids import Digest, Oid
-from node.protocol.register import Register
+from node.protocol.model.change import PackRef
+from node.protocol.model.ids import Digest, Oid
+from node.protocol.model.register import Register
 
 GIT_VERSION_MIN = (2, 34)
 """Older versions cannot write a multi-pack index over only some of the packs."""

@@ -3,10 +3,10 @@
 from dataclasses import dataclass
 from typing import Literal, Protocol
 
-from node.access.lists import State
+from node.catalog.repositories import State
 from node.ports.errors import NodeError
-from node.protocol.ids import NodeId, RepoId
-from node.protocol.names import RepositoryName
+from node.protocol.model.ids import NodeId, RepoId
+from node.protocol.model.names import RepositoryName
 
 EXAMINED_MAX = 512
 """How many repositories one page of ``Recovery.stranded`` examines."""

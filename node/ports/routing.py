@@ -5,7 +5,7 @@ from contextvars import ContextVar
 from dataclasses import dataclass, field
 from typing import Protocol, Self
 
-from node.protocol.ids import NodeId, RepoId, TxnId
+from node.protocol.model.ids import NodeId, RepoId, TxnId
 
 
 class Elsewhere(Exception):

@@ -24,13 +24,13 @@ from node.ports.overview import Overview
 from node.ports.quotas import Quotas
 from node.ports.recovery import Recovery
 from node.ports.snapshots import Snapshots
-from node.protocol.ids import ZERO_OID, NodeId, Oid, Position, RefName, RepoId, TxnId
+from node.protocol.consensus.outcome import Base, Outcome
 from node.protocol.levels import FINAL, Levels
-from node.protocol.locations import Location
+from node.protocol.location_queries import Location
 from node.protocol.messages import HistoryEntry
-from node.protocol.names import RepositoryName
-from node.protocol.outcome import Base, Outcome
-from node.protocol.register import Register
+from node.protocol.model.ids import ZERO_OID, NodeId, Oid, Position, RefName, RepoId, TxnId
+from node.protocol.model.names import RepositoryName
+from node.protocol.model.register import Register
 
 
 class Consistency(Enum):

@@ -4,12 +4,12 @@ from collections.abc import AsyncIterator, Mapping
 from dataclasses import dataclass
 from typing import Protocol
 
-from node.access.lists import State
-from node.protocol.ids import NodeId, Position, RepoId
+from node.catalog.repositories import State
 from node.protocol.messages import SummaryPage
-from node.protocol.quorum import VoterSet
-from node.protocol.register import Register
-from node.protocol.snapshot import Snapshot
+from node.protocol.model.ids import NodeId, Position, RepoId
+from node.protocol.model.quorum import VoterSet
+from node.protocol.model.register import Register
+from node.protocol.recovery.snapshot import Snapshot
 
 LISTED = "list"
 """``SummaryPage.journal`` of a page from the list of repositories, which is complete by itself."""

@@ -2,8 +2,8 @@
 
 from typing import NamedTuple, Protocol
 
-from node.protocol.ids import NodeId, TxnId
-from node.protocol.staleness import Instant
+from node.protocol.model.ids import NodeId, TxnId
+from node.protocol.reads.staleness import Instant
 
 
 class Clock(Protocol):

@@ -4,8 +4,8 @@ from collections.abc import AsyncIterator, Collection, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Protocol
 
-from node.protocol.ids import NodeId
 from node.protocol.messages import AnyDownload, DirectReply, DirectRequest, Message, Query
+from node.protocol.model.ids import NodeId
 
 
 @dataclass(frozen=True, slots=True)

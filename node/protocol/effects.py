@@ -6,16 +6,16 @@ between any two effects, and the simulator injects such crashes.
 
 from dataclasses import dataclass
 
-from node.protocol.acceptor import CommitOp, Op
-from node.protocol.certificate import Certificate, SignedVote
-from node.protocol.change import Change
+from node.protocol.consensus.acceptor import CommitOp, Op
+from node.protocol.consensus.outcome import Outcome
+from node.protocol.consensus.set_aside import SetAside
 from node.protocol.events import Decided
-from node.protocol.ids import Ballot, NodeId, Position, TxnId
 from node.protocol.messages import InlinePack, TransportReply, TransportRequest
-from node.protocol.outcome import Outcome
-from node.protocol.quorum import VoterSet
-from node.protocol.register import Register
-from node.protocol.set_aside import SetAside
+from node.protocol.model.certificate import Certificate, SignedVote
+from node.protocol.model.change import Change
+from node.protocol.model.ids import Ballot, NodeId, Position, TxnId
+from node.protocol.model.quorum import VoterSet
+from node.protocol.model.register import Register
 
 
 @dataclass(frozen=True, slots=True)

@@ -2,14 +2,14 @@
 
 from dataclasses import dataclass
 
-from node.protocol.acceptor import AcceptorRecord, Op, WriteVerdict
-from node.protocol.certificate import Certificate
-from node.protocol.change import Change, ChangeKind, Request
-from node.protocol.ids import Digest, NodeId, Position, RefName
-from node.protocol.incarnations import Incarnations
+from node.protocol.consensus.acceptor import AcceptorRecord, Op, WriteVerdict
+from node.protocol.consensus.set_aside import SetAside
 from node.protocol.messages import TransportReply, TransportRequest
-from node.protocol.register import Register
-from node.protocol.set_aside import SetAside
+from node.protocol.model.certificate import Certificate
+from node.protocol.model.change import Change, ChangeKind, Request
+from node.protocol.model.ids import Digest, NodeId, Position, RefName
+from node.protocol.model.register import Register
+from node.protocol.recovery.incarnations import Incarnations
 
 
 @dataclass(frozen=True, slots=True)

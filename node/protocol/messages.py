@@ -11,22 +11,22 @@ uploads also use direct HTTP.
 from dataclasses import dataclass
 from enum import Enum
 
-from node.protocol.acceptor import Accepted
-from node.protocol.certificate import Certificate, Statement, StatementKind
-from node.protocol.change import Change, ChangeKind, PackRef, Request
-from node.protocol.epochs import JournalEpoch, MemberRecord
-from node.protocol.hash_tree import PREFIXES_MAX, Subtree, check_prefix
-from node.protocol.ids import Ballot, Digest, NodeId, Oid, Position, RefName, RepoId, TxnId
-from node.protocol.incarnations import Incarnations
+from node.protocol.consensus.acceptor import Accepted
+from node.protocol.consensus.outcome import Outcome
 from node.protocol.levels import UNAWARE, Levels
-from node.protocol.lfs import LargeFile, ListedFile, Lock
-from node.protocol.locations import Latest, LatestPage, Locate, Locations
-from node.protocol.names import check_repo_id, check_txn_id
-from node.protocol.outcome import Outcome
+from node.protocol.location_queries import Latest, LatestPage, Locate, Locations
+from node.protocol.model.certificate import Certificate, Statement, StatementKind
+from node.protocol.model.change import Change, ChangeKind, PackRef, Request
+from node.protocol.model.ids import Ballot, Digest, NodeId, Oid, Position, RefName, RepoId, TxnId
+from node.protocol.model.lfs import LargeFile, ListedFile, Lock
+from node.protocol.model.names import check_repo_id, check_txn_id
+from node.protocol.model.quorum import VoterSet
+from node.protocol.model.register import Listed
+from node.protocol.move_reports import Progress
 from node.protocol.outpost_reports import OutpostReport
-from node.protocol.progress import Progress
-from node.protocol.quorum import VoterSet
-from node.protocol.register import Listed
+from node.protocol.recovery.epochs import JournalEpoch, MemberRecord
+from node.protocol.recovery.hash_tree import PREFIXES_MAX, Subtree, check_prefix
+from node.protocol.recovery.incarnations import Incarnations
 from node.protocol.unset import UNSET, Unset
 
 INLINE_PACK_BYTES_MAX = 64 * 1024

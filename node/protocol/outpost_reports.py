@@ -2,7 +2,7 @@
 
 from dataclasses import dataclass
 
-from node.protocol.ids import RepoId
+from node.protocol.model.ids import RepoId
 
 REPORTS_MAX = 64
 PROBLEM_LENGTH_MAX = 200

@@ -8,8 +8,8 @@ too early. A pack is therefore also left alone if it has ``OBJECTS_FACTOR`` time
 from collections.abc import Iterable
 from dataclasses import dataclass
 
-from node.protocol.change import REPLACED_MAX, PackRef
 from node.protocol.messages import INLINE_PACK_BYTES_MAX
+from node.protocol.model.change import REPLACED_MAX, PackRef
 
 FACTOR = 2
 OBJECTS_FACTOR = 4

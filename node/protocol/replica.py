@@ -16,18 +16,18 @@ import math
 from collections.abc import Callable
 from typing import Protocol
 
-from node.protocol.acceptor import AcceptorRecord, CommitOp, SnapshotOp, WriteVerdict
-from node.protocol.certificate import Certificate
-from node.protocol.change import Change
-from node.protocol.coordinator import Coordinator
+from node.protocol.consensus.acceptor import AcceptorRecord, CommitOp, SnapshotOp, WriteVerdict
+from node.protocol.consensus.coordinator import Coordinator
+from node.protocol.consensus.set_aside import Cause, SetAside
+from node.protocol.consensus.voter import Voter
 from node.protocol.effects import Alarm, Apply, Broke, CheckHistory, Effect, KeepAside, Wake, WriteLater
 from node.protocol.events import Committed, Decided, Event, Ready, Received, Requested, SettleNow, Submitted, Tick, Written
-from node.protocol.ids import NodeId
-from node.protocol.incarnations import FIRST, Incarnations
-from node.protocol.register import Register
-from node.protocol.set_aside import Cause, SetAside
+from node.protocol.model.certificate import Certificate
+from node.protocol.model.change import Change
+from node.protocol.model.ids import NodeId
+from node.protocol.model.register import Register
+from node.protocol.recovery.incarnations import FIRST, Incarnations
 from node.protocol.timing import Timing
-from node.protocol.voter import Voter
 
 
 class Machine(Protocol):

@@ -2,7 +2,7 @@
 
 from dataclasses import dataclass, replace
 
-from node.protocol.change import Change, Request
+from node.protocol.model.change import Change, Request
 
 
 @dataclass(frozen=True, slots=True)

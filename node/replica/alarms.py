@@ -1,9 +1,9 @@
 """The latest alarm of each repository, for /health."""
 
-from node.access.lists import Lists
-from node.access.references import reference_in
+from node.catalog.references import reference_in
+from node.catalog.repositories import Lists
 from node.common.bounded_dict import BoundedDict
-from node.protocol.ids import RepoId
+from node.protocol.model.ids import RepoId
 
 ALARMS_MAX = 1000
 

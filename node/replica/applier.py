@@ -25,15 +25,15 @@ import structlog
 from node.common.tasks import Tasks
 from node.ports.errors import DiskFailed, DiskFull, NodeError, OutOfResources, PermissionDenied, StorageError
 from node.ports.journal import Loaded
-from node.protocol.acceptor import AcceptorRecord, WriteVerdict
-from node.protocol.change import ADMINISTRATIVE, REPLACING, Change, ChangeKind
-from node.protocol.ids import RepoId
-from node.protocol.register import Register
-from node.protocol.set_aside import Cause, SetAside
-from node.protocol.table import SMALL_MAX
+from node.protocol.consensus.acceptor import AcceptorRecord, WriteVerdict
+from node.protocol.consensus.set_aside import Cause, SetAside
+from node.protocol.model.change import ADMINISTRATIVE, REPLACING, Change, ChangeKind
+from node.protocol.model.ids import RepoId
+from node.protocol.model.register import Register
+from node.protocol.model.table import SMALL_MAX
 from node.replica.context import Context
 from node.replica.materialise import ObjectsMissing, place
-from node.replica.packs import Packs
+from node.replica.transfer.packs import Packs
 
 log = structlog.get_logger()
 

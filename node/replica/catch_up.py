@@ -17,17 +17,17 @@ import structlog
 from node.common.tasks import Tasks
 from node.peers.peers import Peers
 from node.ports.errors import Busy, NodeError, PackRefused, StorageError, TransportError
-from node.protocol.catch_up import HistoryRefused, Step, deciders, steps
-from node.protocol.change import Change
-from node.protocol.ids import NodeId, Position, RepoId
+from node.protocol.consensus.set_aside import SetAside
 from node.protocol.messages import History, HistoryPage, Query
-from node.protocol.register import Register
-from node.protocol.set_aside import SetAside
+from node.protocol.model.change import Change
+from node.protocol.model.ids import NodeId, Position, RepoId
+from node.protocol.model.register import Register
+from node.protocol.recovery.catch_up import HistoryRefused, Step, deciders, steps
 from node.replica.applier import Applier
 from node.replica.context import Context
 from node.replica.journal_writer import JournalWriter
-from node.replica.packs import Packs
 from node.replica.snapshots import NoSnapshot, staged_snapshot
+from node.replica.transfer.packs import Packs
 
 log = structlog.get_logger()
 

@@ -7,15 +7,15 @@ from node.access.records import REGISTER
 from node.common.fault_points import FaultPoint
 from node.common.tasks import Tasks
 from node.ports.errors import HistorySkipped, NodeError
-from node.protocol.certificate import Certificate
-from node.protocol.change import REPLACING, Change, ChangeKind
+from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.effects import (
     Apply,
 )
-from node.protocol.ids import NodeId, Position, RepoId
 from node.protocol.messages import Commit, HistoryEntry
-from node.protocol.outcome import OutcomeKind
-from node.protocol.quorum import VoterSet
+from node.protocol.model.certificate import Certificate
+from node.protocol.model.change import REPLACING, Change, ChangeKind
+from node.protocol.model.ids import NodeId, Position, RepoId
+from node.protocol.model.quorum import VoterSet
 from node.replica.applier import Applier
 from node.replica.context import Context
 from node.replica.waiting_clients import WaitingClients

@@ -11,20 +11,20 @@ from node.peers.fencing import Fence
 from node.peers.locator import Locator
 from node.peers.majority import Majority
 from node.peers.nodes import Nodes
-from node.peers.outposts import OutpostView
+from node.peers.outpost_view import OutpostView
 from node.peers.peers import Peers
 from node.ports.journal import Journal
 from node.ports.objects import ObjectStore
 from node.ports.system import Clock, Entropy, Signer
-from node.protocol.ids import RepoId
-from node.protocol.quorum import VoterSet
+from node.protocol.model.ids import RepoId
+from node.protocol.model.quorum import VoterSet
 from node.replica.alarms import Alarms
 from node.replica.damage_signs import DamageSigns
 from node.replica.dirty_set import DirtySet
-from node.replica.file_copies import FileCopies
-from node.replica.report import Report
-from node.replica.transactions import Transactions
-from node.replica.transfers import Transfers
+from node.replica.transactions.recorder import Transactions
+from node.replica.transactions.report import Report
+from node.replica.transfer.file_copies import FileCopies
+from node.replica.transfer.moves import Transfers
 
 
 @dataclass(frozen=True, slots=True)
@@ -53,7 +53,7 @@ class Context:
     locator: Locator
     outposts: OutpostView
     skipped: asyncio.Event = field(default_factory=asyncio.Event)
-    """Set when a snapshot has skipped history, for ``maintenance/backfill.py``."""
+    """Set when a snapshot has skipped history, for ``maintenance/repair/backfill.py``."""
 
     def keeps_read_replica(self, repository: RepoId) -> bool:
         """Whether this node should have a copy without a vote."""

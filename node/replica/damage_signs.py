@@ -1,11 +1,11 @@
 """A queue of signs of damage. A component that cannot read or write a repository on disk adds one, and
-``maintenance/read_repair.py`` consumes them."""
+``maintenance/repair/read_repair.py`` consumes them."""
 
 import asyncio
 
 from node.common.bounded_dict import BoundedDict
-from node.protocol.ids import RepoId
-from node.protocol.register import Register
+from node.protocol.model.ids import RepoId
+from node.protocol.model.register import Register
 
 SIGNS_MAX = 1024
 """The maximum number of queued signs. Beyond it the oldest is dropped; a later access or the scrub finds that damage again."""

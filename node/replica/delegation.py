@@ -1,21 +1,21 @@
 """Passes a validated request from a node that does not vote on a repository to a voter, which coordinates it (P15).
 
 This lets a push survive the handover that replaces its node, and lets every node write to ``gitquorum/access``. A request that
-may have reached one voter is never sent to another: without an answer, its outcome is unknown. ``service/delegated.py`` is the
-receiving side.
+may have reached one voter is never sent to another: without an answer, its outcome is unknown. ``service/cluster/delegated.py``
+is the receiving side.
 """
 
 import asyncio
 from dataclasses import replace
 
 from node.ports.errors import NoAnswer, TransportError
-from node.protocol.barrier import moved
+from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.events import Submitted
-from node.protocol.ids import NodeId
 from node.protocol.messages import INLINE_TOTAL_BYTES_MAX, Delegate, Delegated, Query
-from node.protocol.outcome import Outcome, OutcomeKind
-from node.protocol.quorum import VoterSet
-from node.protocol.register import Register
+from node.protocol.model.ids import NodeId
+from node.protocol.model.quorum import VoterSet
+from node.protocol.model.register import Register
+from node.protocol.reads.barrier import moved
 from node.protocol.repack import size_of
 from node.replica.context import Context
 

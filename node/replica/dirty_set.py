@@ -3,9 +3,9 @@
 import asyncio
 from dataclasses import dataclass
 
-from node.protocol.change import REPLACING, ChangeKind
-from node.protocol.ids import RepoId
-from node.protocol.register import Register
+from node.protocol.model.change import REPLACING, ChangeKind
+from node.protocol.model.ids import RepoId
+from node.protocol.model.register import Register
 
 MOVES_MAX = 4096
 """The maximum number of entries, each of which waits a second. Other repositories wait for their next change or the scrub."""

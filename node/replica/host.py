@@ -24,7 +24,8 @@ from node.common.tasks import Tasks
 from node.peers.majority import VotersChanged
 from node.ports.errors import NodeError, NotAMember, ReadUnavailable
 from node.ports.journal import Loaded
-from node.protocol.change import MAINTENANCE, ChangeKind
+from node.protocol.consensus.outcome import Outcome, OutcomeKind
+from node.protocol.consensus.set_aside import Cause, SetAside
 from node.protocol.effects import (
     Aborted,
     Alarm,
@@ -58,14 +59,13 @@ from node.protocol.events import (
     Suspected,
     Tick,
 )
-from node.protocol.ids import NodeId, Oid, Position, RepoId, TxnId
 from node.protocol.messages import Commit, Moved, Promise, Refused, Status, TransportReply, TransportRequest, refused
-from node.protocol.outcome import Outcome, OutcomeKind
-from node.protocol.quorum import VoterSet
-from node.protocol.register import Register
+from node.protocol.model.change import MAINTENANCE, ChangeKind
+from node.protocol.model.ids import NodeId, Oid, Position, RepoId, TxnId
+from node.protocol.model.quorum import VoterSet
+from node.protocol.model.register import Register
+from node.protocol.reads.staleness import Confirmation
 from node.protocol.replica import Replica, machines
-from node.protocol.set_aside import Cause, SetAside
-from node.protocol.staleness import Confirmation
 from node.replica.applier import Applier
 from node.replica.catch_up import CatchingUp
 from node.replica.commits import Commits
@@ -73,10 +73,10 @@ from node.replica.context import Context
 from node.replica.delegation import delegate
 from node.replica.journal_writer import JournalWriter
 from node.replica.messaging import Messaging
-from node.replica.packs import Packs
 from node.replica.readiness import ask_ready
-from node.replica.staging import Staging
-from node.replica.times import Stopwatch
+from node.replica.transactions.times import Stopwatch
+from node.replica.transfer.packs import Packs
+from node.replica.transfer.staging import Staging
 from node.replica.waiting_clients import WaitingClients
 
 REASON_SHOWN_MAX = 500

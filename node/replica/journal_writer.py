@@ -11,20 +11,20 @@ import structlog
 from node.common.fault_points import FaultPoint
 from node.common.tasks import Tasks
 from node.ports.errors import DiskRefused, StorageError
-from node.protocol.acceptor import AcceptOp, CommitOp, Op, SnapshotOp, WriteVerdict
-from node.protocol.catch_up import Step
-from node.protocol.certificate import Certificate
-from node.protocol.change import Change, ChangeKind
+from node.protocol.consensus.acceptor import AcceptOp, CommitOp, Op, SnapshotOp, WriteVerdict
+from node.protocol.consensus.set_aside import Cause, SetAside
+from node.protocol.consensus.voter import Voter
 from node.protocol.events import (
     Event,
     Written,
 )
-from node.protocol.ids import Position, RepoId
 from node.protocol.messages import InlinePack
-from node.protocol.register import Register
-from node.protocol.set_aside import Cause, SetAside
-from node.protocol.snapshot import Snapshot
-from node.protocol.voter import Voter
+from node.protocol.model.certificate import Certificate
+from node.protocol.model.change import Change, ChangeKind
+from node.protocol.model.ids import Position, RepoId
+from node.protocol.model.register import Register
+from node.protocol.recovery.catch_up import Step
+from node.protocol.recovery.snapshot import Snapshot
 from node.replica.applier import Applier, Writing, unwritten
 from node.replica.context import Context
 from node.replica.messaging import Messaging

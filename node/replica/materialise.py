@@ -8,8 +8,8 @@ from collections.abc import Sequence
 
 from node.ports.journal import Journal
 from node.ports.objects import ObjectStore
-from node.protocol.change import PackRef
-from node.protocol.register import Register
+from node.protocol.model.change import PackRef
+from node.protocol.model.register import Register
 
 
 class ObjectsMissing(Exception):

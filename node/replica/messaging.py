@@ -13,10 +13,7 @@ import structlog
 
 from node.common.tasks import Tasks
 from node.ports.errors import NodeError
-from node.protocol.certificate import Certificate, SignedVote, Statement, StatementKind
-from node.protocol.change import Change
 from node.protocol.effects import Decide
-from node.protocol.ids import Ballot, Digest, NodeId, RepoId
 from node.protocol.levels import LOWEST
 from node.protocol.messages import (
     Abort,
@@ -30,8 +27,11 @@ from node.protocol.messages import (
     VoteKind,
     refused,
 )
+from node.protocol.model.certificate import Certificate, SignedVote, Statement, StatementKind
+from node.protocol.model.change import Change
+from node.protocol.model.ids import Ballot, Digest, NodeId, RepoId
 from node.replica.context import Context
-from node.replica.packs import Packs
+from node.replica.transfer.packs import Packs
 
 log = structlog.get_logger()
 

@@ -6,13 +6,13 @@ from contextlib import suppress
 from typing import Protocol
 
 from node.ports.errors import NodeError
+from node.protocol.consensus.set_aside import SetAside
 from node.protocol.effects import AskReady
 from node.protocol.events import Ready
-from node.protocol.ids import NodeId
-from node.protocol.lfs import LargeFile
 from node.protocol.messages import CheckCopy, Lost
-from node.protocol.register import Register
-from node.protocol.set_aside import SetAside
+from node.protocol.model.ids import NodeId
+from node.protocol.model.lfs import LargeFile
+from node.protocol.model.register import Register
 from node.replica.context import Context
 
 PLACE_S = 2.0

@@ -5,7 +5,8 @@ A linearizable read queries a majority, then waits until this node has applied t
 a change, the read waits for its commit. Meanwhile it repeats the query, because the change may end as "no change"; a later
 query is equally valid. The voters settle a lasting doubt themselves (R1).
 
-A bounded read serves the applied value, if a linearizable read confirmed the copy recently enough (``protocol/staleness.py``).
+A bounded read serves the applied value, if a linearizable read confirmed the copy recently enough
+(``protocol/reads/staleness.py``).
 
 A local read serves the applied value at once. If the client names a version that it has already seen, any read waits a
 limited time for it, unless a majority does not know that version: every majority knows all acknowledged versions.
@@ -19,10 +20,10 @@ from collections.abc import Mapping
 from node.access.records import REGISTER
 from node.peers.majority import VotersChanged
 from node.ports.errors import NotAVoter, ReadUnavailable, VersionNotReached
-from node.protocol.barrier import Barrier, barrier
-from node.protocol.ids import NodeId
 from node.protocol.messages import Status
-from node.protocol.register import Register
+from node.protocol.model.ids import NodeId
+from node.protocol.model.register import Register
+from node.protocol.reads.barrier import Barrier, barrier
 from node.replica.context import Context
 from node.replica.host import ReplicaHost
 

@@ -12,11 +12,11 @@ import structlog
 from node.common.tasks import Tasks
 from node.ports.errors import NodeError, RepositoryAbsent, StorageError
 from node.ports.journal import Loaded
-from node.protocol.ids import NodeId, RepoId
+from node.protocol.consensus.set_aside import Cause, SetAside
 from node.protocol.messages import Moved
-from node.protocol.names import check_name_level
-from node.protocol.register import Register
-from node.protocol.set_aside import Cause, SetAside
+from node.protocol.model.ids import NodeId, RepoId
+from node.protocol.model.names import check_name_level
+from node.protocol.model.register import Register
 from node.replica.context import Context
 from node.replica.host import ReplicaHost
 from node.replica.replay import replay

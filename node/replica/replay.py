@@ -5,7 +5,7 @@ ended are written again. So are torn packs of a change in doubt (F4). The code i
 after a power cut.
 
 Only repositories that are unsynced or in doubt were being written, so startup examines no others; the scrub does that
-(``maintenance/leftovers.py``). The exception is a node that has lost its journal, which examines every folder.
+(``maintenance/repair/leftovers.py``). The exception is a node that has lost its journal, which examines every folder.
 
 A change whose objects are nowhere on this disk does not prevent startup. A node that crashed while it fetched history from
 before a deletion has such changes, and does not need their objects. The repository stays unapplied, and serves no linearizable
@@ -25,11 +25,11 @@ from node.config import Config
 from node.ports.errors import JournalDamaged, PermissionDenied, WrongKind
 from node.ports.journal import Journal, Loaded
 from node.ports.objects import ObjectStore
-from node.protocol.epochs import MemberState
-from node.protocol.ids import RepoId
-from node.protocol.names import RepositoryName
-from node.protocol.register import Register
-from node.protocol.set_aside import Cause, SetAside
+from node.protocol.consensus.set_aside import Cause, SetAside
+from node.protocol.model.ids import RepoId
+from node.protocol.model.names import RepositoryName
+from node.protocol.model.register import Register
+from node.protocol.recovery.epochs import MemberState
 from node.replica.materialise import ObjectsMissing, place
 
 log = structlog.get_logger()

@@ -12,15 +12,15 @@ from functools import partial
 import structlog
 
 from node.ports.errors import NodeError, PackRefused, TransportError
-from node.protocol.catch_up import HistoryRefused
-from node.protocol.certificate import Certificate
-from node.protocol.ids import NodeId, Position
 from node.protocol.messages import SnapshotPage, SnapshotWanted
-from node.protocol.quorum import VoterSet
-from node.protocol.register import Register
-from node.protocol.snapshot import Snapshot, proved
+from node.protocol.model.certificate import Certificate
+from node.protocol.model.ids import NodeId, Position
+from node.protocol.model.quorum import VoterSet
+from node.protocol.model.register import Register
+from node.protocol.recovery.catch_up import HistoryRefused
+from node.protocol.recovery.snapshot import Snapshot, proved
 from node.replica.context import Context
-from node.replica.packs import Packs
+from node.replica.transfer.packs import Packs
 
 PAGE_TIMEOUT_S = 5.0
 PAGES_MAX = 1000

@@ -1,17 +1,17 @@
 """The clients that wait at this node for the outcome of a request to one repository.
 
-``protocol/clients.py`` decides each client's outcome, and this module delivers it. A client that gets "committed" can read its
-change on this node, unless the disk is slow.
+``protocol/consensus/clients.py`` decides each client's outcome, and this module delivers it. A client that gets "committed" can
+read its change on this node, unless the disk is slow.
 """
 
 import asyncio
 from dataclasses import replace
 
 from node.common.tasks import Tasks
+from node.protocol.consensus.outcome import Base, Outcome, OutcomeKind
 from node.protocol.events import Submitted
-from node.protocol.ids import TxnId
-from node.protocol.outcome import Base, Outcome, OutcomeKind
-from node.protocol.quorum import VoterSet
+from node.protocol.model.ids import TxnId
+from node.protocol.model.quorum import VoterSet
 from node.replica.applier import Applier
 from node.replica.context import Context
 

@@ -1,1 +1,1 @@
-"""Requests to a node: from clients (``clients.py``), from other nodes (``peers.py``)."""
+"""Serves the requests of clients and other nodes."""

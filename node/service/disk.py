@@ -12,8 +12,8 @@ from node.access.records import REGISTER
 from node.config import Config
 from node.ports.journal import Journal
 from node.ports.objects import ObjectStore
-from node.protocol.change import ChangeKind
-from node.protocol.ids import RepoId
+from node.protocol.model.change import ChangeKind
+from node.protocol.model.ids import RepoId
 
 MIB = 1024**2
 

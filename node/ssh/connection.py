@@ -14,7 +14,7 @@ import asyncssh
 from asyncssh.kex import get_kex_algs
 
 from node.access.ssh_keys import fingerprint_of
-from node.platform.system import TCP_NOTSENT_LOWAT
+from node.common.platform.system import TCP_NOTSENT_LOWAT
 from node.ssh import ipc
 from node.ssh.ipc import Broke, Goodbye, Known, Offered, Proved
 from node.ssh.relay import relay

@@ -16,9 +16,9 @@ from pathlib import Path
 
 import msgspec
 
-from node.access.nodes import NodeList, decode_nodes, encode_nodes
+from node.catalog.nodes import NodeList, decode_nodes, encode_nodes
 from node.ports.identity import FoundingRecord
-from node.protocol.founding import foreign
+from node.protocol.recovery.founding import foreign
 from node.storage.files import fsync, write_all
 
 _writing = threading.Lock()

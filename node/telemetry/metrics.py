@@ -8,7 +8,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Literal
 
-from node.replica.times import PHASES
+from node.replica.transactions.times import PHASES
 
 PREFIX = "gitquorum_"
 

@@ -12,18 +12,18 @@ from node.common import logs
 from node.common.counts import Histogram, Load
 from node.crypto.tls import ServerCertificate
 from node.hooks.sender import Sender
-from node.maintenance.backfill import Backfill
-from node.maintenance.lfs_reconciler import LfsReconciler
-from node.maintenance.scrub import Scrub
-from node.maintenance.usage import Usage
+from node.maintenance.housekeeping.usage import Usage
+from node.maintenance.repair.backfill import Backfill
+from node.maintenance.repair.lfs_reconciler import LfsReconciler
+from node.maintenance.repair.scrub import Scrub
 from node.membership.membership import Membership
 from node.peers.clocks import clock_skew_s
 from node.replica.context import Context
 from node.replica.registry import Registry
-from node.service.access import Access
-from node.service.clients import ClientService
+from node.service.access.authorizer import Access
+from node.service.cluster.status import NodeStatus
 from node.service.disk import Disk
-from node.service.status import NodeStatus
+from node.services import ClientService
 from node.telemetry.text import Reading
 from node.telemetry.traces import Traces
 

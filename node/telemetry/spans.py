@@ -10,7 +10,7 @@ from hashlib import sha256
 from typing import Any
 
 from node.ports.journal import TransactionRecord
-from node.protocol.outcome import OutcomeKind
+from node.protocol.consensus.outcome import OutcomeKind
 
 TEXT_LENGTH_MAX = 1000
 

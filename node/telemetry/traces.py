@@ -13,7 +13,7 @@ import structlog
 
 from node.ports.errors import StorageError
 from node.ports.journal import TransactionRecord
-from node.protocol.outcome import OutcomeKind
+from node.protocol.consensus.outcome import OutcomeKind
 from node.replica.context import Context
 from node.telemetry.spans import Json, Link, export, link_of, spans_of
 

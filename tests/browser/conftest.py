@@ -5,9 +5,9 @@ from collections.abc import Iterator
 import pytest
 from playwright.sync_api import Browser, Page, expect
 
-from bench.lab import lab
 from tests.browser.chromium import CHROMIUM, MISSING, WAIT_MS, chromium, tab
 from tests.browser.scene import Scene, arrange
+from tests.support.cluster.lab import lab
 
 expect.set_options(timeout=WAIT_MS / 2)
 

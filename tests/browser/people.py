@@ -9,11 +9,11 @@ from urllib.parse import urlencode
 
 import msgspec
 
-from bench.lab import Lab
 from node.access.records import User
 from node.access.tokens import Token, new_secret, sha256_of
 from node.command.client import request
-from tests.cluster.harness import Ran, git
+from tests.support.cluster.harness import Ran, git
+from tests.support.cluster.lab import Lab
 
 Files = Mapping[str, str | bytes | None]
 """File contents by path; ``None`` removes the file. Surrogates in a path stand for bytes that are not UTF-8."""

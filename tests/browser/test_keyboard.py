@@ -9,7 +9,7 @@ from playwright.sync_api import Browser, Locator, Page, expect
 
 from tests.browser.chromium import tab
 from tests.browser.scene import Scene
-from tests.cluster.harness import git_environment, run
+from tests.support.cluster.harness import git_environment, run
 
 pytestmark = [pytest.mark.browser, pytest.mark.xdist_group("browser")]
 

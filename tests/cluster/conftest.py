@@ -14,13 +14,13 @@ import pytest
 from node.command.client import acting_with
 from node.command.credential_store import CredentialStore
 from node.command.local.home import Home
-from tests.cluster.brokers import Broker, DockerBroker, LocalBroker
-from tests.cluster.given_broker import GivenBroker
-from tests.cluster.harness import Cluster, Work
-from tests.cluster.over_ssh import SshCluster
-from tests.cluster.sources import Source, sources
-from tests.kit.history import long_history
-from tests.kit.ssh import need
+from tests.support.cluster.brokers import Broker, DockerBroker, LocalBroker
+from tests.support.cluster.given_broker import GivenBroker
+from tests.support.cluster.harness import Cluster, Work
+from tests.support.cluster.over_ssh import SshCluster
+from tests.support.cluster.sources import Source, sources
+from tests.support.values.history import long_history
+from tests.support.values.ssh import need
 
 Clusters = Callable[[str], Cluster]
 Brokers = Callable[[], Broker]

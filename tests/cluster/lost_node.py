@@ -16,8 +16,8 @@ from itertools import cycle
 from pathlib import Path
 from urllib.request import Request, urlopen
 
-from tests.cluster.harness import Cluster, Work, free_port_range, git, wait
-from tests.kit.lfs import file_of
+from tests.support.cluster.harness import Cluster, Work, free_port_range, git, wait
+from tests.support.values.lfs import file_of
 
 NODES, VICTIM = range(1, 7), 2
 SURVIVORS = [node for node in NODES if node != VICTIM]

@@ -6,9 +6,9 @@ from typing import Any
 import pytest
 
 from broker.topology import DEAD_QUEUE, INSPECT_QUEUE, OPERATOR, VHOST, inbox, replies
-from node.protocol.ids import NodeId
-from tests.cluster.harness import NODES, Cluster, Work, wait
+from node.protocol.model.ids import NodeId
 from tests.cluster.test_inspect import Management
+from tests.support.cluster.harness import NODES, Cluster, Work, wait
 
 pytestmark = pytest.mark.cluster
 

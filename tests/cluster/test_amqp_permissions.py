@@ -38,11 +38,11 @@ from broker.topology import (
 )
 from node.ports.transport import TaggedMessage
 from node.protocol.messages import Refused
-from tests.cluster.brokers import ADMIN, GHOST, MEMBERS, ONE, THREE, TWO, Broker
-from tests.cluster.sources import sources
 from tests.cluster.test_amqp_transport import consumer, counters
-from tests.cluster.transports import PATIENCE_S, amqp_cluster, codec, seen, until
-from tests.kit.broker_samples import claim
+from tests.support.cluster.brokers import ADMIN, GHOST, MEMBERS, ONE, THREE, TWO, Broker
+from tests.support.cluster.sources import sources
+from tests.support.cluster.transports import PATIENCE_S, amqp_cluster, codec, seen, until
+from tests.support.values.broker import claim
 
 pytestmark = pytest.mark.cluster
 

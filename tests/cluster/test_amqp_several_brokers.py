@@ -10,10 +10,10 @@ import pytest
 
 from node.command.local.sockets import free_ports
 from node.protocol.messages import Refused
-from tests.cluster.brokers import ONE, TWO, Broker
 from tests.cluster.test_amqp_transport import consumer, publisher
-from tests.cluster.transports import PATIENCE_S, amqp_cluster, until
-from tests.kit.broker_samples import claim
+from tests.support.cluster.brokers import ONE, TWO, Broker
+from tests.support.cluster.transports import PATIENCE_S, amqp_cluster, until
+from tests.support.values.broker import claim
 
 pytestmark = pytest.mark.cluster
 

@@ -19,12 +19,12 @@ from broker.kinds import REPLIES, REQUESTS
 from broker.topology import DEAD_EXCHANGE, DEAD_QUEUE, EXCHANGE, INSPECT_QUEUE, OPERATOR, VHOST, inbox, routing_key
 from node.ports.errors import PeerUnreachable
 from node.ports.transport import TaggedMessage
-from node.protocol.epochs import JournalEpoch
-from node.protocol.ids import NodeId, RepoId
 from node.protocol.messages import Refused
-from tests.cluster.brokers import ADMIN, ONE, PASSWORDS, THREE, TWO, Broker, broker_definitions
-from tests.cluster.transports import PATIENCE_S, AmqpCluster, Correspondent, amqp_cluster, codec, seen, until, yes
-from tests.kit.broker_samples import REPO, claim, prepare, tag_all
+from node.protocol.model.ids import NodeId, RepoId
+from node.protocol.recovery.epochs import JournalEpoch
+from tests.support.cluster.brokers import ADMIN, ONE, PASSWORDS, THREE, TWO, Broker, broker_definitions
+from tests.support.cluster.transports import PATIENCE_S, AmqpCluster, Correspondent, amqp_cluster, codec, seen, until, yes
+from tests.support.values.broker import REPO, claim, prepare, tag_all
 
 pytestmark = pytest.mark.cluster
 

@@ -16,12 +16,12 @@ import pytest_asyncio
 from broker.kinds import BY_MESSAGE, TRANSPORT_REPLIES, TRANSPORT_REQUESTS
 from broker.topology import DEAD_QUEUE, INSPECT_QUEUE
 from node.protocol.messages import Commit
-from tests.cluster.brokers import ONE, TWO, Broker
-from tests.cluster.harness import Cluster, Work
 from tests.cluster.test_inspect import Management
-from tests.cluster.transports import AmqpCluster, amqp_cluster, codec, seen
-from tests.kit.asyncapi_check import validator
-from tests.kit.broker_samples import EVERY_KIND, claim
+from tests.support.asyncapi_check import validator
+from tests.support.cluster.brokers import ONE, TWO, Broker
+from tests.support.cluster.harness import Cluster, Work
+from tests.support.cluster.transports import AmqpCluster, amqp_cluster, codec, seen
+from tests.support.values.broker import EVERY_KIND, claim
 from tools.asyncapi import REPLY_WORDS, REQUEST_WORDS, document
 
 pytestmark = pytest.mark.cluster

@@ -21,15 +21,15 @@ from node.command.backup.source import Source
 from node.command.backup.verify import verify
 from node.command.client import acting_with, request
 from node.command.credential_store import CredentialStore
-from node.command.importing import ref_batches
 from node.command.local.home import Home
 from node.command.output import CommandError, Exit
-from node.protocol.change import PackRef
-from node.protocol.ids import RefName, RepoId
-from node.protocol.register import Register
-from tests.cluster.harness import NODES, Cluster, Work, free_port_range, git, refs_of, wait
-from tests.kit.command_cluster import Recorder
-from tests.kit.ssh import public_line
+from node.command.repo.importing import ref_batches
+from node.protocol.model.change import PackRef
+from node.protocol.model.ids import RefName, RepoId
+from node.protocol.model.register import Register
+from tests.support.cluster.harness import NODES, Cluster, Work, free_port_range, git, refs_of, wait
+from tests.support.fakes.command_cluster import Recorder
+from tests.support.values.ssh import public_line
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 

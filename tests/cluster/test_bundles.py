@@ -16,12 +16,12 @@ from unittest.mock import patch
 import pytest
 import urllib3
 
-from bench.backend import _running
-from bench.lab import lab
 from node.command.client import request
 from node.command.local.sockets import connects, free_ports
 from node.storage.git.process import version_of
-from tests.cluster.harness import Work, git_environment, wait
+from tests.support.cluster.backend import _running
+from tests.support.cluster.harness import Work, git_environment, wait
+from tests.support.cluster.lab import lab
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow, pytest.mark.xdist_group("bundles")]
 

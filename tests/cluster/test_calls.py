@@ -3,7 +3,7 @@
 import pytest
 
 from bench.calls import idle_calls
-from tests.cluster.sources import sources
+from tests.support.cluster.sources import sources
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 

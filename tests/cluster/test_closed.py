@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from node.command.output import Exit
-from tests.cluster.harness import NODES, UP_TIMEOUT_S, Cluster, Work, free_port_range, git, wait
+from tests.support.cluster.harness import NODES, UP_TIMEOUT_S, Cluster, Work, free_port_range, git, wait
 
 pytestmark = pytest.mark.cluster
 

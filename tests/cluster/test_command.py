@@ -17,7 +17,7 @@ import pytest
 from broker.topology import OPERATOR
 from node.__main__ import main
 from node.command.output import Exit
-from tests.cluster.harness import NODES, UP_TIMEOUT_S, Cluster, Ran, Work, free_port_range, run, timed, txns_of, wait
+from tests.support.cluster.harness import NODES, UP_TIMEOUT_S, Cluster, Ran, Work, free_port_range, run, timed, txns_of, wait
 
 pytestmark = pytest.mark.cluster
 

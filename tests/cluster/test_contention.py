@@ -16,7 +16,7 @@ from threading import Barrier
 
 import pytest
 
-from tests.cluster.harness import DEADLINE_S, GIT, NODES, PATIENCE_S, Cluster, Ran, Work, git, wait
+from tests.support.cluster.harness import DEADLINE_S, GIT, NODES, PATIENCE_S, Cluster, Ran, Work, git, wait
 
 pytestmark = pytest.mark.cluster
 

@@ -17,12 +17,12 @@ from broker.direct_server import DirectServer
 from broker.kinds import BY_MESSAGE, Kind
 from node.ports.errors import Busy, NoAnswer, PeerUnreachable
 from node.ports.transport import DirectAnswer, TaggedMessage
-from node.protocol.ids import NodeId
 from node.protocol.messages import Download, History, HistoryEntry, HistoryPage, Message, Ping, Pong, Query
-from tests.cluster.brokers import GHOST, ONE, TWO
-from tests.cluster.transports import PATIENCE_S, DirectCluster, codec, direct_cluster, nothing, pong, until
-from tests.fakes.fakes import Answering
-from tests.kit.broker_samples import CHANGE, PACK, REPO, claim, prepare, refused, tag_all
+from node.protocol.model.ids import NodeId
+from tests.support.cluster.brokers import GHOST, ONE, TWO
+from tests.support.cluster.transports import PATIENCE_S, DirectCluster, codec, direct_cluster, nothing, pong, until
+from tests.support.fakes.fakes import Answering
+from tests.support.values.broker import CHANGE, PACK, REPO, claim, prepare, refused, tag_all
 
 BYTES = bytes(range(256)) * 4
 DOWNLOAD = Download(REPO, PACK, index=False)

@@ -11,8 +11,8 @@ from broker.topology import INSPECT_QUEUE, OPERATOR, definitions, inbox
 from node.command.local.docker import START_TIMEOUT_S, Container
 from node.command.local.sockets import free_ports, speaks_amqp
 from node.command.output import CommandError
-from node.protocol.ids import NodeId
-from tests.cluster.sources import sources
+from node.protocol.model.ids import NodeId
+from tests.support.cluster.sources import sources
 
 pytestmark = pytest.mark.cluster
 

@@ -11,7 +11,7 @@ import psutil
 import pytest
 
 from node.command.output import Exit
-from tests.cluster.harness import NODES, PATIENCE_S, UP_TIMEOUT_S, Cluster, Work, free_port_range, wait
+from tests.support.cluster.harness import NODES, PATIENCE_S, UP_TIMEOUT_S, Cluster, Work, free_port_range, wait
 
 pytestmark = pytest.mark.cluster
 

@@ -17,21 +17,9 @@ from pathlib import Path
 
 import pytest
 
-from node.storage.git.index_pack import IGNORED
-from tests.cluster.harness import (
-    ABORT_S,
-    DEADLINE_S,
-    NODES,
-    PATIENCE_S,
-    Cluster,
-    Ran,
-    Work,
-    git,
-    timed,
-    txns_of,
-    wait,
-)
-from tests.kit.wire import ZERO, push
+from node.storage.git.receive.index_pack import IGNORED
+from tests.support.cluster.harness import ABORT_S, DEADLINE_S, NODES, PATIENCE_S, Cluster, Ran, Work, git, timed, txns_of, wait
+from tests.support.wire import ZERO, push
 
 pytestmark = pytest.mark.cluster
 

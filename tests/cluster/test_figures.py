@@ -12,8 +12,8 @@ from typing import Any
 
 import pytest
 
-from tests.cluster.harness import Work
-from tests.cluster.sources import sources
+from tests.support.cluster.harness import Work
+from tests.support.cluster.sources import sources
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow, pytest.mark.long]
 

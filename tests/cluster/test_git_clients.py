@@ -12,8 +12,8 @@ from dulwich import porcelain
 from dulwich.repo import Repo
 
 from node.command.client import request
-from tests.cluster.harness import ABORT_S, DEADLINE_S, NODES, Cluster, Work, git, refs_of, timed, wait
-from tests.kit.wire import ZERO, push
+from tests.support.cluster.harness import ABORT_S, DEADLINE_S, NODES, Cluster, Work, git, refs_of, timed, wait
+from tests.support.wire import ZERO, push
 
 pytestmark = pytest.mark.cluster
 

@@ -19,9 +19,9 @@ from dulwich import porcelain
 from dulwich.refs import Ref
 from dulwich.repo import Repo
 
-from tests.cluster.harness import NODES, Cluster, Work, git, refs_of
-from tests.kit.storage import history, pack_of
-from tests.kit.wire import ZERO, push
+from tests.support.cluster.harness import NODES, Cluster, Work, git, refs_of
+from tests.support.values.git import history, pack_of
+from tests.support.wire import ZERO, push
 
 pytestmark = pytest.mark.cluster
 

@@ -17,9 +17,9 @@ from github import Auth, BadCredentialsException, Github, InputGitAuthor, InputG
 from api.github.app import ROUTES
 from node.command.client import request
 from tests import ROOT
-from tests.clients import counter
-from tests.cluster.harness import run
-from tests.kit.github import files, validate
+from tests.longruns.clients import counter
+from tests.support.cluster.harness import run
+from tests.support.github import files, validate
 
 pytestmark = pytest.mark.cluster
 

@@ -2,8 +2,8 @@
 
 import pytest
 
-from tests.cluster.growing import prove
-from tests.kit.ssh import need
+from tests.longruns.growing import prove
+from tests.support.values.ssh import need
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 

@@ -16,7 +16,7 @@ from node.command.client import request
 from node.command.local.home import METRICS_ABOVE
 from node.command.output import Exit
 from tests import ROOT
-from tests.cluster.harness import NODES, UP_TIMEOUT_S, Cluster, Ran, Work, free_port_range, wait
+from tests.support.cluster.harness import NODES, UP_TIMEOUT_S, Cluster, Ran, Work, free_port_range, wait
 
 pytestmark = pytest.mark.cluster
 

@@ -25,15 +25,15 @@ from broker.kinds import BY_MESSAGE, REQUESTS
 from node.config import Config
 from node.crypto.keys import Keyring, public_text, read_private
 from node.ports.transport import TaggedMessage
-from node.protocol.certificate import Certificate, SignedVote
-from node.protocol.change import Change, ChangeKind, RefUpdate, Request
-from node.protocol.epochs import JournalEpoch
-from node.protocol.ids import Ballot, Digest, NodeId, Oid, Position, RefName, RepoId, TxnId
 from node.protocol.messages import Abort, Claim, Commit, Message, Ping, Prepare, Query, Stage, TransportRequest
-from tests.cluster.harness import NODES, Cluster, Work, git, timed, wait
-from tests.kit.broker_samples import codec
-from tests.kit.storage import Thing, blob, commit, history, pack_of, ref_delta, tree, varint
-from tests.kit.wire import ZERO, Reply, call, call_json, push, push_body, push_request
+from node.protocol.model.certificate import Certificate, SignedVote
+from node.protocol.model.change import Change, ChangeKind, RefUpdate, Request
+from node.protocol.model.ids import Ballot, Digest, NodeId, Oid, Position, RefName, RepoId, TxnId
+from node.protocol.recovery.epochs import JournalEpoch
+from tests.support.cluster.harness import NODES, Cluster, Work, git, timed, wait
+from tests.support.values.broker import codec
+from tests.support.values.git import Thing, blob, commit, history, pack_of, ref_delta, tree, varint
+from tests.support.wire import ZERO, Reply, call, call_json, push, push_body, push_request
 
 pytestmark = pytest.mark.cluster
 

@@ -12,8 +12,8 @@ from threading import Event, Thread
 
 import pytest
 
-from tests.cluster.harness import NODES, PATIENCE_S, Cluster, Work, wait
 from tests.cluster.test_rejoining import REJOIN_S, data, incarnation, standing, whole
+from tests.support.cluster.harness import NODES, PATIENCE_S, Cluster, Work, wait
 
 pytestmark = pytest.mark.cluster
 

@@ -7,9 +7,9 @@ import sys
 
 import pytest
 
-from tests.cluster.harness import wait
 from tests.cluster.test_machines import Machines
-from tests.kit.command_cluster import base_port
+from tests.support.cluster.harness import wait
+from tests.support.fakes.command_cluster import base_port
 
 
 @pytest.mark.slow

@@ -11,9 +11,9 @@ from pathlib import Path
 import pytest
 
 from node.command.client import NodeSilent, get
-from tests.cluster.harness import git, wait
 from tests.cluster.test_machines import Machines
-from tests.kit.command_cluster import base_port
+from tests.support.cluster.harness import git, wait
+from tests.support.fakes.command_cluster import base_port
 
 PAGE = Path(__file__).parents[2] / "docs" / "scaling.md"
 

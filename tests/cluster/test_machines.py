@@ -13,15 +13,15 @@ import pytest
 
 from node.__main__ import main
 from node.command.client import NodeSilent, get, request
+from node.command.cluster.status import status
+from node.command.deploy.machines import init_machines
 from node.command.local.home import Home
-from node.command.local.machines import init_machines
 from node.command.output import CommandError
-from node.command.status import status
-from node.command.verify import verify
+from node.command.recovery.verify import verify
 from node.membership.vouchers import FORGOTTEN
 from node.storage.node_list import DiskFolder, load_nodes
-from tests.cluster.harness import git, wait
-from tests.kit.command_cluster import Recorder, base_port
+from tests.support.cluster.harness import git, wait
+from tests.support.fakes.command_cluster import Recorder, base_port
 
 
 class Machines:

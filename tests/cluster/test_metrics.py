@@ -10,8 +10,8 @@ from urllib.parse import quote
 
 import pytest
 
-from tests.cluster.harness import NODES, PATIENCE_S, Cluster, Work, wait
-from tests.kit.figures import Figures
+from tests.support.cluster.harness import NODES, PATIENCE_S, Cluster, Work, wait
+from tests.support.metrics import Figures
 
 pytestmark = pytest.mark.cluster
 

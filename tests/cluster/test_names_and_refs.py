@@ -5,8 +5,8 @@ import os
 
 import pytest
 
-from tests.cluster.harness import git, refs_of
 from tests.cluster.test_lfs import cloned, track
+from tests.support.cluster.harness import git, refs_of
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 

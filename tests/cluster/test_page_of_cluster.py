@@ -6,10 +6,10 @@ from contextlib import closing
 
 import pytest
 
-from bench.lab import Lab, lab, wait
 from node.command.credential_store import CredentialStore
 from node.command.drill.push import ZERO, commit
-from tests.cluster.onlooker import PUBLIC, Browser, watch
+from tests.longruns.private_pages import PUBLIC, Browser, watch
+from tests.support.cluster.lab import Lab, lab, wait
 
 pytestmark = pytest.mark.cluster
 

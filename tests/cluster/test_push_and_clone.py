@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.cluster.harness import Cluster, Work, git
+from tests.support.cluster.harness import Cluster, Work, git
 
 pytestmark = pytest.mark.cluster
 

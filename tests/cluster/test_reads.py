@@ -8,8 +8,8 @@ from contextlib import contextmanager
 import pytest
 
 from node.command.client import request
-from tests.cluster.harness import PATIENCE_S, Cluster, Work, timed, wait
-from tests.kit.wire import Reply, call
+from tests.support.cluster.harness import PATIENCE_S, Cluster, Work, timed, wait
+from tests.support.wire import Reply, call
 
 pytestmark = pytest.mark.cluster
 

@@ -13,9 +13,9 @@ import pytest
 from node.command.local.down import down
 from node.command.local.home import FOLDER, Home
 from node.command.output import Output
-from tests.cluster.harness import UP_TIMEOUT_S, free_port_range, wait
 from tests.cluster.test_tutorial import GITCONFIG, ROOT
-from tests.kit.transcript import Shell
+from tests.support.cluster.harness import UP_TIMEOUT_S, free_port_range, wait
+from tests.support.transcript import Shell
 
 SECTIONS = {
     section.partition("\n")[0]: [line for block in blocks for line in block.splitlines()]

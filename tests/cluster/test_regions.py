@@ -1,4 +1,4 @@
-"""One real cluster in two regions: every way to read from a read replica, and short forms of ``tests.cluster.regions``.
+"""One real cluster in two regions: every way to read from a read replica, and short forms of ``tests.longruns.regions``.
 
 Clients read while the link is cut, so their answers cannot have come from home.
 """
@@ -12,15 +12,15 @@ from node.command.access import settings
 from node.command.client import LOCAL, get, request
 from node.command.local.home import SSH_ABOVE
 from node.command.output import Output
-from tests.cluster.harness import PATIENCE_S, Work, git, wait
-from tests.cluster.regions.bounded import bounded
-from tests.cluster.regions.deployment import FAR, deployment
-from tests.cluster.regions.outposts import outposts
-from tests.cluster.regions.pairs import pairs
-from tests.cluster.regions.recovery import recovery
-from tests.kit.lfs import FILTER, file_of
-from tests.kit.ssh import need, new_key, ssh_command
-from tests.nemesis.field import compiler
+from tests.longruns.nemesis.field import compiler
+from tests.longruns.regions.bounded import bounded
+from tests.longruns.regions.deployment import FAR, deployment
+from tests.longruns.regions.outposts import outposts
+from tests.longruns.regions.pairs import pairs
+from tests.longruns.regions.recovery import recovery
+from tests.support.cluster.harness import PATIENCE_S, Work, git, wait
+from tests.support.values.lfs import FILTER, file_of
+from tests.support.values.ssh import need, new_key, ssh_command
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow, pytest.mark.lent("regions")]
 

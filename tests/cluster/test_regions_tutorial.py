@@ -10,9 +10,9 @@ from node.command.local.down import down
 from node.command.local.home import FOLDER, Home
 from node.command.local.rabbitmq import server_script
 from node.command.output import Output
-from tests.cluster.harness import UP_TIMEOUT_S, free_port_range
 from tests.cluster.test_tutorial import GITCONFIG, ROOT
-from tests.kit.transcript import Comparer, Shell, steps
+from tests.support.cluster.harness import UP_TIMEOUT_S, free_port_range
+from tests.support.transcript import Comparer, Shell, steps
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 

@@ -8,13 +8,13 @@ from typing import Any
 
 import pytest
 
-from node.command.repos import next_page
+from node.command.repo.repositories import next_page
 from node.config import Config
 from node.crypto.keys import Keyring, read_private
-from node.protocol.certificate import Certificate, SignedVote
-from node.protocol.ids import Ballot, Digest, NodeId, Position, RepoId
-from tests.cluster.harness import DEADLINE_S, NODES, Cluster, Work, timed, wait
-from tests.kit.wire import Reply, call, call_json
+from node.protocol.model.certificate import Certificate, SignedVote
+from node.protocol.model.ids import Ballot, Digest, NodeId, Position, RepoId
+from tests.support.cluster.harness import DEADLINE_S, NODES, Cluster, Work, timed, wait
+from tests.support.wire import Reply, call, call_json
 
 pytestmark = pytest.mark.cluster
 

@@ -13,17 +13,17 @@ from threading import Event
 
 import pytest
 
-from node.command import nodes
 from node.command.client import acting_with
+from node.command.cluster import nodes
 from node.command.credential_store import CredentialStore
 from node.command.local import git_credentials, processes, sockets
 from node.command.local.down import down
 from node.command.local.home import SSH_ABOVE, Home
 from node.command.local.up import UpOptions, up, wait_ready
-from tests.cluster.harness import Cluster, Work, free_port_range, git, wait
-from tests.kit.command_cluster import Recorder
-from tests.kit.interruptions import killed_at_each_step
-from tests.kit.ssh import need, new_key, ssh_command
+from tests.support.cluster.harness import Cluster, Work, free_port_range, git, wait
+from tests.support.fakes.command_cluster import Recorder
+from tests.support.interruptions import killed_at_each_step
+from tests.support.values.ssh import need, new_key, ssh_command
 
 pytestmark = [pytest.mark.slow, pytest.mark.long]
 

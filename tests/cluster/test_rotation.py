@@ -12,11 +12,11 @@ import pytest
 from standardwebhooks import Webhook, WebhookVerificationError
 
 from node.__main__ import main
-from node.command.local.machines import init_machines
+from node.command.deploy.machines import init_machines
 from node.command.output import Exit
-from tests.cluster.harness import free_port_range, git_environment, wait
-from tests.kit.command_cluster import Recorder
-from tests.kit.hooks import HttpReceiver
+from tests.support.cluster.harness import free_port_range, git_environment, wait
+from tests.support.fakes.command_cluster import Recorder
+from tests.support.fakes.hooks import HttpReceiver
 
 pytestmark = [pytest.mark.slow, pytest.mark.long]
 

@@ -15,7 +15,7 @@ from threading import Event, Thread
 
 import pytest
 
-from tests.cluster.harness import GIT, NODES, Cluster, Work, git, git_environment, timed
+from tests.support.cluster.harness import GIT, NODES, Cluster, Work, git, git_environment, timed
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow, pytest.mark.long, pytest.mark.timeout(1800)]
 

@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.cluster.harness import NODES, Cluster, Work, wait
-from tests.kit.wire import call
+from tests.support.cluster.harness import NODES, Cluster, Work, wait
+from tests.support.wire import call
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 

@@ -7,10 +7,10 @@ from pathlib import Path
 
 import pytest
 
-from bench.lab import lab
-from tests.cluster.harness import Work, git_environment
-from tests.cluster.troubles import TROUBLES
-from tests.kit.transcript import Comparer, Shell, steps
+from tests.longruns.slow_pushes import TROUBLES
+from tests.support.cluster.harness import Work, git_environment
+from tests.support.cluster.lab import lab
+from tests.support.transcript import Comparer, Shell, steps
 
 pytestmark = pytest.mark.cluster
 

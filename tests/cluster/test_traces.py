@@ -6,9 +6,9 @@ import pytest
 
 from node.command.drill.push import ZERO, Client, Fate, commit
 from node.telemetry.spans import trace_id
-from tests.cluster.harness import Cluster, Work, wait
 from tests.cluster.test_metrics import scraped
-from tests.kit.otlp import attributes, receiver
+from tests.support.cluster.harness import Cluster, Work, wait
+from tests.support.fakes.otlp import attributes, receiver
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 

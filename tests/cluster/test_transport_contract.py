@@ -9,11 +9,11 @@ import pytest
 import pytest_asyncio
 
 from node.ports.errors import PeerUnreachable
-from node.protocol.ids import NodeId
 from node.protocol.messages import Claim, Refused, TransportReply, TransportRequest
-from tests.cluster.brokers import GHOST, ONE, THREE, TWO, Broker
-from tests.cluster.transports import PATIENCE_S, RINGS, amqp_cluster, codec, direct_cluster, until
-from tests.kit.broker_samples import claim, keyrings, prepare, refused
+from node.protocol.model.ids import NodeId
+from tests.support.cluster.brokers import GHOST, ONE, THREE, TWO, Broker
+from tests.support.cluster.transports import PATIENCE_S, RINGS, amqp_cluster, codec, direct_cluster, until
+from tests.support.values.broker import claim, keyrings, prepare, refused
 
 pytestmark = pytest.mark.cluster
 

@@ -1,4 +1,4 @@
-"""Runs the tutorial's transcript verbatim, and compares the output word for word (tests/kit/transcript.py).
+"""Runs the tutorial's transcript verbatim, and compares the output word for word (tests/support/transcript.py).
 
 The test differs from a first run only in these ways:
 
@@ -17,9 +17,9 @@ import pytest
 
 from node.command.local.home import METRICS_ABOVE, SSH_ABOVE
 from node.command.local.rabbitmq import server_script
-from tests.cluster.harness import UP_TIMEOUT_S, Cluster, free_port_range, run
-from tests.kit.ssh import need, new_key, put_ssh, ssh_command
-from tests.kit.transcript import Comparer, Shell, steps
+from tests.support.cluster.harness import UP_TIMEOUT_S, Cluster, free_port_range, run
+from tests.support.transcript import Comparer, Shell, steps
+from tests.support.values.ssh import need, new_key, put_ssh, ssh_command
 
 pytestmark = pytest.mark.cluster
 

@@ -23,7 +23,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.cluster.harness import Cluster, free_port_range, run, wait
+from tests.support.cluster.harness import Cluster, free_port_range, run, wait
 
 FOLDER = Path(__file__).parent / "releases"
 RELEASES = sorted(path.name for path in FOLDER.glob("*/"))

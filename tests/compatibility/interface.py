@@ -15,9 +15,9 @@ from pathlib import Path
 
 import yaml
 
-from tests.cluster.harness import Work, git, run
 from tests.compatibility import receiver
 from tests.compatibility.fixtures import FOLDER, TIMEOUT_S
+from tests.support.cluster.harness import Work, git, run
 
 HERE = Path(__file__).parent
 CALLS = [line for line in (HERE / "calls.txt").read_text().splitlines() if line and not line.startswith("#")]

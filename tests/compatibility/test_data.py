@@ -11,9 +11,9 @@ from pathlib import Path
 import pytest
 from standardwebhooks import Webhook
 
-from tests.cluster.harness import Work, git, refs_of, wait
 from tests.compatibility import interface, receiver
 from tests.compatibility.fixtures import FAR_NODE, RELEASES, TIMEOUT_S, Installation, marked_if_grown, richest, unpack
+from tests.support.cluster.harness import Work, git, refs_of, wait
 
 WITH_BACKUPS = [release for release in RELEASES if "command gitquorum backup" in interface.recorded(release, "declared")]
 GROWN = [release for release in RELEASES if richest(release) == "grown"]

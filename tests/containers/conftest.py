@@ -6,10 +6,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.cluster.harness import Work
 from tests.containers import engine as engines
 from tests.containers.containers import Containers
 from tests.containers.engine import Engine
+from tests.support.cluster.harness import Work
 
 _FAILED = pytest.StashKey[bool]()
 

@@ -11,7 +11,7 @@ import subprocess
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from tests.cluster.harness import Ran, run
+from tests.support.cluster.harness import Ran, run
 
 ROOT = Path(__file__).resolve().parents[2]
 PULL_TIMEOUT_S = 300.0

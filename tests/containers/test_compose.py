@@ -10,11 +10,11 @@ import pytest
 import yaml
 
 from node.command.client import NodeSilent, request
-from tests.cluster.harness import Work, git, run, wait
 from tests.containers.composed import Composed
 from tests.containers.containers import init_compose
 from tests.containers.engine import BUILD_TIMEOUT_S, ROOT, Engine, compose_commands, docker
-from tests.kit.ssh import new_key, ssh_command
+from tests.support.cluster.harness import Work, git, run, wait
+from tests.support.values.ssh import new_key, ssh_command
 
 pytestmark = [pytest.mark.container, pytest.mark.slow, pytest.mark.long, pytest.mark.xdist_group("containers")]
 

@@ -10,9 +10,9 @@ from urllib.request import HTTPCookieProcessor, ProxyHandler, build_opener
 import pytest
 
 from node.command.client import NodeSilent, request
-from tests.cluster.harness import NODES, Work, git, wait
 from tests.containers.containers import STOP_TIMEOUT_S, Containers
-from tests.kit.wire import PUSH_TYPE, ZERO, push_body, report_of
+from tests.support.cluster.harness import NODES, Work, git, wait
+from tests.support.wire import PUSH_TYPE, ZERO, push_body, report_of
 
 pytestmark = [pytest.mark.container, pytest.mark.slow, pytest.mark.long, pytest.mark.xdist_group("containers")]
 

@@ -6,9 +6,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.cluster.harness import wait
 from tests.containers.containers import settings
 from tests.containers.engine import ROOT, Engine, docker, inspect
+from tests.support.cluster.harness import wait
 
 pytestmark = [pytest.mark.container, pytest.mark.slow, pytest.mark.xdist_group("containers")]
 

@@ -9,10 +9,10 @@ from pathlib import Path
 import pytest
 
 from node.telemetry.metrics import METRICS, PREFIX
-from tests.cluster.harness import Cluster, Work, wait
-from tests.cluster.sources import sources
 from tests.observability.programs import installed
 from tests.observability.watched import Watched, watched
+from tests.support.cluster.harness import Cluster, Work, wait
+from tests.support.cluster.sources import sources
 
 pytestmark = [installed, pytest.mark.cluster, pytest.mark.slow, pytest.mark.timeout(600)]
 

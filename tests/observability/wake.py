@@ -20,10 +20,10 @@ from itertools import count
 from pathlib import Path
 
 from node.command.drill.push import ZERO, commit
-from tests.cluster.harness import NODES, Cluster, free_port_range, wait
-from tests.kit.wire import push
 from tests.observability.programs import tool
 from tests.observability.watched import Watched, watched
+from tests.support.cluster.harness import NODES, Cluster, free_port_range, wait
+from tests.support.wire import push
 
 MIB = 1024**2
 DISK_BYTES, RESERVE_BYTES = 256 * MIB, 4 * MIB

@@ -7,9 +7,9 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from tests.cluster.harness import NODES, Cluster, wait
 from tests.observability.programs import Prometheus, alertmanager, prometheus
 from tests.observability.receivers import webhook
+from tests.support.cluster.harness import NODES, Cluster, wait
 
 
 @dataclass(frozen=True)

@@ -1,11 +1,11 @@
-"""Fills in a test node's skipped history, newest version first, like ``maintenance/backfill.py`` (K10)."""
+"""Fills in a test node's skipped history, newest version first, like ``maintenance/repair/backfill.py`` (K10)."""
 
 from dataclasses import replace
 from itertools import takewhile
 from typing import TYPE_CHECKING
 
-from node.protocol import catch_up
 from node.protocol.messages import HistoryEntry
+from node.protocol.recovery import catch_up
 from tests.scenarios.conditions import Occasion
 from tests.scenarios.laws import Broken
 from tests.scenarios.values import REPOSITORY

@@ -2,7 +2,7 @@
 
 from typing import TYPE_CHECKING
 
-from node.protocol.staleness import Confirmation, Instant
+from node.protocol.reads.staleness import Confirmation, Instant
 from tests.scenarios.conditions import Occasion
 
 if TYPE_CHECKING:

@@ -11,9 +11,8 @@ from collections.abc import Callable, Iterable
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any
 
-from node.protocol.acceptor import AcceptOp, AcceptorRecord, CommitOp, Op, SnapshotOp, WriteVerdict
-from node.protocol.certificate import Certificate, SignedVote, Statement, StatementKind
-from node.protocol.change import Change, ChangeKind, Needs, PackRef, RefUpdate, Request
+from node.protocol.consensus.acceptor import AcceptOp, AcceptorRecord, CommitOp, Op, SnapshotOp, WriteVerdict
+from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.effects import (
     Aborted,
     Alarm,
@@ -48,8 +47,6 @@ from node.protocol.events import (
     Tick,
     Written,
 )
-from node.protocol.ids import Digest, NodeId, Position, RefName, TxnId
-from node.protocol.lfs import LfsUpdate
 from node.protocol.messages import (
     Abort,
     Claim,
@@ -65,8 +62,11 @@ from node.protocol.messages import (
     Vote,
     VoteKind,
 )
-from node.protocol.outcome import OutcomeKind
-from node.protocol.register import Register
+from node.protocol.model.certificate import Certificate, SignedVote, Statement, StatementKind
+from node.protocol.model.change import Change, ChangeKind, Needs, PackRef, RefUpdate, Request
+from node.protocol.model.ids import Digest, NodeId, Position, RefName, TxnId
+from node.protocol.model.lfs import LfsUpdate
+from node.protocol.model.register import Register
 from node.protocol.replica import Replica, machines
 from tests.scenarios.backfill import Backfill
 from tests.scenarios.bounded import BoundedReader

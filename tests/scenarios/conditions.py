@@ -6,8 +6,8 @@ from typing import TYPE_CHECKING
 
 from node.protocol.effects import Effect
 from node.protocol.events import Written
-from node.protocol.ids import NodeId
-from node.protocol.snapshot import FAR
+from node.protocol.model.ids import NodeId
+from node.protocol.recovery.snapshot import FAR
 from tests.scenarios.disk import Pending
 from tests.scenarios.envelope import Envelope
 

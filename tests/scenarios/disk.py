@@ -15,16 +15,16 @@ from collections.abc import Iterable
 from dataclasses import dataclass, field, replace
 from enum import Enum
 
-from node.protocol.acceptor import AcceptorRecord
-from node.protocol.change import PackRef
-from node.protocol.epochs import JournalEpoch, MemberRecord, MemberState
-from node.protocol.ids import Digest, NodeId
-from node.protocol.incarnations import FIRST, Incarnations, merged
-from node.protocol.lfs import LargeFile
+from node.protocol.consensus.acceptor import AcceptorRecord
+from node.protocol.consensus.set_aside import SetAside
 from node.protocol.messages import HistoryEntry, Moved
-from node.protocol.quorum import VoterSet
-from node.protocol.register import Register
-from node.protocol.set_aside import SetAside
+from node.protocol.model.change import PackRef
+from node.protocol.model.ids import Digest, NodeId
+from node.protocol.model.lfs import LargeFile
+from node.protocol.model.quorum import VoterSet
+from node.protocol.model.register import Register
+from node.protocol.recovery.epochs import JournalEpoch, MemberRecord, MemberState
+from node.protocol.recovery.incarnations import FIRST, Incarnations, merged
 
 SNAPSHOT = "snapshot"
 """The owner of the stage of a snapshot."""

@@ -3,9 +3,9 @@
 from collections.abc import Callable
 from dataclasses import dataclass
 
-from node.protocol.epochs import JournalEpoch
-from node.protocol.incarnations import Incarnations
 from node.protocol.messages import TransportReply, TransportRequest
+from node.protocol.recovery.epochs import JournalEpoch
+from node.protocol.recovery.incarnations import Incarnations
 from tests.scenarios.words import describe
 
 Message = TransportRequest | TransportReply

@@ -30,13 +30,13 @@ A disk that a fault destroyed counts as holding its former content: the guarante
 from collections.abc import Iterable
 from typing import TYPE_CHECKING
 
-from node.protocol.acceptor import AcceptorRecord
-from node.protocol.change import Change, ChangeKind
-from node.protocol.ids import NO_BALLOT, Ballot, Digest, NodeId, Position, TxnId
+from node.protocol.consensus.acceptor import AcceptorRecord
+from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.messages import Promise, Refused, TransportReply, Vote, VoteKind
-from node.protocol.outcome import Outcome, OutcomeKind
-from node.protocol.quorum import VoterSet
-from node.protocol.register import Register
+from node.protocol.model.change import Change, ChangeKind
+from node.protocol.model.ids import NO_BALLOT, Ballot, Digest, NodeId, Position, TxnId
+from node.protocol.model.quorum import VoterSet
+from node.protocol.model.register import Register
 from tests.scenarios.conditions import Occasion
 from tests.scenarios.disk import Disk
 from tests.scenarios.truth import Truth

@@ -7,11 +7,11 @@ It sees only what is durable on a peer: readers of a WAL see a commit after its 
 from collections.abc import Iterable
 from typing import TYPE_CHECKING
 
-from node.protocol.acceptor import CommitOp, SnapshotOp
-from node.protocol.catch_up import HistoryRefused
-from node.protocol.change import PackRef
-from node.protocol.ids import NodeId, Position
-from node.protocol.snapshot import Snapshot
+from node.protocol.consensus.acceptor import CommitOp, SnapshotOp
+from node.protocol.model.change import PackRef
+from node.protocol.model.ids import NodeId, Position
+from node.protocol.recovery.catch_up import HistoryRefused
+from node.protocol.recovery.snapshot import Snapshot
 from tests.scenarios.conditions import Occasion
 from tests.scenarios.disk import SNAPSHOT
 from tests.scenarios.laws import Broken

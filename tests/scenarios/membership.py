@@ -1,5 +1,5 @@
 """Decides whether a test node may answer, and rejoins it after a lost disk, like ``node/membership/`` (R4). The state machine
-is the real one (``node/protocol/rejoin.py``).
+is the real one (``node/protocol/recovery/rejoin.py``).
 
 Without ``World.amnesia`` none of this happens. With it, a starting node asks all others what they have seen of it before it
 sends anything else. A new journal is told that its cluster was founded without it. A node that is older than what was seen of
@@ -15,13 +15,9 @@ messages are refused.
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
-from node.protocol.acceptor import CommitOp, RejoinOp, SnapshotOp, WriteVerdict
+from node.protocol.consensus.acceptor import CommitOp, RejoinOp, SnapshotOp, WriteVerdict
 from node.protocol.effects import Wake
-from node.protocol.epochs import JournalEpoch, MemberRecord, MemberState, merge_epochs, together
 from node.protocol.events import Enrolled, Tick
-from node.protocol.founding import Lost, founding, has_been_member
-from node.protocol.ids import NO_BALLOT, NodeId
-from node.protocol.incarnations import FIRST, Incarnations, merged, newest
 from node.protocol.messages import (
     AcceptorPage,
     AcceptorRecords,
@@ -30,8 +26,24 @@ from node.protocol.messages import (
     HeldRecord,
     HistoryEntry,
 )
-from node.protocol.rejoin import Answered, Ask, Begin, Clear, Cleared, Keep, Kept, Rejoin, RejoinEvent, Restore, Restored
-from node.protocol.rejoin_states import RejoinStep
+from node.protocol.model.ids import NO_BALLOT, NodeId
+from node.protocol.recovery.epochs import JournalEpoch, MemberRecord, MemberState, merge_epochs, together
+from node.protocol.recovery.founding import Lost, founding, has_been_member
+from node.protocol.recovery.incarnations import FIRST, Incarnations, merged, newest
+from node.protocol.recovery.rejoin import (
+    Answered,
+    Ask,
+    Begin,
+    Clear,
+    Cleared,
+    Keep,
+    Kept,
+    Rejoin,
+    RejoinEvent,
+    Restore,
+    Restored,
+)
+from node.protocol.recovery.rejoin_states import RejoinStep
 from tests.scenarios.conditions import Occasion
 from tests.scenarios.disk import SNAPSHOT
 from tests.scenarios.envelope import Envelope

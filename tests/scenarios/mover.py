@@ -4,12 +4,12 @@
 from collections.abc import Iterable
 from typing import TYPE_CHECKING
 
-from node.protocol.change import ChangeKind
 from node.protocol.effects import AskReady
 from node.protocol.events import Ready
-from node.protocol.handover import Handover
-from node.protocol.ids import NodeId, Position, TxnId
 from node.protocol.messages import Moved
+from node.protocol.model.change import ChangeKind
+from node.protocol.model.handover import Handover
+from node.protocol.model.ids import NodeId, Position, TxnId
 from tests.scenarios.conditions import Occasion
 
 if TYPE_CHECKING:

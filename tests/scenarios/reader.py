@@ -9,14 +9,14 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
-from node.protocol.barrier import Barrier, barrier, fresh, moved
-from node.protocol.epochs import JournalEpoch
 from node.protocol.events import SettleNow
-from node.protocol.ids import NodeId, Position
-from node.protocol.incarnations import Incarnations
 from node.protocol.messages import Status
-from node.protocol.quorum import VoterSet
-from node.protocol.register import Register
+from node.protocol.model.ids import NodeId, Position
+from node.protocol.model.quorum import VoterSet
+from node.protocol.model.register import Register
+from node.protocol.reads.barrier import Barrier, barrier, fresh, moved
+from node.protocol.recovery.epochs import JournalEpoch
+from node.protocol.recovery.incarnations import Incarnations
 from tests.scenarios.conditions import Occasion
 
 if TYPE_CHECKING:

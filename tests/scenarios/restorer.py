@@ -1,14 +1,15 @@
 """Restores the repository on a test node that has rejoined. Until then the node has no state machine for it (P6, P14).
 
-The decision is the real one (``node/protocol/rejoin_repository.py``). Answers are from different moments, and any may be lost.
+The decision is the real one (``node/protocol/recovery/rejoin_repository.py``). Answers are from different moments, and any may
+be lost.
 """
 
 from typing import TYPE_CHECKING
 
-from node.protocol import rejoin_repository
-from node.protocol.ids import NodeId
 from node.protocol.messages import AcceptorPage, AcceptorRecords, Moved
-from node.protocol.rejoin import Restore
+from node.protocol.model.ids import NodeId
+from node.protocol.recovery import rejoin_repository
+from node.protocol.recovery.rejoin import Restore
 from tests.scenarios.conditions import Occasion
 from tests.scenarios.values import REPOSITORY
 

@@ -32,14 +32,14 @@ from collections.abc import Callable
 from dataclasses import dataclass, replace
 from typing import Any
 
-from node.protocol.change import ChangeKind
 from node.protocol.effects import Effect, Reply, Send
-from node.protocol.epochs import MemberRecord, MemberState
 from node.protocol.events import Written
-from node.protocol.ids import NodeId, RefName, TxnId
-from node.protocol.quorum import VoterSet
-from node.protocol.refs import Ref
-from node.protocol.register import Register
+from node.protocol.model.change import ChangeKind
+from node.protocol.model.ids import NodeId, RefName, TxnId
+from node.protocol.model.quorum import VoterSet
+from node.protocol.model.refs import Ref
+from node.protocol.model.register import Register
+from node.protocol.recovery.epochs import MemberRecord, MemberState
 from tests.scenarios.conditions import Conditions
 from tests.scenarios.disk import Disk, new_epoch
 from tests.scenarios.envelope import Envelope

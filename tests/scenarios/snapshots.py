@@ -1,6 +1,6 @@
-"""What a test node gets from a peer that is ahead, like ``service/peer_history.py``: history (R2), or a snapshot (K9).
+"""What a test node gets from a peer that is ahead, like ``service/cluster/peer_history.py``: history (R2), or a snapshot (K9).
 
-Pages and their proof are the real ones (``protocol/snapshot.py``). A peer may lie; then its snapshot must be refused.
+Pages and their proof are the real ones (``protocol/recovery/snapshot.py``). A peer may lie; then its snapshot must be refused.
 """
 
 from collections.abc import Collection
@@ -8,11 +8,11 @@ from dataclasses import replace
 from itertools import takewhile
 from typing import TYPE_CHECKING
 
-from node.protocol import snapshot
-from node.protocol.catch_up import HistoryRefused
-from node.protocol.ids import Position
 from node.protocol.messages import HistoryEntry, HistoryPage, SnapshotPage
-from node.protocol.snapshot import Snapshot
+from node.protocol.model.ids import Position
+from node.protocol.recovery import snapshot
+from node.protocol.recovery.catch_up import HistoryRefused
+from node.protocol.recovery.snapshot import Snapshot
 from tests.scenarios.conditions import Lie, Occasion
 from tests.scenarios.laws import Broken
 from tests.scenarios.values import REPOSITORY

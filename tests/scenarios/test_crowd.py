@@ -6,10 +6,10 @@ from dataclasses import dataclass, field
 
 import pytest
 
-from node.protocol.change import ChangeKind
-from node.protocol.ids import NodeId, TxnId
-from node.protocol.outcome import Outcome, OutcomeKind
-from node.protocol.quorum import VoterSet
+from node.protocol.consensus.outcome import Outcome, OutcomeKind
+from node.protocol.model.change import ChangeKind
+from node.protocol.model.ids import NodeId, TxnId
+from node.protocol.model.quorum import VoterSet
 from tests.scenarios.conditions import Conditions
 from tests.scenarios.envelope import Envelope
 from tests.scenarios.values import creation, update

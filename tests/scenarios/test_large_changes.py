@@ -5,8 +5,8 @@ from functools import partial
 
 import pytest
 
-from node.protocol.ids import NodeId
 from node.protocol.messages import Prepare, Promise
+from node.protocol.model.ids import NodeId
 from node.protocol.timing import Timing
 from tests.scenarios.envelope import Envelope
 from tests.scenarios.script import Script, Stage

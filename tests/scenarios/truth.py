@@ -5,13 +5,13 @@ It shares no arithmetic with ``Register.applied``: each value gets new tables, s
 
 from collections.abc import Iterable, Mapping
 
-from node.protocol.change import Change, ChangeKind, Request
-from node.protocol.ids import Digest, RefName
-from node.protocol.lfs import FileTable, ListedFile, Lock
-from node.protocol.quorum import VoterSet
-from node.protocol.refs import Ref, RefTable
-from node.protocol.register import DEFAULT_HEAD, Listed, Register
-from node.protocol.table import Table
+from node.protocol.model.change import Change, ChangeKind, Request
+from node.protocol.model.ids import Digest, RefName
+from node.protocol.model.lfs import FileTable, ListedFile, Lock
+from node.protocol.model.quorum import VoterSet
+from node.protocol.model.refs import Ref, RefTable
+from node.protocol.model.register import DEFAULT_HEAD, Listed, Register
+from node.protocol.model.table import Table
 from tests.scenarios.values import POINTERS
 
 

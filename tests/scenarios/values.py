@@ -2,12 +2,12 @@
 
 from hashlib import sha1, sha256
 
-from node.protocol.certificate import Certificate, SignedVote, Statement, StatementKind
-from node.protocol.change import Change, ChangeKind, PackRef, RefUpdate, Request
-from node.protocol.ids import ZERO_OID, Ballot, Digest, NodeId, Oid, RefName, RepoId, TxnId
-from node.protocol.lfs import LargeFile
-from node.protocol.quorum import VoterSet
-from node.protocol.register import Register
+from node.protocol.model.certificate import Certificate, SignedVote, Statement, StatementKind
+from node.protocol.model.change import Change, ChangeKind, PackRef, RefUpdate, Request
+from node.protocol.model.ids import ZERO_OID, Ballot, Digest, NodeId, Oid, RefName, RepoId, TxnId
+from node.protocol.model.lfs import LargeFile
+from node.protocol.model.quorum import VoterSet
+from node.protocol.model.register import Register
 
 REPOSITORY = RepoId("alice/project")
 

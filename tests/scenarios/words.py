@@ -1,8 +1,7 @@
 """Describes the events of a test cluster, one line each, for transcripts and failures."""
 
-from node.protocol.acceptor import AcceptOp, AcceptorRecord, CommitOp, Op, PromiseOp, SnapshotOp
-from node.protocol.change import Change
-from node.protocol.ids import TxnId
+from node.protocol.consensus.acceptor import AcceptOp, AcceptorRecord, CommitOp, Op, PromiseOp, SnapshotOp
+from node.protocol.consensus.outcome import Outcome
 from node.protocol.messages import (
     Abort,
     Claim,
@@ -14,7 +13,8 @@ from node.protocol.messages import (
     TransportRequest,
     Vote,
 )
-from node.protocol.outcome import Outcome
+from node.protocol.model.change import Change
+from node.protocol.model.ids import TxnId
 
 
 def names(change: Change) -> str:

@@ -11,15 +11,15 @@ from collections import Counter
 from collections.abc import Callable, Collection, Iterable
 from typing import Any
 
-from node.protocol.acceptor import CommitOp
-from node.protocol.catch_up import Step, deciders, steps
-from node.protocol.certificate import Certificate
-from node.protocol.change import Change
-from node.protocol.epochs import MemberRecord, MemberState
-from node.protocol.ids import NodeId, Position
+from node.protocol.consensus.acceptor import CommitOp
 from node.protocol.messages import HistoryEntry, HistoryPage
-from node.protocol.quorum import VoterSet
-from node.protocol.register import Register
+from node.protocol.model.certificate import Certificate
+from node.protocol.model.change import Change
+from node.protocol.model.ids import NodeId, Position
+from node.protocol.model.quorum import VoterSet
+from node.protocol.model.register import Register
+from node.protocol.recovery.catch_up import Step, deciders, steps
+from node.protocol.recovery.epochs import MemberRecord, MemberState
 from node.protocol.timing import Timing
 from tests.scenarios.cluster_node import Node
 from tests.scenarios.conditions import Conditions, Occasion

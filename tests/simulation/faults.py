@@ -9,7 +9,7 @@ overtaken by late messages, a change that one voter accepted before its coordina
 from dataclasses import dataclass
 from enum import Enum
 
-from node.protocol.snapshot import FAR
+from node.protocol.recovery.snapshot import FAR
 
 
 class Fault(Enum):

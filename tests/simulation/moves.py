@@ -3,8 +3,8 @@
 from collections.abc import Callable
 from random import Random
 
-from node.protocol.change import ChangeKind, Label
-from node.protocol.ids import NodeId, TxnId
+from node.protocol.model.change import ChangeKind, Label
+from node.protocol.model.ids import NodeId, TxnId
 from tests.scenarios.cluster_node import Node
 from tests.scenarios.world import World
 from tests.simulation.faults import Fault

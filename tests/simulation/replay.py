@@ -7,7 +7,7 @@ import argparse
 import hashlib
 import sys
 
-from node.protocol.ids import NodeId
+from node.protocol.model.ids import NodeId
 from tests.scenarios.laws import Broken
 from tests.simulation.schedule import Schedule
 

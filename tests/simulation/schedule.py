@@ -13,15 +13,15 @@ from dataclasses import replace
 from itertools import pairwise
 from random import Random
 
-from node.protocol.barrier import moved
-from node.protocol.change import ChangeKind
-from node.protocol.coordinator_states import State as Doing
-from node.protocol.epochs import MemberRecord, MemberState
-from node.protocol.ids import ZERO_OID, NodeId, RefName, TxnId
-from node.protocol.lfs import LfsUpdate, Lock
-from node.protocol.outcome import OutcomeKind
-from node.protocol.quorum import VoterSet
-from node.protocol.register import Register
+from node.protocol.consensus.coordinator_states import State as Doing
+from node.protocol.consensus.outcome import OutcomeKind
+from node.protocol.model.change import ChangeKind
+from node.protocol.model.ids import ZERO_OID, NodeId, RefName, TxnId
+from node.protocol.model.lfs import LfsUpdate, Lock
+from node.protocol.model.quorum import VoterSet
+from node.protocol.model.register import Register
+from node.protocol.reads.barrier import moved
+from node.protocol.recovery.epochs import MemberRecord, MemberState
 from node.protocol.timing import Timing
 from tests.scenarios.cluster_node import PATIENCE_S, Node
 from tests.scenarios.conditions import Occasion

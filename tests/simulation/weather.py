@@ -11,8 +11,8 @@ from random import Random
 
 from node.protocol.effects import Decide, Effect, Reply, Send, Write
 from node.protocol.events import Written
-from node.protocol.ids import NodeId, TxnId
 from node.protocol.messages import Abort, Claim, Commit, Prepare, Promise, Vote, VoteKind
+from node.protocol.model.ids import NodeId, TxnId
 from tests.scenarios.cluster_node import Node
 from tests.scenarios.conditions import Conditions, Lie
 from tests.scenarios.conditions import Fault as DiskFault

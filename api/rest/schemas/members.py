@@ -6,7 +6,7 @@ from typing import Literal
 from pydantic import BaseModel, Field
 
 from api.rest.schemas.common import TIME, example
-from node.access.nodes import NodeStanding
+from node.catalog.nodes import NodeStanding
 
 _NODE = {
     "node_id": "node-1",

@@ -5,8 +5,8 @@ from typing import Literal
 from pydantic import BaseModel, Field
 
 from api.rest.schemas.common import SHA1, example
-from node.access.lists import Writes
-from node.protocol.outposts import Policy
+from node.catalog.repositories import Writes
+from node.protocol.model.outpost_refs import Policy
 
 _OUTPOST = {
     "repo_id": "alice/project",

@@ -13,8 +13,8 @@ from node.access.ssh_keys import fingerprint_of_line, public_key
 from node.command.access.records import change, record
 from node.command.access.tokens import Holder, scope_of
 from node.command.output import CommandError, Exit, Output, table
-from node.protocol.names import NameRefused, check_token_name
-from node.text.files import decode, read_limited
+from node.common.text.files import decode, read_limited
+from node.protocol.model.names import NameRefused, check_token_name
 
 
 def read(file: Path) -> str:

@@ -9,8 +9,8 @@ from node.command.access.records import Record, owner_name
 from node.command.access.tokens import expiry_of, scope_of
 from node.command.client import get, refuse
 from node.command.output import Output, table
-from node.command.repos import next_page
-from node.text.printable import printable
+from node.command.repo.repositories import next_page
+from node.common.text.printable import printable
 
 ONE_OF = {"keys": "key", "members": "member", "grants": "grant", "links": "login", "jobs": "job"}
 

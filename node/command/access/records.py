@@ -9,10 +9,10 @@ from node.access.edit import CHANGED_MAX
 from node.access.log import holder_of
 from node.command.client import NodeSilent, get, refuse
 from node.command.output import CommandError, Exit
-from node.command.repos import list_repos
+from node.command.repo.repositories import list_repos
 from node.command.writes import settled, write
-from node.protocol.ids import OwnerId, RepoId
-from node.protocol.names import BadRepositoryName, RepositoryName, check_owner
+from node.protocol.model.ids import OwnerId, RepoId
+from node.protocol.model.names import BadRepositoryName, RepositoryName, check_owner
 
 PAGE = 1000
 REPOSITORIES_MAX = 100_000

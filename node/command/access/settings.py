@@ -8,7 +8,7 @@ from node.access.protect import ALWAYS, full_pattern
 from node.command.access.records import change, owner_name, record, repository_key
 from node.command.client import NodeSilent, get, refuse
 from node.command.output import CommandError, Exit, Output, table
-from node.command.repos import path_of, repository_name
+from node.command.repo.repositories import path_of, repository_name
 from node.command.writes import settled, write
 
 

@@ -17,9 +17,9 @@ from node.access.snapshot import Snapshot
 from node.command.access.records import REPOSITORIES_MAX, Record, change, portions, records
 from node.command.client import get, refuse
 from node.command.output import CommandError, Exit, Output, table
-from node.command.repos import list_repos
-from node.protocol.names import NameRefused
-from node.text.files import InvalidFile, read_json
+from node.command.repo.repositories import list_repos
+from node.common.text.files import InvalidFile, read_json
+from node.protocol.model.names import NameRefused
 
 FILE_BYTES_MAX = 64 * 1024**2
 VALUE_LENGTH_MAX = 60

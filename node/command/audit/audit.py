@@ -15,26 +15,26 @@ from itertools import chain, islice
 from pathlib import Path
 
 from node.access.hooks import Hook, patterns_of
-from node.access.lists import Event
 from node.access.log import RecordChange, blobs_of, changes_of, concerns, holder_of
-from node.access.nodes import NodeList
 from node.access.records import REGISTER, for_logs
+from node.catalog.nodes import NodeList
+from node.catalog.repositories import Event
 from node.command.access.log import words
 from node.command.audit.cluster import bearers, elsewhere, list_blobs, settings_changed
 from node.command.audit.proof import Checked, Proofs, ReadBlobs, gaps
 from node.command.audit.rights import Rights
 from node.command.audit.writers import Line, Writer
-from node.command.journals import copied
 from node.command.local.home import Home, NodePlace
 from node.command.output import CommandError, Exit, Output
+from node.command.recovery.journals import copied
+from node.common.platform.encryption import encrypted
 from node.config import Config
-from node.maintenance.gc_roots import STORED_PREFIX
-from node.platform.encryption import encrypted
+from node.maintenance.housekeeping.gc_roots import STORED_PREFIX
 from node.ports.errors import StorageError
-from node.protocol.change import Change, ChangeKind, Request
-from node.protocol.ids import ZERO_OID, Oid
-from node.storage.git.blobs import read_blobs
+from node.protocol.model.change import Change, ChangeKind, Request
+from node.protocol.model.ids import ZERO_OID, Oid
 from node.storage.git.process import Git, GitLimits
+from node.storage.git.read.blobs import read_blobs
 from node.storage.node_list import load_nodes
 from node.storage.threads import Threads
 

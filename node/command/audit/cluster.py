@@ -3,10 +3,10 @@
 import sqlite3
 from collections.abc import Iterator, Mapping
 
-from node.access.lists import CLUSTER_PREFIX, ENABLED, LIST_PREFIXES, Lists
-from node.access.nodes import NODES_KEY, decode_nodes
-from node.protocol.change import Change, RefUpdate
-from node.protocol.ids import ZERO_OID, Oid
+from node.catalog.nodes import NODES_KEY, decode_nodes
+from node.catalog.repositories import CLUSTER_PREFIX, ENABLED, LIST_PREFIXES, Lists
+from node.protocol.model.change import Change, RefUpdate
+from node.protocol.model.ids import ZERO_OID, Oid
 
 
 def list_updates(change: Change) -> Iterator[RefUpdate]:

@@ -16,18 +16,18 @@ from itertools import count
 
 from nacl.signing import VerifyKey
 
-from node.access.lists import Lists, cluster_tag
-from node.access.nodes import NODES_KEY, NodeList, decode_nodes
 from node.access.records import REGISTER
+from node.catalog.nodes import NODES_KEY, NodeList, decode_nodes
+from node.catalog.repositories import Lists, cluster_tag
 from node.command.audit.cluster import list_updates
 from node.config import Config
 from node.crypto.keys import read_public, verify_by
 from node.ports.errors import JournalRefused
-from node.protocol.change import Change
-from node.protocol.ids import NodeId, Oid, Position
-from node.protocol.quorum import VoterSet
+from node.protocol.model.change import Change
+from node.protocol.model.ids import NodeId, Oid, Position
+from node.protocol.model.quorum import VoterSet
 from node.storage.journal.codec import read_certificate, read_change
-from node.storage.journal.versions import all_packed
+from node.storage.journal.tables.versions import all_packed
 
 ReadBlobs = Callable[[Collection[Oid]], Mapping[Oid, bytes]]
 

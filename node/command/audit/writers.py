@@ -11,7 +11,7 @@ from collections.abc import Iterable, Mapping
 from typing import Any, Protocol
 
 from node.command.output import Output, table
-from node.text.printable import printable
+from node.common.text.printable import printable
 
 FIELDS = ("time", "who", "node", "repository", "version", "what", "change", "problem")
 

@@ -15,9 +15,9 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
 
-from node.access.lists import Lists, key_of
 from node.access.records import REGISTER, tag_of
-from node.access.references import reference_in
+from node.catalog.references import reference_in
+from node.catalog.repositories import Lists, key_of
 from node.command.backup.folder import Backup, Damaged, Folder, Saved, writing
 from node.command.backup.names import lists_in
 from node.command.backup.progress import Progress, megabytes
@@ -25,8 +25,8 @@ from node.command.backup.proof import saved_value
 from node.command.backup.prune import prune
 from node.command.backup.source import Source
 from node.command.output import CommandError, Exit, Output
-from node.protocol.ids import RepoId
-from node.protocol.register import Register
+from node.protocol.model.ids import RepoId
+from node.protocol.model.register import Register
 
 SNAPSHOTS_MAX = 20
 """How many snapshots to try for a repository whose packs are replaced while they are copied."""

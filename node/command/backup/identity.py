@@ -7,13 +7,13 @@ again for the next one of its name. A recovery, in turn, continues a repository 
 from contextlib import suppress
 from functools import cached_property
 
-from node.access.recovery import may_succeed
+from node.catalog.recovery_edits import may_succeed
 from node.command.backup.folder import Backup, Damaged, Folder
 from node.command.backup.source import Source
-from node.command.copies import copies
-from node.protocol.ids import RepoId
-from node.protocol.names import RESTORE_KEY_PREFIX
-from node.protocol.register import Register
+from node.command.recovery.copies import copies
+from node.protocol.model.ids import RepoId
+from node.protocol.model.names import RESTORE_KEY_PREFIX
+from node.protocol.model.register import Register
 
 
 class Identity:

@@ -1,9 +1,9 @@
 """Reads the list of repositories from a saved ``gitquorum/access``, so that names and rights come from one version (N4)."""
 
-from node.access.lists import ENABLED_TAG, LIST_PREFIXES, Lists
+from node.catalog.repositories import ENABLED_TAG, LIST_PREFIXES, Lists
 from node.command.backup.folder import Folder
 from node.command.backup.objects import objects_of
-from node.protocol.register import Register
+from node.protocol.model.register import Register
 
 
 def lists_in(folder: Folder, access: Register) -> Lists:

@@ -9,7 +9,7 @@ from pathlib import Path
 
 from node.command.backup.folder import Folder, files_of
 from node.command.output import CommandError
-from node.protocol.register import Register
+from node.protocol.model.register import Register
 
 
 class Objects:

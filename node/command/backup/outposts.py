@@ -7,12 +7,11 @@ merge. The outposts themselves are not restored.
 from collections.abc import Mapping
 from dataclasses import replace
 
-from node.protocol.ids import RefName
-from node.protocol.names import CONFLICTS_PREFIX, NODE_PREFIXES
-from node.protocol.outpost_refs import conflict_refs, receipt_ref, recovered_ref
-from node.protocol.outposts import is_unsent
-from node.protocol.refs import Ref
-from node.protocol.register import Register
+from node.protocol.model.ids import RefName
+from node.protocol.model.names import CONFLICTS_PREFIX, NODE_PREFIXES
+from node.protocol.model.outpost_refs import conflict_refs, is_unsent, receipt_ref, recovered_ref
+from node.protocol.model.refs import Ref
+from node.protocol.model.register import Register
 
 
 def merged(home: Register, outposts: Mapping[str, Register]) -> Register:

@@ -15,9 +15,8 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
-from node.access.naming import SEGMENT_MAX
 from node.access.records import REGISTER, SYSTEM, RecordRefused
-from node.command import selfcheck
+from node.catalog.repository_edits import SEGMENT_MAX
 from node.command.access.records import repository_key
 from node.command.backup.folder import Backup, Damaged, Folder, file_of, reading
 from node.command.backup.identity import Identity
@@ -28,17 +27,18 @@ from node.command.backup.proof import saved_value
 from node.command.backup.rights import Rights
 from node.command.backup.source import Source
 from node.command.client import request
-from node.command.importing.ref_batches import portions, written
-from node.command.importing.report import listed
+from node.command.cluster import selfcheck
 from node.command.lfs import upload_all
 from node.command.output import CommandError, Exit, Output
-from node.command.repos import counted, repository_name
+from node.command.repo.importing.ref_batches import portions, written
+from node.command.repo.importing.report import listed
+from node.command.repo.repositories import counted, repository_name
 from node.command.writes import settled
-from node.protocol.change import Change, ChangeKind
-from node.protocol.ids import RepoId
-from node.protocol.names import RESTORE_KEY_PREFIX
-from node.protocol.outpost_refs import RECOVERED_PREFIX
-from node.protocol.register import Register
+from node.protocol.model.change import Change, ChangeKind
+from node.protocol.model.ids import RepoId
+from node.protocol.model.names import RESTORE_KEY_PREFIX
+from node.protocol.model.outpost_refs import RECOVERED_PREFIX
+from node.protocol.model.register import Register
 
 SUGGESTED_SUFFIX = "-restored"
 

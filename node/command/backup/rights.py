@@ -13,9 +13,9 @@ from collections.abc import Iterator
 from collections.abc import Set as AbstractSet
 
 from node.access.hooks import PREFIX
-from node.access.lists import is_right
 from node.access.records import REGISTER, name_of
 from node.access.ssh_keys import fingerprint_of_line
+from node.catalog.repositories import is_right
 from node.command.access.records import Record, change, records
 from node.command.access.transfer import as_stored, possible_of, steps_of
 from node.command.backup.folder import Backup, Folder
@@ -26,7 +26,7 @@ from node.command.backup.protection import Protections
 from node.command.backup.source import Source
 from node.command.client import get
 from node.command.output import CommandError, Exit
-from node.protocol.ids import RepoId
+from node.protocol.model.ids import RepoId
 
 
 class Rights:

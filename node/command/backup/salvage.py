@@ -5,10 +5,10 @@ from collections.abc import Iterator, Mapping
 from node.access.records import REGISTER
 from node.command.backup.folder import Folder
 from node.command.backup.source import Source
-from node.protocol.change import Change, PackRef
-from node.protocol.ids import RepoId
-from node.protocol.lfs import LargeFile
-from node.protocol.register import Register
+from node.protocol.model.change import Change, PackRef
+from node.protocol.model.ids import RepoId
+from node.protocol.model.lfs import LargeFile
+from node.protocol.model.register import Register
 
 
 class Survivors(Source):

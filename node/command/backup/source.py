@@ -15,16 +15,16 @@ import msgspec
 from node.command.backup.folder import Folder
 from node.command.backup.proof import value_in
 from node.command.client import LOCAL, NodeSilent, answer_of, authorization, connection_to, refuse, silence
-from node.command.copies import copies
 from node.command.output import CommandError, Exit
+from node.command.recovery.copies import copies
 from node.ports.snapshots import LISTED, Signers
-from node.protocol.catch_up import HistoryRefused
-from node.protocol.change import Change, PackRef
-from node.protocol.ids import NodeId, RepoId
 from node.protocol.levels import LOWEST
-from node.protocol.lfs import LargeFile
 from node.protocol.messages import SUMMARY_PAGE, SummaryPage
-from node.protocol.register import Register
+from node.protocol.model.change import Change, PackRef
+from node.protocol.model.ids import NodeId, RepoId
+from node.protocol.model.lfs import LargeFile
+from node.protocol.model.register import Register
+from node.protocol.recovery.catch_up import HistoryRefused
 
 SILENCE_S = 30.0
 PAUSES_S = (0.0, 0.25, 1.0, 2.0)

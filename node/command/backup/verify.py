@@ -11,7 +11,7 @@ from node.command.backup.folder import Backup, Damaged, Folder, needed_by, readi
 from node.command.backup.progress import Progress, megabytes
 from node.command.backup.proof import saved_value
 from node.command.output import CommandError, Output
-from node.protocol.ids import RepoId
+from node.protocol.model.ids import RepoId
 
 
 @dataclass(slots=True)

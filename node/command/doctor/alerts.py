@@ -8,8 +8,8 @@ from node.command.local.home import Home
 from node.command.observability import programs
 from node.command.observability.files import NOBODY
 from node.command.observability.receiver import names_a_receiver
+from node.common.text.files import read_text
 from node.config import Config
-from node.text.files import read_text
 
 
 def alerts_heard(home: Home) -> list[Check]:

@@ -7,8 +7,8 @@ from typing import Any
 
 from node.command.doctor.check import Check, Statuses
 from node.command.local.home import Cluster
-from node.command.repos import counted
-from node.protocol.founding import EMPTIED, RESET
+from node.command.repo.repositories import counted
+from node.protocol.recovery.founding import EMPTIED, RESET
 from node.storage.reset import former_data
 
 MANUAL = "docs/recovery.md"

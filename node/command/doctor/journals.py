@@ -4,15 +4,15 @@ import sqlite3
 from pathlib import Path
 
 from node.command.doctor.check import Check
-from node.command.journals import copied
 from node.command.local.home import Cluster
+from node.command.recovery.journals import copied
 from node.ports.errors import StorageError
-from node.protocol.epochs import MemberState
-from node.protocol.incarnations import FIRST
-from node.storage.journal.epochs import read_member_record
+from node.protocol.recovery.epochs import MemberState
+from node.protocol.recovery.incarnations import FIRST
 from node.storage.journal.errors import check_pages
-from node.storage.journal.recovery import moved_aside
 from node.storage.journal.schema import FOLDER_NAME
+from node.storage.journal.startup.recovery import moved_aside
+from node.storage.journal.tables.epochs import read_member_record
 
 WAY_BACK = "docs/troubleshooting.md, A sound journal was moved aside"
 _UNREADABLE = (OSError, StorageError, sqlite3.Error, ValueError, TypeError)

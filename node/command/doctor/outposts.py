@@ -11,9 +11,9 @@ from shlex import quote
 from node.command.client import NodeSilent, at_once
 from node.command.doctor.check import Check, Statuses
 from node.command.local.home import NodePlace
-from node.command.outposts import Shown, pages
 from node.command.output import CommandError
-from node.command.repos import counted
+from node.command.repo.outposts import Shown, pages
+from node.command.repo.repositories import counted
 from node.protocol.outpost_reports import HOME_UNREACHABLE
 
 FAILING_S = 60.0

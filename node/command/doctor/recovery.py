@@ -13,21 +13,21 @@ import sys
 from collections.abc import Sequence
 from contextlib import suppress
 
-from node.access.node_edits import ACTIVE_MIN
 from node.access.records import REGISTER
-from node.access.references import reference
+from node.catalog.node_edits import ACTIVE_MIN
+from node.catalog.references import reference
 from node.command.access.records import record
-from node.command.availability import Availability, some
 from node.command.client import NodeSilent
-from node.command.copies import copies
+from node.command.cluster.availability import Availability, some
 from node.command.doctor.check import Check, Loss
 from node.command.local.folders import is_lost
 from node.command.local.home import NodePlace
 from node.command.output import CommandError
-from node.command.repos import counted, list_repos
+from node.command.recovery.copies import copies
+from node.command.repo.repositories import counted, list_repos
 from node.ports.recovery import Stored
 from node.ports.snapshots import Copy
-from node.protocol.quorum import blocking
+from node.protocol.model.quorum import blocking
 
 AGAIN = "then run doctor again"
 

@@ -9,8 +9,10 @@ from pathlib import Path
 
 from rich.console import Group
 
-from node.command.availability import Availability
 from node.command.client import NodeSilent
+from node.command.cluster.availability import Availability
+from node.command.cluster.status import node_statuses
+from node.command.deploy import compose
 from node.command.doctor import (
     alerts,
     broker,
@@ -34,15 +36,13 @@ from node.command.doctor import (
     webhooks,
 )
 from node.command.doctor.check import Check, Statuses, by_answer
-from node.command.local import compose
 from node.command.local.folders import is_lost, newest_list
 from node.command.local.home import FOLDER, Cluster, Home, NodePlace
 from node.command.local.init import PORT
 from node.command.observability import containers
 from node.command.output import CommandError, Exit, Output, table
 from node.command.remote.cluster import RemoteHome
-from node.command.status import node_statuses
-from node.text.printable import printable
+from node.common.text.printable import printable
 
 RECHECK_S = 2.0
 LOSSES_SHOWN = 50

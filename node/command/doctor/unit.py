@@ -5,8 +5,8 @@ import shlex
 import stat
 from pathlib import Path
 
+from node.command.deploy import machines
 from node.command.doctor.check import Check
-from node.command.local import machines
 
 MANUAL = "docs/upgrading.md, Replace the systemd unit"
 

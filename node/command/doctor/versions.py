@@ -1,7 +1,7 @@
 """Checks the nodes' versions and the cluster level."""
 
+from node.command.cluster.upgrade import summarize
 from node.command.doctor.check import Check, Statuses
-from node.command.upgrade import summarize
 
 
 def cluster_level(statuses: Statuses) -> list[Check]:

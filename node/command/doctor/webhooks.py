@@ -3,10 +3,10 @@
 from contextlib import suppress
 
 from node.command.doctor.check import Check, Statuses, by_answer
+from node.common.text.files import decode
 from node.config import Config
 from node.crypto.hook_keys import fingerprint
 from node.crypto.keys import read_hook_key
-from node.text.files import decode
 
 _COPY = "find a node that receivers accept (gitquorum hook test NAME --node N), and run: gitquorum hook rotate --copy-from N"
 

@@ -11,12 +11,12 @@ from pathlib import Path
 from typing import Any
 
 from node.command.client import LOCAL, get
+from node.command.cluster.selfcheck import run_git
 from node.command.drill.doubts import NodeHistory
 from node.command.drill.push import Fate, Pushed
 from node.command.drill.targets import Target
 from node.command.output import CommandError
-from node.command.repos import clone_url
-from node.command.selfcheck import run_git
+from node.command.repo.repositories import clone_url
 
 
 def prove(targets: Sequence[Target], repository: str, pushed: Iterable[Pushed]) -> dict[str, Any]:

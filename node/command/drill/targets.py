@@ -19,7 +19,7 @@ from node.command.local import processes
 from node.command.local.faults import kill_node, start_node
 from node.command.local.home import Home, NodePlace
 from node.command.output import CommandError, Exit, Output
-from node.text.files import read_toml
+from node.common.text.files import read_toml
 
 KINDS = ("kill", "pause", "partition")
 HOW_TO_ALLOW = "start its cluster with GITQUORUM_DRILLS=true"

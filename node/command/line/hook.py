@@ -30,7 +30,7 @@ def add(
     as_json: Json = False,
 ) -> None:
     """Add a webhook, and print its signing secret once."""
-    from node.command import hooks
+    from node.command.access import hooks
 
     hooks.add(url_of(context, node), name, url, repos, Output(as_json), format_)
 
@@ -38,7 +38,7 @@ def add(
 @app.command("list")
 def list_(context: typer.Context, node: At = None, as_json: Json = False) -> None:
     """List your webhooks and their delivery status. Cluster admins see all webhooks."""
-    from node.command import hooks
+    from node.command.access import hooks
 
     hooks.show_list(url_of(context, node), Output(as_json))
 
@@ -46,7 +46,7 @@ def list_(context: typer.Context, node: At = None, as_json: Json = False) -> Non
 @app.command("test")
 def try_(context: typer.Context, name: Name, node: At = None, as_json: Json = False) -> None:
     """Send a test event, and show the receiver's response."""
-    from node.command import hooks
+    from node.command.access import hooks
 
     hooks.test(url_of(context, node), name, Output(as_json))
 
@@ -54,7 +54,7 @@ def try_(context: typer.Context, name: Name, node: At = None, as_json: Json = Fa
 @app.command()
 def remove(context: typer.Context, name: Name, yes: Yes = False, node: At = None, as_json: Json = False) -> None:
     """Remove a webhook and discard its pending events."""
-    from node.command import hooks
+    from node.command.access import hooks
 
     confirm_on_terminal(f"Remove the webhook {name}, its secret and its undelivered events?", yes=yes)
     hooks.remove(url_of(context, node), name, Output(as_json))

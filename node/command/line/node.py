@@ -23,7 +23,7 @@ Watch = Annotated[bool, typer.Option("--watch", help="Show progress until the re
 @app.command("list")
 def list_(context: typer.Context, watch: Watch = False, node: At = None, as_json: Json = False) -> None:
     """Show the nodes, what they store, and what is moving."""
-    from node.command import nodes
+    from node.command.cluster import nodes
 
     url, output = url_of(context, node), Output(as_json)
     nodes.show(nodes.watch(url, output) if watch else nodes.survey(url), output)
@@ -43,7 +43,7 @@ def add(
     as_json: Json = False,
 ) -> None:
     """Print an invitation for a new machine. To grow a local cluster, use: gitquorum up --nodes N."""
-    from node.command import nodes
+    from node.command.cluster import nodes
 
     at, output = url_of(context, node), Output(as_json)
     body = {"node_id": name, "url": url, "region": region, "new_region": new_region, "zone": zone, "weight": weight}
@@ -62,7 +62,7 @@ def join(
     as_json: Json = False,
 ) -> None:
     """On a new machine: make a private key, and fetch the cluster's settings and shared keys."""
-    from node.command.local import join as joining
+    from node.command.deploy import join as joining
 
     joining.join(sys.stdin.readline(4096) if invitation == "-" else invitation, folder.absolute(), Output(as_json), serve=serve)
 
@@ -77,7 +77,7 @@ def drain(
     as_json: Json = False,
 ) -> None:
     """Move all repositories off a node, which may be down. It keeps serving clients meanwhile."""
-    from node.command import nodes
+    from node.command.cluster import nodes
 
     url, output = _url_besides(context, node, name), Output(as_json)
     name = nodes.resolve(url, name)
@@ -92,7 +92,7 @@ def drain(
 @app.command()
 def remove(context: typer.Context, name: NodeName, yes: Yes = False, node: At = None, as_json: Json = False) -> None:
     """Remove a drained or gone node for good, or revoke an invitation."""
-    from node.command import nodes
+    from node.command.cluster import nodes
     from node.command.local.grow import forget
     from node.command.rotation.exposure import after_removal
 
@@ -138,7 +138,7 @@ def update(
     as_json: Json = False,
 ) -> None:
     """Change a node's address, region, zone, weight or key. The other nodes need no restart."""
-    from node.command import nodes
+    from node.command.cluster import nodes
 
     body = {"url": url, "region": region, "zone": zone, "weight": weight, "public_key": key}
     if all(value is None for value in body.values()):
@@ -156,7 +156,7 @@ def replicas(
     as_json: Json = False,
 ) -> None:
     """Set how many nodes store each repository."""
-    from node.command import nodes
+    from node.command.cluster import nodes
 
     nodes.set_replicas(url_of(context, node), number, Output(as_json), lambda question: confirm_on_terminal(question, yes=yes))
 
@@ -169,7 +169,7 @@ def read_replicas(
     as_json: Json = False,
 ) -> None:
     """Set how many nodes of each other region keep a copy of a repository."""
-    from node.command import nodes
+    from node.command.cluster import nodes
 
     nodes.show(nodes.set_placement(url_of(context, node), {"read_replicas": number}), Output(as_json))
 
@@ -183,7 +183,7 @@ def home(
     as_json: Json = False,
 ) -> None:
     """Name the home region, or move the voters to another region."""
-    from node.command import nodes
+    from node.command.cluster import nodes
 
     nodes.set_home(url_of(context, node), region, Output(as_json), lambda question: confirm_on_terminal(question, yes=yes))
 

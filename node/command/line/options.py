@@ -15,7 +15,7 @@ from node.command.output import CommandError, Exit
 from node.command.remote import store, trust
 from node.command.remote.cluster import RemoteHome
 from node.command.remote.urls import node_url
-from node.text.printable import printable_lines
+from node.common.text.printable import printable_lines
 
 Json = Annotated[bool, typer.Option("--json", help="Print the result as JSON on stdout. Progress goes to stderr.")]
 NodeName = Annotated[str, typer.Argument(help="Id (node-2) or number (2) of a node.", metavar="NODE")]

@@ -16,7 +16,7 @@ Size = Annotated[str, typer.Argument(help="For example 500MiB or 10GB. none remo
 @app.command("set")
 def set_(context: typer.Context, name: Name, size: Size, node: At = None, as_json: Json = False) -> None:
     """Set or remove a quota. Requires a cluster admin."""
-    from node.command import quotas
+    from node.command.access import quotas
 
     quotas.set_(url_of(context, node), name, size, Output(as_json))
 
@@ -24,7 +24,7 @@ def set_(context: typer.Context, name: Name, size: Size, node: At = None, as_jso
 @app.command()
 def show(context: typer.Context, name: Name, node: At = None, as_json: Json = False) -> None:
     """Show the storage in use, and the quota."""
-    from node.command import quotas
+    from node.command.access import quotas
 
     quotas.show(url_of(context, node), name, Output(as_json))
 
@@ -32,6 +32,6 @@ def show(context: typer.Context, name: Name, node: At = None, as_json: Json = Fa
 @app.command("list")
 def list_(context: typer.Context, node: At = None, as_json: Json = False) -> None:
     """List the quotas of everything that you administer."""
-    from node.command import quotas
+    from node.command.access import quotas
 
     quotas.show_list(url_of(context, node), Output(as_json))

@@ -26,7 +26,7 @@ def create(
     as_json: Json = False,
 ) -> None:
     """Create an empty repository on a quorum of nodes."""
-    from node.command import repos
+    from node.command.repo import repositories as repos
 
     repos.create(url_of(context, node), name, Output(as_json), home)
 
@@ -43,7 +43,7 @@ def fork(
 
     It is private, and has no grants, tokens, keys, locks or hooks. If the command is interrupted, run it again.
     """
-    from node.command import repos
+    from node.command.repo import repositories as repos
 
     repos.fork(url_of(context, node), parent, name, Output(as_json))
 
@@ -64,7 +64,7 @@ def import_(
 
     It needs space for the whole repository in the temporary folder (TMPDIR).
     """
-    from node.command.importing import importing
+    from node.command.repo.importing import importing
 
     importing.import_(
         url_of(context, node), source, name, Output(as_json), missing_files=missing_files, skip_invalid_refs=skip_invalid_refs
@@ -85,7 +85,7 @@ def mirror(
 
     With --id, a cluster admin can also save one that is in the trash, an outpost, or the old copy that a recovery has left.
     """
-    from node.command import mirror, mirror_id
+    from node.command.repo import mirror, mirror_id
 
     (mirror_id.mirror_id if by_id else mirror.mirror)(url_of(context, node), name, folder, Output(as_json), local=local)
 
@@ -93,7 +93,7 @@ def mirror(
 @app.command("list")
 def list_(context: typer.Context, node: At = None, as_json: Json = False) -> None:
     """List the repositories that you may read."""
-    from node.command import repos
+    from node.command.repo import repositories as repos
 
     repos.show_list(url_of(context, node), Output(as_json))
 
@@ -101,7 +101,7 @@ def list_(context: typer.Context, node: At = None, as_json: Json = False) -> Non
 @app.command()
 def show(context: typer.Context, name: RepoName, node: At = None, as_json: Json = False) -> None:
     """Show a repository and the state of each replica."""
-    from node.command import repos
+    from node.command.repo import repositories as repos
 
     repos.show(url_of(context, node), name, Output(as_json))
 
@@ -109,7 +109,7 @@ def show(context: typer.Context, name: RepoName, node: At = None, as_json: Json 
 @app.command()
 def where(context: typer.Context, name: RepoName, by_id: ById = False, node: At = None, as_json: Json = False) -> None:
     """Show which nodes store a repository, and where it is moving."""
-    from node.command import where as locating
+    from node.command.repo import where as locating
 
     (locating.where_id if by_id else locating.where)(url_of(context, node), name, Output(as_json))
 
@@ -137,8 +137,8 @@ def recover(
 
     --id and --all also cover the trash, erased repositories and outposts, which would keep those nodes from being removed.
     """
-    from node.command import recover as recovering
-    from node.command.recover_all import recover_all
+    from node.command.recovery import recover as recovering
+    from node.command.recovery.recover_all import recover_all
 
     if everything == (name is not None) or (into and not everything) or (by_id and everything):
         raise CommandError("name one repository, or give --all; --into needs --all", Exit.USAGE)
@@ -194,8 +194,8 @@ def edit(
     as_json: Json = False,
 ) -> None:
     """Change a repository's settings. Omitted settings are unchanged."""
-    from node.command import outposts
     from node.command.access import settings
+    from node.command.repo import outposts
 
     wanted = {"public": public, "about": about, "archived": archived}
     others = any(value is not None for value in (*wanted.values(), default_branch))
@@ -211,7 +211,7 @@ def edit(
 @app.command("outposts")
 def outposts_(context: typer.Context, name: RepoName, node: At = None, as_json: Json = False) -> None:
     """Show a repository's outposts, and their pushes that are not home."""
-    from node.command import outposts
+    from node.command.repo import outposts
 
     outposts.show(url_of(context, node), name, Output(as_json))
 
@@ -219,7 +219,7 @@ def outposts_(context: typer.Context, name: RepoName, node: At = None, as_json: 
 @app.command()
 def conflicts(context: typer.Context, name: RepoName, node: At = None, as_json: Json = False) -> None:
     """List the values that lost a conflict between home and an outpost, with the commands that merge them."""
-    from node.command import outposts
+    from node.command.repo import outposts
 
     outposts.conflicts(url_of(context, node), name, Output(as_json))
 
@@ -296,7 +296,7 @@ def search(
     as_json: Json = False,
 ) -> None:
     """Find lines in a repository's text files, like git grep, without a clone."""
-    from node.command.search import search as run
+    from node.command.repo.search import search as run
 
     url = url_of(context, node)
     run(url, name, text, Output(as_json), rev=rev, path=path, regex=regex, ignore_case=ignore_case, limit=limit)
@@ -312,7 +312,7 @@ def reflog(
     as_json: Json = False,
 ) -> None:
     """Show who created, moved and deleted refs, newest first."""
-    from node.command import undo
+    from node.command.repo import undo
 
     undo.reflog(url_of(context, node), name, ref, Output(as_json), limit=limit)
 
@@ -331,7 +331,7 @@ def restore_ref(
     as_json: Json = False,
 ) -> None:
     """Bring back a deleted or overwritten branch or tag. Protection applies as for a push."""
-    from node.command import undo
+    from node.command.repo import undo
 
     ask = partial(confirm_on_terminal, yes=yes)
     undo.restore_ref(url_of(context, node), name, ref, Output(as_json), ask, before=before, as_=as_)
@@ -352,7 +352,7 @@ def sweep(
     as_json: Json = False,
 ) -> None:
     """Garbage-collect objects that have been unreachable for 14 days. Does not block pushes."""
-    from node.command.sweep import sweep as run
+    from node.command.repo.sweep import sweep as run
 
     run(url_of(context, node), name, Output(as_json), lambda question: yes or confirm(question, "sweep"), now=now, wait_s=wait)
 
@@ -369,7 +369,7 @@ def rename(
     as_json: Json = False,
 ) -> None:
     """Rename a repository, or transfer it. The old name keeps working until it is used again."""
-    from node.command import names
+    from node.command.repo import names
 
     names.rename(url_of(context, node), name, new, Output(as_json), keep_access=keep_access)
 
@@ -384,7 +384,7 @@ def delete(
     as_json: Json = False,
 ) -> None:
     """Delete a repository, into the trash if the cluster has one. Asks for confirmation."""
-    from node.command import repos
+    from node.command.repo import repositories as repos
 
     url = url_of(context, node)
     repos.delete(url, name, Output(as_json), lambda question: yes or confirm(question, "delete"), permanent=permanent)
@@ -400,7 +400,7 @@ def trash(
     as_json: Json = False,
 ) -> None:
     """List the deleted repositories that you may undelete."""
-    from node.command import names
+    from node.command.repo import names
 
     if days is None:
         names.show_trash(url_of(context, node), Output(as_json))
@@ -418,7 +418,7 @@ def undelete(
     as_json: Json = False,
 ) -> None:
     """Bring a repository back from the trash, with its settings."""
-    from node.command import names
+    from node.command.repo import names
 
     names.undelete(url_of(context, node), name, Output(as_json), by_id=by_id, new=as_)
 
@@ -428,6 +428,6 @@ def purge(
     context: typer.Context, name: RepoName, by_id: ById = False, yes: Yes = False, node: At = None, as_json: Json = False
 ) -> None:
     """Erase a repository in the trash. Asks for confirmation."""
-    from node.command import names
+    from node.command.repo import names
 
     names.purge(url_of(context, node), name, Output(as_json), lambda question: yes or confirm(question, "erase"), by_id=by_id)

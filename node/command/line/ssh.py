@@ -12,7 +12,7 @@ app = commands("Show and rotate the cluster's SSH host keys.")
 @app.command("known-hosts")
 def known_hosts(context: typer.Context, node: At = None, as_json: Json = False) -> None:
     """Print the lines for ~/.ssh/known_hosts: of all nodes, or of one."""
-    from node.command import ssh
+    from node.command.cluster import ssh
 
     urls = [url_of(context, node)] if node else [each.url for each in cluster_of(context, partial=True).load().nodes]
     ssh.known_hosts(urls, Output(as_json))

@@ -25,6 +25,6 @@ def show(
     as_json: Json = False,
 ) -> None:
     """Show the outcome of a transaction, its votes, its timing, and the node that settled it."""
-    from node.command import transactions
+    from node.command.cluster import transactions
 
     transactions.show(url_of(context, node), transaction, Output(as_json), repo, base)

@@ -11,7 +11,7 @@ app = commands("Show the versions of the nodes, and finish a rolling upgrade.")
 @app.command()
 def status(context: typer.Context, node: At = None, as_json: Json = False) -> None:
     """Show the version and level of every node, and whether the upgrade can be finalized."""
-    from node.command import upgrade
+    from node.command.cluster import upgrade
 
     upgrade.status(_urls(context, node), Output(as_json))
 
@@ -23,7 +23,7 @@ def finalize(context: typer.Context, yes: Yes = False, node: At = None, as_json:
     Every node must be up and run the new version. Afterwards no node can go back to an older one, so make a backup first.
     The command is safe to repeat. On a terminal it asks for confirmation.
     """
-    from node.command import upgrade
+    from node.command.cluster import upgrade
 
     upgrade.finalize(_urls(context, node), Output(as_json), lambda question: confirm_on_terminal(question, yes=yes))
 

@@ -14,7 +14,7 @@ from node.command.client import NodeSilent, first_alive, get, request
 from node.command.local import git_credentials
 from node.command.local.home import Cluster, Home
 from node.command.output import CommandError, Exit
-from node.protocol.names import NameRefused, check_owner
+from node.protocol.model.names import NameRefused, check_owner
 
 OTHERWISE = "first"
 """The account's name if the user's login name cannot be used."""

@@ -25,9 +25,9 @@ from node.command.local.home import BrokerChoice, Cluster, Home, NodePlace, writ
 from node.command.local.init import set_transport
 from node.command.local.rabbitmq import PrivateRabbitmq, RabbitmqRefused, server_script
 from node.command.output import CommandError, Exit, Output
+from node.common.text.files import read_json
 from node.config import Config
-from node.protocol.ids import NodeId
-from node.text.files import read_json
+from node.protocol.model.ids import NodeId
 
 _WAITING = {
     "local": "starting rabbitmq-server privately …",

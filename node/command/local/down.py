@@ -12,7 +12,7 @@ from node.command.local import brokers, link, processes
 from node.command.local.home import Cluster, Home
 from node.command.observability import programs
 from node.command.output import Output
-from node.command.repos import counted
+from node.command.repo.repositories import counted
 from node.storage.reset import former_data
 
 STOP_TIMEOUT_S = 30.0

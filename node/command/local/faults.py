@@ -7,12 +7,12 @@ not wait for a write quorum, which may be unreachable while other nodes are down
 from collections.abc import Mapping
 from typing import Any
 
-from node.command.availability import Availability
+from node.command.cluster.availability import Availability
+from node.command.cluster.waiting import wait_serving
 from node.command.local import brokers, docker, processes
 from node.command.local.home import Cluster, Home
 from node.command.local.up import check_ports
 from node.command.output import CommandError, Exit, Output
-from node.command.waiting import wait_serving
 
 
 def kill_node(home: Home, name: str, output: Output) -> dict[str, Any]:

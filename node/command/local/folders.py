@@ -2,7 +2,7 @@
 
 from collections.abc import Sequence
 
-from node.access.nodes import NodeList
+from node.catalog.nodes import NodeList
 from node.command.local import processes
 from node.command.local.home import NodePlace
 from node.storage.node_list import load_nodes

@@ -10,14 +10,14 @@ from contextlib import suppress
 from dataclasses import replace
 from typing import Any
 
-from node.command import nodes
+from node.command.cluster import nodes
 from node.command.local import brokers, git_credentials, processes, regions, shared_keys
 from node.command.local.home import METRICS_ABOVE, SSH_ABOVE, Cluster, Home, NodePlace, write_private_text
 from node.command.local.init import NODES_MAX, make_files, settings_toml
 from node.command.observability.programs import prometheus_text
 from node.command.output import CommandError, Exit, Output
+from node.common.text.files import read_toml
 from node.storage.node_list import load_nodes
-from node.text.files import read_toml
 
 STOP_S = 30.0
 MADE_BY = "gitquorum up"

@@ -37,7 +37,7 @@ from urllib.parse import urlsplit
 
 from node.command.output import CommandError, Exit
 from node.command.remote.urls import node_url
-from node.text.files import InvalidFile, read_json, read_toml
+from node.common.text.files import InvalidFile, read_json, read_toml
 
 FOLDER = ".gitquorum"
 LOCK_WAIT_S = 120.0

@@ -17,8 +17,8 @@ from node.command.local import shared_keys
 from node.command.local.home import METRICS_ABOVE, SSH_ABOVE, BrokerChoice, Cluster, Home, NodePlace, write_private_text
 from node.command.local.regions import ACCESS_MAX_AGE_S, url_from
 from node.command.output import CommandError, Exit
+from node.common.text.files import read_text, read_toml
 from node.crypto.keys import write_private
-from node.text.files import read_text, read_toml
 
 NODES_MAX = 15
 """More than any sensible voter set. Each node is a process on this machine."""

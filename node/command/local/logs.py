@@ -19,7 +19,7 @@ from typing import IO, Any
 from node.command.local.home import Home, NodePlace
 from node.command.local.link_files import LinkPlace
 from node.command.output import CommandError, Exit, Output
-from node.text.printable import printable
+from node.common.text.printable import printable
 
 LINES = 100
 POLL_S = 0.2

@@ -6,11 +6,11 @@ from node.access.records import REGISTER
 from node.command.local import processes
 from node.command.local.home import Cluster
 from node.command.output import CommandError, Output
+from node.common.text.files import read_toml
 from node.config import plain
 from node.ports.errors import JournalRefused
-from node.storage.journal.migration import ACCESS_REPOSITORY_EXISTS, OLD_FORMAT
-from node.storage.journal.migration_settings import STAYS_OPEN, journal_format, keep_open
-from node.text.files import read_toml
+from node.storage.journal.startup.migration import ACCESS_REPOSITORY_EXISTS, OLD_FORMAT
+from node.storage.journal.startup.migration_settings import STAYS_OPEN, journal_format, keep_open
 
 
 def prepare_migration(cluster: Cluster, output: Output) -> None:

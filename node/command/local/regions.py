@@ -6,7 +6,7 @@ needs no ports of its own, and the address tells it where a connection comes fro
 
 import re
 
-from node.access.node_edits import REGION_PATTERN
+from node.catalog.node_edits import REGION_PATTERN
 from node.command.local.home import SSH_ABOVE, Cluster, NodePlace
 from node.command.output import CommandError, Exit
 

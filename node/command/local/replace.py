@@ -17,8 +17,8 @@ from node.command.local.folders import is_lost, newest_list
 from node.command.local.home import METRICS_ABOVE, SSH_ABOVE, Cluster, Home, NodePlace, write_private_text
 from node.command.local.init import settings_toml
 from node.command.output import CommandError, Exit, Output
+from node.common.text.files import read_text, read_toml
 from node.crypto.keys import public_text, read_private, write_private
-from node.text.files import read_text, read_toml
 
 Member = dict[str, Any]
 

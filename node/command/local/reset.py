@@ -11,8 +11,8 @@ from node.command.local import processes
 from node.command.local.down import STOP_TIMEOUT_S
 from node.command.local.home import Home, NodePlace
 from node.command.output import CommandError, Exit, Output
+from node.common.text.files import read_toml
 from node.storage.reset import FORMER, request_reset
-from node.text.files import read_toml
 
 
 def reset(home: Home, names: Sequence[str], output: Output, *, found: bool, join: str, yes: bool) -> dict[str, Any]:

@@ -20,10 +20,10 @@ from node.command.local.init import NODES_MAX, PORT, init
 from node.command.local.migration import prepare_migration
 from node.command.observability.programs import for_prometheus
 from node.command.output import CommandError, Exit, Output
-from node.command.repos import counted
+from node.command.repo.repositories import counted
+from node.common.text.files import read_toml
 from node.ports.errors import UnsupportedEnvironment
 from node.storage.environment import check_environment
-from node.text.files import read_toml
 
 READY_TIMEOUT_S = 60.0
 POLL_S = 0.1

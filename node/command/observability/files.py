@@ -12,7 +12,7 @@ from pathlib import Path
 from node.command.local.home import write_private_text
 from node.command.observability.receiver import Receiver, names_a_receiver
 from node.command.output import CommandError
-from node.text.files import read_text
+from node.common.text.files import read_text
 
 NOBODY = "alerts reach nobody"
 

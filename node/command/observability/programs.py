@@ -10,7 +10,7 @@ from node.command.observability.files import Folder
 from node.command.observability.receiver import Receiver
 from node.command.observability.scrape import prometheus_yml
 from node.command.output import CommandError, Output
-from node.text.files import read_toml
+from node.common.text.files import read_toml
 
 ALERTMANAGER = "alertmanager.yml"
 NAMES = ("prometheus.yml", "rules.yml", ALERTMANAGER, "dashboard.json")

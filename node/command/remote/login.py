@@ -12,7 +12,7 @@ from node.command.credential_store import TOKEN_VARIABLE, clean_token
 from node.command.output import CommandError, Exit, Output
 from node.command.remote import store, trust
 from node.command.remote.urls import is_loopback, node_url
-from node.text.files import decode, read_limited
+from node.common.text.files import decode, read_limited
 
 
 def login(given: Sequence[str], ca_file: Path | None, output: Output, *, plaintext: bool) -> None:

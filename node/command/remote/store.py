@@ -17,7 +17,7 @@ from pathlib import Path
 
 from node.command.local.home import write_private_text
 from node.command.output import CommandError
-from node.text.files import read_json, read_text
+from node.common.text.files import read_json, read_text
 
 GIT_TIMEOUT_S = 10.0
 

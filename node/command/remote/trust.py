@@ -10,7 +10,7 @@ from pathlib import Path
 
 from node.command.output import CommandError, Exit
 from node.command.remote import store
-from node.text.files import decode, read_limited
+from node.common.text.files import decode, read_limited
 
 _CERTIFICATE = re.compile(r"-----BEGIN CERTIFICATE-----[\w\s+/=]+-----END CERTIFICATE-----", re.ASCII)
 _chosen: list[Path | None] = []

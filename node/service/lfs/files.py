@@ -7,22 +7,22 @@ from dataclasses import replace
 from functools import partial
 
 from node.access.rules import Credential, Right
+from node.common.concurrency_limiter import ConcurrencyLimiter
 from node.ports.errors import BucketFailed, DiskFailed, DiskFull, FileRefused, FileTooLarge, NodeError, QuotaExceeded
 from node.ports.large_files import Bucket
-from node.protocol.change import ChangeKind, Request
-from node.protocol.ids import RepoId
-from node.protocol.lfs import LargeFile, LfsUpdate
-from node.protocol.names import RepositoryName
-from node.protocol.outcome import Outcome, OutcomeKind
-from node.protocol.register import Register
+from node.protocol.consensus.outcome import Outcome, OutcomeKind
+from node.protocol.model.change import ChangeKind, Request
+from node.protocol.model.ids import RepoId
+from node.protocol.model.lfs import LargeFile, LfsUpdate
+from node.protocol.model.names import RepositoryName
+from node.protocol.model.register import Register
 from node.replica.context import Context
-from node.replica.relay import NoQuorum, Relays
-from node.service.access import Access
-from node.service.concurrency_limiter import ConcurrencyLimiter
+from node.replica.transfer.relay import NoQuorum, Relays
+from node.service.access.authorizer import Access
 from node.service.disk import Disk
 from node.service.lfs import in_bucket
-from node.service.quotas import QuotaService
-from node.service.write import Writes
+from node.service.write.quotas import QuotaService
+from node.service.write.writes import Writes
 
 UPLOADS_MAX, UPLOADS_EACH_MAX, UPLOADS_WAITING_MAX = 32, 16, 128
 UPLOAD_WAIT_S = 20.0

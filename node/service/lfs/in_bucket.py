@@ -11,11 +11,11 @@ from node.config import Config
 from node.peers.clocks import ClockQuorum
 from node.ports.errors import BucketFailed, BucketUnavailable, FileRefused, ReadUnavailable, TransportError
 from node.ports.large_files import Bucket
-from node.protocol.ids import NodeId
-from node.protocol.lfs import LargeFile
 from node.protocol.messages import UploadPage, Uploads
+from node.protocol.model.ids import NodeId
+from node.protocol.model.lfs import LargeFile
 from node.replica.context import Context
-from node.replica.file_copies import gathered
+from node.replica.transfer.file_copies import gathered
 
 UNNAMED_MS = 86_400_000
 """The minimum age for pruning. A younger file may belong to an upload whose change is still to come."""

@@ -5,14 +5,14 @@ from functools import partial
 from node.access.rules import Credential, Decision, Right, Ruling, Who, holder_of_locks
 from node.ports.errors import AccessRefused
 from node.ports.service import Consistency
-from node.protocol.change import ChangeKind, Request
-from node.protocol.lfs import LfsUpdate, Lock
-from node.protocol.names import RepositoryName
-from node.protocol.outcome import Outcome, OutcomeKind
+from node.protocol.consensus.outcome import Outcome, OutcomeKind
+from node.protocol.model.change import ChangeKind, Request
+from node.protocol.model.lfs import LfsUpdate, Lock
+from node.protocol.model.names import RepositoryName
 from node.replica.context import Context
-from node.service.access import Access
-from node.service.read import Reads
-from node.service.write import Writes
+from node.service.access.authorizer import Access
+from node.service.read.reads import Reads
+from node.service.write.writes import Writes
 
 
 class LockService:

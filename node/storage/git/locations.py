@@ -8,11 +8,11 @@ from pathlib import Path
 
 from node.common.bounded_dict import BoundedDict
 from node.ports.errors import RepositoryAbsent, WrongKind
-from node.protocol.change import PackRef
-from node.protocol.ids import RepoId
 from node.protocol.messages import InlinePack
-from node.protocol.names import RepositoryName
-from node.storage.git.placed import holds, pack_base, read_whole
+from node.protocol.model.change import PackRef
+from node.protocol.model.ids import RepoId
+from node.protocol.model.names import RepositoryName
+from node.storage.git.packs.pack_files import holds, pack_base, read_whole
 
 QUARANTINE = ".quarantine"
 STAGE = ".stage"

@@ -20,8 +20,8 @@ from dulwich.objects import ObjectID
 from dulwich.refs import Ref as DulwichRef
 from dulwich.refs import write_packed_refs
 
-from node.protocol.ids import RefName
-from node.protocol.refs import Ref
+from node.protocol.model.ids import RefName
+from node.protocol.model.refs import Ref
 from node.storage.files import rewrite_all
 
 LOOSE_UPDATES_MAX = 16

@@ -20,18 +20,16 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from node.common.bounded_dict import BoundedDict
-from node.protocol.change import Change, ChangeKind, PackRef
-from node.protocol.ids import RefName
 from node.protocol.messages import InlinePack
-from node.protocol.names import RepositoryName
-from node.protocol.register import Register
+from node.protocol.model.change import Change, ChangeKind, PackRef
+from node.protocol.model.ids import RefName
+from node.protocol.model.names import RepositoryName
+from node.protocol.model.register import Register
 from node.storage.git.layout import clear_the_way, complete, is_whole, remove_foreign, touch_all
 from node.storage.git.locations import QUARANTINE, REMEMBERED_MAX, TRASH, Locations
-from node.storage.git.multi_pack_index import (
-    drop_index_naming,
-)
-from node.storage.git.pack_indexes import PackIndexes
-from node.storage.git.placed import Sources, add_pack, holds, link_staged, pack_base, read_pack, write_small
+from node.storage.git.packs.multi_pack_index import drop_index_naming
+from node.storage.git.packs.pack_files import Sources, add_pack, holds, link_staged, pack_base, read_pack, write_small
+from node.storage.git.packs.pack_indexes import PackIndexes
 from node.storage.git.refs import RefFiles, Touched
 from node.storage.git.write_tracker import WriteTracker
 

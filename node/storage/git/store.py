@@ -21,26 +21,26 @@ from node.common.counts import Histogram, Load
 from node.ports.errors import StorageError
 from node.ports.objects import Place, placed
 from node.ports.packing import GIT_VERSION_MIN
-from node.protocol.change import Change, ChangeKind, Needs, PackRef
-from node.protocol.ids import Oid, TxnId
 from node.protocol.messages import InlinePack
-from node.protocol.names import RepositoryName
-from node.protocol.register import Register
-from node.storage.git.checker import DiskChecker
-from node.storage.git.cleanup import DiskCleanup
-from node.storage.git.index_pack import HOME_PARTS, make_home
+from node.protocol.model.change import Change, ChangeKind, Needs, PackRef
+from node.protocol.model.ids import Oid, TxnId
+from node.protocol.model.names import RepositoryName
+from node.protocol.model.register import Register
 from node.storage.git.locations import HOME, QUARANTINE, RESCUED, STAGE, TRASH
-from node.storage.git.multi_pack_index import NEW_PACKS
-from node.storage.git.obsolete_packs import DiskObsoletePacks
-from node.storage.git.placed import Sources, pack_base
+from node.storage.git.packs.multi_pack_index import NEW_PACKS
+from node.storage.git.packs.obsolete_packs import DiskObsoletePacks
+from node.storage.git.packs.pack_files import Sources, pack_base
+from node.storage.git.packs.repacker import DiskRepacker
+from node.storage.git.packs.stage import DiskStage
 from node.storage.git.process import Git, GitLimits, version_of
-from node.storage.git.quarantine import Intake, IntakeTurns, ReceivedObjects
-from node.storage.git.reader import DiskReader
-from node.storage.git.repacker import DiskRepacker
-from node.storage.git.repairer import DiskRepairer
+from node.storage.git.read.reader import DiskReader
+from node.storage.git.read.spool import DiskSpool
+from node.storage.git.receive.index_pack import HOME_PARTS, make_home
+from node.storage.git.receive.quarantine import Intake, IntakeTurns, ReceivedObjects
+from node.storage.git.repair.checker import DiskChecker
+from node.storage.git.repair.cleanup import DiskCleanup
+from node.storage.git.repair.repairer import DiskRepairer
 from node.storage.git.repositories import Repositories
-from node.storage.git.spool import DiskSpool
-from node.storage.git.stage import DiskStage
 from node.storage.lfs.disk import DiskFiles
 from node.storage.threads import Threads
 

@@ -10,7 +10,7 @@ from contextlib import contextmanager
 
 from node.ports.errors import WrongKind
 from node.ports.object_checker import Suspicion
-from node.protocol.ids import Digest
+from node.protocol.model.ids import Digest
 from node.storage.files import fsync
 from node.storage.git.locations import Locations
 from node.storage.git.refs import Touched

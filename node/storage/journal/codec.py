@@ -9,12 +9,12 @@ import msgspec
 
 from node.ports.errors import JournalRefused, StorageError
 from node.ports.journal import TransactionRecord
-from node.protocol.acceptor import Accepted
-from node.protocol.certificate import Certificate
-from node.protocol.change import Change
-from node.protocol.epochs import JournalEpoch
-from node.protocol.ids import Position
-from node.protocol.quorum import VoterSet
+from node.protocol.consensus.acceptor import Accepted
+from node.protocol.model.certificate import Certificate
+from node.protocol.model.change import Change
+from node.protocol.model.ids import Position
+from node.protocol.model.quorum import VoterSet
+from node.protocol.recovery.epochs import JournalEpoch
 
 T = TypeVar("T")
 

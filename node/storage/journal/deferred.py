@@ -12,8 +12,8 @@ from threading import Lock
 
 from node.ports.errors import DiskRefused
 from node.ports.journal import TransactionRecord
-from node.protocol.certificate import Certificate
-from node.protocol.ids import RepoId, TxnId
+from node.protocol.model.certificate import Certificate
+from node.protocol.model.ids import RepoId, TxnId
 
 
 @dataclass(slots=True)

@@ -32,33 +32,34 @@ from node.common.bounded_dict import BoundedDict
 from node.common.counts import Histogram
 from node.ports.errors import DamagedPart, JournalDamaged, MembersChanged, OutOfResources, StorageError
 from node.ports.journal import Changed, Committed, Held, Identity, Loaded, TransactionRecord
-from node.protocol.acceptor import AcceptorRecord, CommitOp, Op, SnapshotOp, WriteVerdict
-from node.protocol.certificate import Certificate
-from node.protocol.change import PackRef
-from node.protocol.epochs import MemberState
-from node.protocol.ids import NodeId, RepoId, TxnId
+from node.protocol.consensus.acceptor import AcceptorRecord, CommitOp, Op, SnapshotOp, WriteVerdict
+from node.protocol.consensus.set_aside import SetAside
 from node.protocol.messages import HistoryEntry, InlinePack, Moved, Summary
-from node.protocol.quorum import VoterSet
-from node.protocol.register import Register
-from node.protocol.set_aside import SetAside
-from node.storage.journal import departures, reads, skipped
-from node.storage.journal.clean_shutdown import is_sealed, seal
+from node.protocol.model.certificate import Certificate
+from node.protocol.model.change import PackRef
+from node.protocol.model.ids import NodeId, RepoId, TxnId
+from node.protocol.model.quorum import VoterSet
+from node.protocol.model.register import Register
+from node.protocol.recovery.epochs import MemberState
+from node.storage.journal import reads
 from node.storage.journal.codec import to_text
 from node.storage.journal.deferred import Deferred, Notes
-from node.storage.journal.epochs import SqliteEpochs
 from node.storage.journal.errors import NO_MEMORY
-from node.storage.journal.followed import SqliteFollowed
 from node.storage.journal.group_commit import LINGER_S, WAITING_MAX, GroupCommit
-from node.storage.journal.integrity import SqliteIntegrity
+from node.storage.journal.integrity.checker import SqliteIntegrity
+from node.storage.journal.integrity.path_guard import PathGuard
+from node.storage.journal.integrity.wal_guard import WalGuard
 from node.storage.journal.levels import SqliteLevels
-from node.storage.journal.members import check_members
-from node.storage.journal.named_files import count_removals
-from node.storage.journal.path_guard import PathGuard
-from node.storage.journal.recovery import check_access, open_or_lose
 from node.storage.journal.schema import FILE_NAME, FOLDER_NAME
-from node.storage.journal.startup_check import abandon, after_close
-from node.storage.journal.tree import SqliteTree
-from node.storage.journal.wal_guard import WalGuard
+from node.storage.journal.startup.clean_shutdown import is_sealed, seal
+from node.storage.journal.startup.file_check import abandon, after_close
+from node.storage.journal.startup.members import check_members
+from node.storage.journal.startup.recovery import check_access, open_or_lose
+from node.storage.journal.tables import departures, skipped
+from node.storage.journal.tables.epochs import SqliteEpochs
+from node.storage.journal.tables.followed import SqliteFollowed
+from node.storage.journal.tables.named_files import count_removals
+from node.storage.journal.tables.tree import SqliteTree
 from node.storage.journal.writes import ACCEPTED_MAX, OpWrite, Remembered, keep_notes, set_aside, trim_transactions
 from node.storage.lock import DataDirectoryLock
 

@@ -13,8 +13,8 @@ from typing import NamedTuple
 from node.ports.errors import DamagedPart, JournalDamaged
 from node.ports.levels import LevelState
 from node.protocol.levels import HIGHEST, LOWEST, Levels
-from node.storage.journal.epochs import Submit
-from node.storage.journal.rows import row_sum
+from node.storage.journal.tables.epochs import Submit
+from node.storage.journal.tables.rows import row_sum
 
 
 class Step(NamedTuple):

@@ -14,29 +14,21 @@ from typing import TypeVar
 
 from node.ports.errors import DamagedPart, DiskRefused, HistorySkipped, JournalDamaged, JournalRefused, StorageError
 from node.ports.journal import Changed, Committed, Held, Loaded, TransactionRecord
-from node.protocol.ids import ORIGIN, Digest, Position, RefName, RepoId, TxnId
-from node.protocol.lfs import NO_FILES, NO_LOCKS, FileTable, Lock
 from node.protocol.messages import HistoryEntry, InlinePack, Summary
-from node.protocol.quorum import VoterSet
-from node.protocol.refs import EMPTY, RefTable
-from node.protocol.register import NO_PACKS, Listed, Register
-from node.protocol.table import Table
-from node.storage.journal import versions
+from node.protocol.model.ids import ORIGIN, Digest, Position, RefName, RepoId, TxnId
+from node.protocol.model.lfs import NO_FILES, NO_LOCKS, FileTable, Lock
+from node.protocol.model.quorum import VoterSet
+from node.protocol.model.refs import EMPTY, RefTable
+from node.protocol.model.register import NO_PACKS, Listed, Register
+from node.protocol.model.table import Table
 from node.storage.journal.codec import read_certificate, read_change, read_extras, read_transaction, read_voters
-from node.storage.journal.departures import SEQUENCE, departure
 from node.storage.journal.errors import storage_error
-from node.storage.journal.rows import (
-    HistoryRow,
-    RegisterRow,
-    pack_sum,
-    read_row,
-    record_of,
-    transaction_sum,
-    use_sum,
-)
 from node.storage.journal.schema import connect_reader
-from node.storage.journal.skipped import skipped
-from node.storage.journal.values import read_files, read_locks, read_packs, read_refs
+from node.storage.journal.tables import versions
+from node.storage.journal.tables.departures import SEQUENCE, departure
+from node.storage.journal.tables.rows import HistoryRow, RegisterRow, pack_sum, read_row, record_of, transaction_sum, use_sum
+from node.storage.journal.tables.skipped import skipped
+from node.storage.journal.tables.values import read_files, read_locks, read_packs, read_refs
 
 T = TypeVar("T")
 

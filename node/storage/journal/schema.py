@@ -16,13 +16,14 @@ from uuid import uuid4
 
 from node.ports.errors import DamagedPart, JournalDamaged, JournalRefused, StorageError, UnsupportedEnvironment
 from node.ports.journal import Identity
-from node.protocol.ids import NodeId
+from node.protocol.model.ids import NodeId
 from node.storage.files import fsync
-from node.storage.journal import epochs, startup_check
 from node.storage.journal.errors import DAMAGE, NO_MEMORY, check_pages, primary_code, storage_error
 from node.storage.journal.levels import FORMATS, apply_steps, format_of
-from node.storage.journal.migration import migrate
-from node.storage.journal.rows import row_sum
+from node.storage.journal.startup import file_check as startup_check
+from node.storage.journal.startup.migration import migrate
+from node.storage.journal.tables import epochs
+from node.storage.journal.tables.rows import row_sum
 
 FOLDER_NAME = ".journal"
 FILE_NAME = "journal.sqlite"

@@ -14,18 +14,27 @@ from dataclasses import dataclass
 
 from node.common.bounded_dict import BoundedDict
 from node.ports.errors import JournalDamaged, StorageError
-from node.protocol.acceptor import Accepted, AcceptOp, AcceptorRecord, CommitOp, Op, RejoinOp, SnapshotOp, WriteVerdict
-from node.protocol.certificate import Certificate
-from node.protocol.change import Change
-from node.protocol.ids import Digest, Position, RepoId
+from node.protocol.consensus.acceptor import (
+    Accepted,
+    AcceptOp,
+    AcceptorRecord,
+    CommitOp,
+    Op,
+    RejoinOp,
+    SnapshotOp,
+    WriteVerdict,
+)
+from node.protocol.consensus.outcome import OutcomeKind
+from node.protocol.consensus.set_aside import SetAside, harder
 from node.protocol.messages import InlinePack
-from node.protocol.outcome import OutcomeKind
-from node.protocol.set_aside import SetAside, harder
-from node.storage.journal import values, versions
+from node.protocol.model.certificate import Certificate
+from node.protocol.model.change import Change
+from node.protocol.model.ids import Digest, Position, RepoId
 from node.storage.journal.codec import to_text
 from node.storage.journal.deferred import Notes
-from node.storage.journal.departures import SEQUENCE
-from node.storage.journal.rows import (
+from node.storage.journal.tables import values, versions
+from node.storage.journal.tables.departures import SEQUENCE
+from node.storage.journal.tables.rows import (
     RegisterRow,
     accepted_sum,
     certificate_sum,

@@ -24,8 +24,8 @@ from yarl import URL
 
 from node.config import Config
 from node.ports.errors import BucketFailed, BucketUnavailable
-from node.protocol.ids import Digest
-from node.protocol.lfs import LargeFile
+from node.protocol.model.ids import Digest
+from node.protocol.model.lfs import LargeFile
 from node.storage.lfs.incoming import PIECE_BYTES
 
 CONNECT_S = 5.0

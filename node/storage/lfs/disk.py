@@ -23,7 +23,7 @@ from pathlib import Path
 from typing import IO
 
 from node.ports.errors import DiskFull, FileRefused
-from node.protocol.lfs import LargeFile
+from node.protocol.model.lfs import LargeFile
 from node.storage.files import fsync
 from node.storage.lfs.incoming import PIECE_BYTES, DiskIncomingFile
 from node.storage.threads import Threads

@@ -8,7 +8,7 @@ from pathlib import Path
 
 from node.ports.errors import DiskFull, FileRefused
 from node.ports.large_files import SYNC_BYTES
-from node.protocol.lfs import LargeFile
+from node.protocol.model.lfs import LargeFile
 from node.storage.files import fsync, write_all
 from node.storage.threads import Threads
 

@@ -16,10 +16,10 @@ from enum import Enum
 from types import MappingProxyType, NoneType
 from typing import Any
 
-from node.protocol.acceptor import SnapshotOp
-from node.protocol.change import Change
-from node.protocol.quorum import VoterSet
-from node.protocol.register import Register
+from node.protocol.consensus.acceptor import SnapshotOp
+from node.protocol.model.change import Change
+from node.protocol.model.quorum import VoterSet
+from node.protocol.model.register import Register
 
 NOW = 0.0
 FAR = 1e6

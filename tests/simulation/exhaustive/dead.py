@@ -11,7 +11,7 @@ This is not assumed but tried: the message is delivered to a copy, and must chan
 Otherwise it stays, and the search reports it.
 """
 
-from node.protocol.coordinator_states import State
+from node.protocol.consensus.coordinator_states import State
 from node.protocol.messages import Abort, Claim, Commit, Prepare, Promise, Refused, TransportReply, TransportRequest, Vote
 from tests.simulation.exhaustive.local import Local
 from tests.simulation.exhaustive.parts import Parts

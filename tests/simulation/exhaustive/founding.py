@@ -18,13 +18,13 @@ from typing import NamedTuple
 
 from structlog.testing import capture_logs
 
-from node.access.nodes import NodeList, NodeRecord
+from node.catalog.nodes import NodeList, NodeRecord
 from node.config import Config, Member
 from node.membership import recall
 from node.peers.identity import ClusterIdentity
 from node.ports.identity import FoundingRecord
-from node.protocol import founding as rules
-from node.protocol.epochs import JournalEpoch, MemberRecord, MemberState, merge_epochs, outdated
+from node.protocol.recovery import founding as rules
+from node.protocol.recovery.epochs import JournalEpoch, MemberRecord, MemberState, merge_epochs, outdated
 
 NODES = ("node-1", "node-2", "node-3")
 NEW, MEMBER, REJOINING = MemberState.NEW, MemberState.MEMBER, MemberState.REJOINING

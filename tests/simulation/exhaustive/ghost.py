@@ -8,9 +8,9 @@ not. Laws about disks and reads use the nodes: ``views.py``.
 from collections.abc import Iterable
 from dataclasses import dataclass, replace
 
-from node.protocol.ids import Digest, TxnId
-from node.protocol.outcome import OutcomeKind
-from node.protocol.quorum import VoterSet
+from node.protocol.consensus.outcome import OutcomeKind
+from node.protocol.model.ids import Digest, TxnId
+from node.protocol.model.quorum import VoterSet
 from tests.scenarios.laws import Broken
 from tests.scenarios.values import stem
 from tests.simulation.exhaustive.happenings import Aborted, Committed, Decided, Fact, Told

@@ -3,8 +3,7 @@
 from dataclasses import dataclass
 from enum import Enum
 
-from node.protocol.ids import Digest, NodeId, Position, TxnId
-from node.protocol.incarnations import Incarnations
+from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.messages import (
     AcceptorPage,
     AcceptorRecords,
@@ -15,8 +14,9 @@ from node.protocol.messages import (
     TransportReply,
     TransportRequest,
 )
-from node.protocol.outcome import OutcomeKind
-from node.protocol.quorum import VoterSet
+from node.protocol.model.ids import Digest, NodeId, Position, TxnId
+from node.protocol.model.quorum import VoterSet
+from node.protocol.recovery.incarnations import Incarnations
 
 
 class Cost(Enum):

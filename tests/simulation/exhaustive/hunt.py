@@ -31,7 +31,7 @@ WAYS = (
 """The bounds to try, in this order, each for its share of the time."""
 
 _CORE = ("node.protocol.", "node.protocol")
-_ELSEWHERE = ("node.protocol.rejoin", "node.protocol.epochs", "node.protocol.incarnations")
+_ELSEWHERE = ("node.protocol.recovery.rejoin", "node.protocol.recovery.epochs", "node.protocol.recovery.incarnations")
 
 
 @dataclass(frozen=True, slots=True)

@@ -18,12 +18,18 @@ from collections.abc import Hashable, Iterable
 from dataclasses import dataclass, replace
 from typing import Any
 
-from node.protocol import rejoin_repository
-from node.protocol.acceptor import AcceptOp, AcceptorRecord, CommitOp, Op, PromiseOp, RejoinOp, SnapshotOp, WriteVerdict
-from node.protocol.catch_up import HistoryRefused, deciders, steps
-from node.protocol.certificate import Certificate, SignedVote, Statement, StatementKind
-from node.protocol.change import Change, ChangeKind, PackRef, Request
-from node.protocol.coordinator import Coordinator
+from node.protocol.consensus.acceptor import (
+    AcceptOp,
+    AcceptorRecord,
+    CommitOp,
+    Op,
+    PromiseOp,
+    RejoinOp,
+    SnapshotOp,
+    WriteVerdict,
+)
+from node.protocol.consensus.coordinator import Coordinator
+from node.protocol.consensus.voter import Voter
 from node.protocol.effects import (
     Aborted,
     Alarm,
@@ -59,10 +65,6 @@ from node.protocol.events import (
     Tick,
     Written,
 )
-from node.protocol.handover import Handover
-from node.protocol.ids import NO_BALLOT, NodeId, Position, TxnId
-from node.protocol.incarnations import FIRST, Incarnations, merged
-from node.protocol.lfs import LfsUpdate
 from node.protocol.messages import (
     Abort,
     AcceptorPage,
@@ -82,12 +84,19 @@ from node.protocol.messages import (
     Vote,
     VoteKind,
 )
-from node.protocol.register import Register
-from node.protocol.rejoin import Answered, Ask, Begin, Clear, Keep, Kept, Rejoin, RejoinEvent, Restore, Restored
+from node.protocol.model.certificate import Certificate, SignedVote, Statement, StatementKind
+from node.protocol.model.change import Change, ChangeKind, PackRef, Request
+from node.protocol.model.handover import Handover
+from node.protocol.model.ids import NO_BALLOT, NodeId, Position, TxnId
+from node.protocol.model.lfs import LfsUpdate
+from node.protocol.model.register import Register
+from node.protocol.recovery import rejoin_repository
+from node.protocol.recovery.catch_up import HistoryRefused, deciders, steps
+from node.protocol.recovery.incarnations import FIRST, Incarnations, merged
+from node.protocol.recovery.rejoin import Answered, Ask, Begin, Clear, Keep, Kept, Rejoin, RejoinEvent, Restore, Restored
+from node.protocol.recovery.snapshot import proved
 from node.protocol.replica import Replica, machines
-from node.protocol.snapshot import proved
 from node.protocol.timing import Timing
-from node.protocol.voter import Voter
 from tests.scenarios.laws import Broken
 from tests.scenarios.values import REPOSITORY, file, genuine, pack, sign, update
 from tests.simulation.exhaustive import happenings as hp
@@ -503,7 +512,7 @@ class Step:
             local.rejoin, local.rejoin_key = copied(local.rejoin, {}), ()
 
     def _feed_rejoin(self, event: RejoinEvent) -> None:
-        """Performs the effects of ``node/protocol/rejoin.py``. Small durable writes are done at once."""
+        """Performs the effects of ``node/protocol/recovery/rejoin.py``. Small durable writes are done at once."""
         local = self.local
         self._own_rejoin()
         assert local.rejoin is not None

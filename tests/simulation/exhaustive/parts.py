@@ -8,12 +8,12 @@ That order depends only on the bound.
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 
-from node.protocol.acceptor import AcceptorRecord, CommitOp
-from node.protocol.ids import NodeId, TxnId
+from node.protocol.consensus.acceptor import AcceptorRecord, CommitOp
 from node.protocol.messages import HistoryEntry
-from node.protocol.quorum import VoterSet
-from node.protocol.register import Register
-from node.protocol.snapshot import Snapshot
+from node.protocol.model.ids import NodeId, TxnId
+from node.protocol.model.quorum import VoterSet
+from node.protocol.model.register import Register
+from node.protocol.recovery.snapshot import Snapshot
 from tests.scenarios.laws import Broken
 from tests.scenarios.values import REPOSITORY, creation, founding_certificate
 from tests.simulation.exhaustive import happenings as hp

@@ -10,20 +10,21 @@ from dataclasses import dataclass, replace
 from typing import Any
 from unittest.mock import patch
 
-from node.protocol import barrier as reads
-from node.protocol import quorum, rejoin_repository
-from node.protocol.acceptor import AcceptOp, AcceptorRecord, PromiseOp, SnapshotOp, WriteVerdict
-from node.protocol.barrier import Barrier
-from node.protocol.clients import Clients
-from node.protocol.coordinator import Coordinator
-from node.protocol.coordinator_states import State, Trigger
+from node.protocol.consensus.acceptor import AcceptOp, AcceptorRecord, PromiseOp, SnapshotOp, WriteVerdict
+from node.protocol.consensus.clients import Clients
+from node.protocol.consensus.coordinator import Coordinator
+from node.protocol.consensus.coordinator_states import State, Trigger
+from node.protocol.consensus.proposal import Proposal, ProposalKind
+from node.protocol.consensus.reach import Reach
+from node.protocol.consensus.voter import Voter
 from node.protocol.effects import Decide
 from node.protocol.messages import VoteKind
-from node.protocol.proposal import Proposal, ProposalKind
-from node.protocol.quorum import Verdict, tally
-from node.protocol.reach import Reach
-from node.protocol.rejoin import Rejoin, Restore
-from node.protocol.voter import Voter
+from node.protocol.model import quorum
+from node.protocol.model.quorum import Verdict, tally
+from node.protocol.reads import barrier as reads
+from node.protocol.reads.barrier import Barrier
+from node.protocol.recovery import rejoin_repository
+from node.protocol.recovery.rejoin import Rejoin, Restore
 from tests.simulation.planted.hunt import named
 
 

@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator, Sequence
 
-from node.protocol.acceptor import Op
+from node.protocol.consensus.acceptor import Op
 from node.protocol.messages import AcceptorPage, AcceptorRecords, Enrol, Enrolment
 from tests.scenarios.words import describe, describe_op, describe_record
 from tests.simulation.exhaustive import happenings as hp

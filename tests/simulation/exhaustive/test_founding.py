@@ -3,8 +3,8 @@
 import pytest
 
 from node.membership import recall
-from node.protocol import founding as rules
-from node.protocol.epochs import MemberState
+from node.protocol.recovery import founding as rules
+from node.protocol.recovery.epochs import MemberState
 from tests.simulation.exhaustive import founding
 from tests.simulation.exhaustive.founding import BOUNDS, Bound, Broken, Explorer
 
@@ -20,7 +20,7 @@ def test_no_interleaving_within_a_small_bound_breaks_a_law(bound):
 
 
 def test_without_the_comparison_of_founders_two_clusters_harm_each_other(monkeypatch):
-    for module in ("node.protocol.founding", "node.peers.identity", "node.membership.recall"):
+    for module in ("node.protocol.recovery.founding", "node.peers.identity", "node.membership.recall"):
         monkeypatch.setattr(f"{module}.foreign", lambda own, other: False)
     with pytest.raises(Broken, match=r"intact directory is fenced|two clusters vote"):
         Explorer(Bound("", writable=False, emptied=3, returned=1, pushes=0)).run()

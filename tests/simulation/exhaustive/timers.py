@@ -7,14 +7,14 @@ not modelled in any other way.
 from collections.abc import Iterable
 from dataclasses import replace
 
-from node.protocol.batch import Pending
-from node.protocol.coordinator import Coordinator
-from node.protocol.coordinator_states import State
-from node.protocol.proposal import ProposalKind
-from node.protocol.rejoin import Rejoin
-from node.protocol.rejoin_states import RejoinStep
-from node.protocol.session import Phase
-from node.protocol.voter import Voter
+from node.protocol.consensus.batch import Pending
+from node.protocol.consensus.coordinator import Coordinator
+from node.protocol.consensus.coordinator_states import State
+from node.protocol.consensus.proposal import ProposalKind
+from node.protocol.consensus.session import Phase
+from node.protocol.consensus.voter import Voter
+from node.protocol.recovery.rejoin import Rejoin
+from node.protocol.recovery.rejoin_states import RejoinStep
 from tests.simulation.exhaustive.copying import PAST
 from tests.simulation.exhaustive.happenings import Timer
 

@@ -10,11 +10,11 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from itertools import combinations
 
-from node.protocol import barrier as reads
-from node.protocol.ids import Digest, NodeId
-from node.protocol.incarnations import Incarnations, merged
 from node.protocol.messages import Status
-from node.protocol.quorum import VoterSet
+from node.protocol.model.ids import Digest, NodeId
+from node.protocol.model.quorum import VoterSet
+from node.protocol.reads import barrier as reads
+from node.protocol.recovery.incarnations import Incarnations, merged
 from tests.scenarios.laws import Broken
 from tests.simulation.exhaustive.ghost import Ghost
 from tests.simulation.exhaustive.local import Local

@@ -2,7 +2,7 @@ import argparse
 import sys
 from typing import get_args
 
-from node.protocol.outposts import Policy
+from node.protocol.model.outpost_refs import Policy
 from tests.simulation.outposts.model import Bound, Explorer
 
 parser = argparse.ArgumentParser(description="Explores the reconciliation of outposts, with each policy.")

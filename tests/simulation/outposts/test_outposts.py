@@ -2,9 +2,9 @@
 
 import pytest
 
-from node.protocol import outposts
-from node.protocol.outpost_refs import common_ref
-from node.protocol.outposts import Ends
+from node.outposts import decisions as outposts
+from node.outposts.decisions import Ends
+from node.protocol.model.outpost_refs import common_ref
 from tests.simulation.outposts import model
 from tests.simulation.outposts.model import Bound, Broken, Explorer
 from tests.simulation.planted.planting import replaced, rewritten

@@ -7,21 +7,21 @@ rule is kept by ``node/replica/host.py``, ``node/replica/reads.py``, ``node/memb
 """
 # ruff: noqa: E501 - the text of a method is not wrapped
 
-from node.protocol import barrier as reads
-from node.protocol import rejoin
-from node.protocol.acceptor import AcceptOp, AcceptorRecord, CommitOp, RejoinOp
-from node.protocol.barrier import Barrier
-from node.protocol.batch import Pending
-from node.protocol.clients import Clients
-from node.protocol.coordinator import Coordinator
-from node.protocol.epochs import JournalEpoch
-from node.protocol.ids import NodeId
+from node.protocol.consensus.acceptor import AcceptOp, AcceptorRecord, CommitOp, RejoinOp
+from node.protocol.consensus.batch import Pending
+from node.protocol.consensus.clients import Clients
+from node.protocol.consensus.coordinator import Coordinator
+from node.protocol.consensus.promises import Promises
+from node.protocol.consensus.proposal import Proposal
+from node.protocol.consensus.voter import Voter
 from node.protocol.messages import Status
-from node.protocol.promises import Promises
-from node.protocol.proposal import Proposal
-from node.protocol.refs import Draft
-from node.protocol.rejoin import Rejoin
-from node.protocol.voter import Voter
+from node.protocol.model.ids import NodeId
+from node.protocol.model.refs import Draft
+from node.protocol.reads import barrier as reads
+from node.protocol.reads.barrier import Barrier
+from node.protocol.recovery import rejoin
+from node.protocol.recovery.epochs import JournalEpoch
+from node.protocol.recovery.rejoin import Rejoin
 from tests.scenarios import reader
 from tests.scenarios.cluster_node import Node
 from tests.scenarios.learner import Learner
@@ -738,7 +738,7 @@ READS = (
                     "same = {(a.accepted_ballot, a.accepted_base.version, a.accepted_change) for a in answers}\n"
                     "    held = node.voter.record.in_doubt\n"
                     "    if len(same) == 1 and held is not None and answers[0].accepted_ballot == node.voter.record.accepted_ballot:\n"
-                    "        from node.protocol.acceptor import CommitOp\n"
+                    "        from node.protocol.consensus.acceptor import CommitOp\n"
                     "        node.write(CommitOp(held.repository, held), None)\n"
                     "    wall = barrier(answers)",
                 ),

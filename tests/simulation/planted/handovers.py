@@ -3,13 +3,14 @@
 P5 has no entry: a later set has higher ballots (P11), so the highest ballot overall is safe too, and no law can break.
 """
 
-from node.protocol import clients, coordinator, rejoin_repository, snapshot
-from node.protocol.barrier import Barrier
-from node.protocol.coordinator import Coordinator
-from node.protocol.handover import Handover, Readiness
-from node.protocol.quorum import VoterSet
-from node.protocol.register import Register
-from node.protocol.voter import Voter
+from node.protocol.consensus import clients, coordinator
+from node.protocol.consensus.coordinator import Coordinator
+from node.protocol.consensus.voter import Voter
+from node.protocol.model.handover import Handover, Readiness
+from node.protocol.model.quorum import VoterSet
+from node.protocol.model.register import Register
+from node.protocol.reads.barrier import Barrier
+from node.protocol.recovery import rejoin_repository, snapshot
 from tests.scenarios.disk import Disk
 from tests.scenarios.laws import Laws
 from tests.scenarios.membership import Membership

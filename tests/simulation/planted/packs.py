@@ -1,11 +1,12 @@
 """The part of the catalogue about packs and snapshots (K1, K3, K6, K9, K10), and large files (L1, L5)."""
 
-from node.protocol import batch, catch_up, snapshot
-from node.protocol.acceptor import SnapshotOp
-from node.protocol.clients import Clients
-from node.protocol.register import Register
+from node.protocol.consensus import batch
+from node.protocol.consensus.acceptor import SnapshotOp
+from node.protocol.consensus.clients import Clients
+from node.protocol.consensus.voter import Voter
+from node.protocol.model.register import Register
+from node.protocol.recovery import catch_up, snapshot
 from node.protocol.replica import Replica
-from node.protocol.voter import Voter
 from tests.scenarios.backfill import Backfill
 from tests.scenarios.cluster_node import Node
 from tests.scenarios.learner import Learner

@@ -1,7 +1,7 @@
 """The part of the catalogue about bounded reads (B1–B5)."""
 
-from node.protocol.barrier import Barrier
-from node.protocol.staleness import Confirmation, Instant
+from node.protocol.reads.barrier import Barrier
+from node.protocol.reads.staleness import Confirmation, Instant
 from tests.scenarios.bounded import BoundedReader
 from tests.scenarios.reader import Reader
 from tests.simulation.planted.planting import Mutation, replaced, rewritten

@@ -6,8 +6,8 @@ fails if a law is broken, if at its end (or at ``settled``) a voter that is up i
 the others, or if a push that is named by ``answered`` is not committed yet.
 """
 
-from node.protocol.ids import TxnId
-from node.protocol.outcome import OutcomeKind
+from node.protocol.consensus.outcome import OutcomeKind
+from node.protocol.model.ids import TxnId
 from tests.scenarios.laws import Broken
 from tests.scenarios.script import Script
 from tests.scenarios.world import World

@@ -8,9 +8,9 @@ from node.access import edit
 from node.access.edit import edited, merged, stamped, takes_cluster_admin
 from node.access.records import Group, RecordRefused, Removed, RepositoryRecord, User, encode, tag_of
 from node.access.tokens import sha256_of
-from node.protocol.names import NameRefused
-from tests.kit.access import access, group, tokens, user
-from tests.kit.ssh import public_line
+from node.protocol.model.names import NameRefused
+from tests.support.values.access import access, group, tokens, user
+from tests.support.values.ssh import public_line
 
 HASH = "9f" * 32
 RECORDS = {

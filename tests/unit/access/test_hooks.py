@@ -10,8 +10,8 @@ from yarl import URL
 
 from node.access.hooks import split_url
 from node.access.records import RecordRefused, decode, for_logs, name_of, tag_of
-from node.protocol.ids import RefName
-from tests.kit.access import access
+from node.protocol.model.ids import RefName
+from tests.support.values.access import access
 
 HOOK = {"url": "https://ci.example.org/s3cr3t", "repos": ["acme/*"], "by": "ada", "since": 5}
 

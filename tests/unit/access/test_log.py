@@ -7,9 +7,9 @@ from dulwich.objects import Blob
 
 from node.access.log import RecordChange, blobs_of, changes_of, concerns
 from node.access.records import Group, RepositoryRecord, User, tag_of
-from node.protocol.change import Change, ChangeKind, RefUpdate, Request
-from node.protocol.ids import ORIGIN, ZERO_OID, NodeId, Oid, RefName, RepoId, TxnId
-from tests.kit.access import group, user
+from node.protocol.model.change import Change, ChangeKind, RefUpdate, Request
+from node.protocol.model.ids import ORIGIN, ZERO_OID, NodeId, Oid, RefName, RepoId, TxnId
+from tests.support.values.access import group, user
 
 ADA = json.dumps(user("ada")).encode()
 ADMIN = json.dumps(user("ada", admin=True)).encode()

@@ -9,10 +9,10 @@ from hypothesis import strategies as st
 from node.access.protect import ALWAYS, RefusedUpdates, refused
 from node.access.rules import identify
 from node.access.snapshot import Snapshot
-from node.protocol.change import RefUpdate
-from node.protocol.ids import RefName, RepoId
-from tests.kit.access import NOW, access, group, shows, tokens, user
+from node.protocol.model.change import RefUpdate
+from node.protocol.model.ids import RefName, RepoId
 from tests.scenarios.values import oid
+from tests.support.values.access import NOW, access, group, shows, tokens, user
 
 MAIN = RefName("refs/heads/main")
 WEB = RepoId("acme/web")

@@ -8,7 +8,7 @@ import pytest
 
 from api.app import create_app
 from node.access.records import RESERVED, ROLES, RecordRefused, check_name, decode, encode, name_of, tag_of
-from node.protocol.names import NameRefused
+from node.protocol.model.names import NameRefused
 
 HASH = "9f" * 32
 FULL: dict[str, Any] = {

@@ -10,8 +10,8 @@ from hypothesis import strategies as st
 from node.access.records import Name, check_name
 from node.access.rules import CLUSTER, Credential, Login, Right, Ruling, decide, hidden, identify, right_of, roles_of
 from node.access.snapshot import Snapshot
-from node.protocol.ids import NodeId, RepoId
-from tests.kit.access import NOW, access, group, shows, tokens, user
+from node.protocol.model.ids import NodeId, RepoId
+from tests.support.values.access import NOW, access, group, shows, tokens, user
 from tests.unit.access.worlds import ACCOUNTS, REPOSITORIES, World, role, weaker, worlds
 
 OPERATOR, NOBODY = Credential(operator=NodeId("node-1")), Credential()

@@ -8,8 +8,8 @@ from hypothesis import given
 from node.access.records import KEYS_TAG, tag_of
 from node.access.rules import CLUSTER, Right, Ruling, decide
 from node.access.snapshot import Snapshot
-from node.protocol.ids import OwnerId, RefName, RepoId
-from tests.kit.access import NOW, access, group, shows, tokens, user
+from node.protocol.model.ids import OwnerId, RefName, RepoId
+from tests.support.values.access import NOW, access, group, shows, tokens, user
 from tests.unit.access.worlds import World, worlds
 
 WORLD = {

@@ -13,12 +13,12 @@ from node.access.records import RecordRefused, keys_of
 from node.access.rules import Credential, Right, Ruling, decide
 from node.access.ssh_keys import fingerprint_of_line, public_key
 from node.crypto.host_keys import new_pair
-from node.protocol.ids import RepoId
-from node.protocol.outcome import Outcome
-from tests.kit.access import NOW, access, user
-from tests.kit.runtime import A, B, C
-from tests.kit.site import OPERATOR, site
-from tests.kit.ssh import need, new_key, public_line
+from node.protocol.consensus.outcome import Outcome
+from node.protocol.model.ids import RepoId
+from tests.support.in_process.runtime import A, B, C
+from tests.support.in_process.site import OPERATOR, site
+from tests.support.values.access import NOW, access, user
+from tests.support.values.ssh import need, new_key, public_line
 
 KEY = public_line()
 DESK = {"keys": {"desk": {"key": KEY}}}

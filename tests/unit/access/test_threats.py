@@ -11,8 +11,8 @@ from node.access.records import RecordRefused, check_name, encode, tag_of
 from node.access.rules import CLUSTER, Right, Ruling, decide, identify, right_of
 from node.access.snapshot import Snapshot
 from node.access.tokens import Token, added, sha256_of
-from node.protocol.ids import OwnerId, RepoId
-from tests.kit.access import NOW, access, group, shows, tokens, user
+from node.protocol.model.ids import OwnerId, RepoId
+from tests.support.values.access import NOW, access, group, shows, tokens, user
 from tests.unit.access.worlds import ACCOUNTS, GROUPS, REPOSITORIES, World, worlds
 
 

@@ -4,7 +4,7 @@ from typing import Any
 
 from hypothesis import strategies as st
 
-from tests.kit.access import tokens, user
+from tests.support.values.access import tokens, user
 
 ACCOUNTS = ("ada", "bob", "eve")
 GROUPS = ("acme", "qa")

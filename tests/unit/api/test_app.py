@@ -14,11 +14,11 @@ from api.request_log import RequestLog
 from api.rest.idempotency import Content, KeyMemory
 from api.server.middleware import RequestMiddleware
 from node.ports.transport import DirectAnswer
-from node.protocol.change import ChangeKind
-from node.protocol.ids import RepoId
+from node.protocol.model.change import ChangeKind
+from node.protocol.model.ids import RepoId
 from tests import ROOT
-from tests.kit.asgi import ask
-from tests.kit.fake_service import FakeService, make_config
+from tests.support.asgi import ask
+from tests.support.fakes.service import FakeService, make_config
 
 ALL_KINDS = {**KINDS, **GIT_KINDS}
 

@@ -23,10 +23,10 @@ from node.access.log import RecordChange
 from node.access.records import check_name
 from node.access.rules import ANONYMOUS, Credential, Decision, Ruling
 from node.peers.partition import Isolation
-from node.protocol.names import RepositoryName
-from tests.kit.access import FakeAccess, access, group, tokens, user
-from tests.kit.asgi import ask
-from tests.kit.fake_service import ME, NOW_MS, FakeService, make_config
+from node.protocol.model.names import RepositoryName
+from tests.support.asgi import ask
+from tests.support.fakes.service import ME, NOW_MS, FakeService, make_config
+from tests.support.values.access import FakeAccess, access, group, tokens, user
 
 WORLD = access(
     {

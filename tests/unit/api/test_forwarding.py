@@ -18,13 +18,14 @@ from node.command.drill.push import CAPABILITIES, ZERO, Fate, commit, meaning
 from node.crypto.host_keys import HostKeys, new_pair
 from node.ports.service import TokenRequest
 from node.protocol.messages import History
-from node.service import access, routing
-from tests.cluster.harness import free_port_range, git
-from tests.kit.asgi import ask
-from tests.kit.forwarding import NODES, forwarding_site
-from tests.kit.runtime import until
-from tests.kit.site import OPERATOR, Visitor
-from tests.kit.ssh import need, new_key, ssh_command
+from node.service.access import authorizer as access
+from node.service.cluster import routing
+from tests.support.asgi import ask
+from tests.support.cluster.harness import free_port_range, git
+from tests.support.in_process.forwarding import NODES, forwarding_site
+from tests.support.in_process.runtime import until
+from tests.support.in_process.site import OPERATOR, Visitor
+from tests.support.values.ssh import need, new_key, ssh_command
 from tests.unit.api.test_authorization import ACCOUNT, HIDDEN, NO, OK, PATHS, READERS, TABLE, WRITERS
 
 WEB = "acme/web"

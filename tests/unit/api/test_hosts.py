@@ -6,8 +6,8 @@ import pytest
 
 from api.app import create_app
 from api.git.smart_http import SmartHttp
-from tests.kit.asgi import ask
-from tests.kit.fake_service import FakeService, make_config
+from tests.support.asgi import ask
+from tests.support.fakes.service import FakeService, make_config
 
 PATHS = ("/livez", "/alice/project.git/info/refs?service=git-upload-pack", "/nowhere", "/repos/%2f/x")
 

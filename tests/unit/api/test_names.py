@@ -7,15 +7,15 @@ import pytest
 
 from api.authorization import ROUTES, On
 from node.command.output import Exit
-from tests.kit.access import group, tokens, user
-from tests.kit.asgi import ask
-from tests.kit.git_node import git
-from tests.kit.names import Client, committed
-from tests.kit.runtime import A
-from tests.kit.site import BROWSER, site, words
-from tests.kit.ssh import need
-from tests.kit.ssh_listener import ssh_site
-from tests.kit.terminal import terminal
+from tests.support.asgi import ask
+from tests.support.in_process.git_node import git
+from tests.support.in_process.names import Client, committed
+from tests.support.in_process.runtime import A
+from tests.support.in_process.site import BROWSER, site, words
+from tests.support.in_process.ssh_listener import ssh_site
+from tests.support.in_process.terminal import terminal
+from tests.support.values.access import group, tokens, user
+from tests.support.values.ssh import need
 from tests.unit.api.test_authorization import OK, READERS, TABLE, WRITERS
 
 SECRETS = {
@@ -40,7 +40,7 @@ EXPECTED = {route: TABLE[route] for route, needs in ROUTES.items() if needs.on i
 @pytest.mark.slow
 async def test_the_table_of_routes_and_roles_holds_for_a_former_name_and_in_the_trash(tmp_path, monkeypatch):
     """The rival owned the original name, and must keep no access through it (N4)."""
-    monkeypatch.setattr("node.service.access.PAUSE_S", 0)
+    monkeypatch.setattr("node.service.access.authorizer.PAUSE_S", 0)
     async with site(tmp_path, trash_days=7) as here:
 
         async def answer(method, path, name, who):

@@ -10,14 +10,14 @@ import pytest
 from structlog.testing import capture_logs
 
 from node.ports.nodes import NodeUpdate, PlacementUpdate
-from tests.cluster.harness import git
-from tests.kit.asgi import ask
-from tests.kit.forwarding import forwarding_site
-from tests.kit.insides import context
-from tests.kit.moves import node_ids
-from tests.kit.runtime import A, until
-from tests.kit.site import site as single_site
-from tests.kit.terminal import Terminal, terminal
+from tests.support.asgi import ask
+from tests.support.cluster.harness import git
+from tests.support.in_process.forwarding import forwarding_site
+from tests.support.in_process.insides import context
+from tests.support.in_process.moves import node_ids
+from tests.support.in_process.runtime import A, until
+from tests.support.in_process.site import site as single_site
+from tests.support.in_process.terminal import Terminal, terminal
 
 WEB = "acme/web"
 *HOME, _, _ = NODES = node_ids(5)

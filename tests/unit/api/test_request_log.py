@@ -29,14 +29,14 @@ from node.ports.errors import (
     VersionNotReached,
 )
 from node.ports.objects import EMPTY_PACK
-from node.protocol.ids import ZERO_OID, Position, TxnId, digest_of
-from node.protocol.outcome import Outcome, OutcomeKind
-from node.storage.git.upload_pack import SETTINGS
-from tests.kit.asgi import Answer, ask
-from tests.kit.front_end import Client
-from tests.kit.git_node import GitNode, git, git_node
-from tests.kit.storage import history, pack_of
-from tests.kit.wire import CAPABILITIES, PUSH_TYPE, push_body
+from node.protocol.consensus.outcome import Outcome, OutcomeKind
+from node.protocol.model.ids import ZERO_OID, Position, TxnId, digest_of
+from node.storage.git.read.upload_pack import SETTINGS
+from tests.support.asgi import Answer, ask
+from tests.support.in_process.front_end import Client
+from tests.support.in_process.git_node import GitNode, git, git_node
+from tests.support.values.git import history, pack_of
+from tests.support.wire import CAPABILITIES, PUSH_TYPE, push_body
 
 GIT = ("User-Agent", "git/2.39.5")
 TXN = TxnId("20261226-0123456789abcdef0123")

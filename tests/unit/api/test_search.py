@@ -3,8 +3,8 @@
 from unittest.mock import Mock
 from urllib.parse import urlencode
 
-from tests.kit.site import site
-from tests.kit.terminal import terminal
+from tests.support.in_process.site import site
+from tests.support.in_process.terminal import terminal
 
 FILES = {
     "a.txt": "one\nNeedle\r\n--all\n",

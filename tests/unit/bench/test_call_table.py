@@ -69,7 +69,7 @@ def test_every_name_in_the_table_has_a_file() -> None:
 
 def test_a_file_in_a_new_folder_is_elsewhere_until_it_has_a_row() -> None:
     assert row_of("node.storage.files") == row_of("node.storage.git.refs") == "objects and refs in the folder"
-    assert row_of("node.storage.git.index_pack") == "git judges"
+    assert row_of("node.storage.git.receive.index_pack") == "git judges"
     assert row_of("node.new.refs") == ELSEWHERE
     assert row_of("starlette.middleware.errors") == row_of("api.app")
     assert elsewhere(Counter({"node.new.refs:read": 2, "node.new.refs:write": 3, "asyncio.events:run": 1})) == {

@@ -4,7 +4,7 @@ import socket
 import time
 from contextlib import closing
 
-from bench.distance import Distance
+from tests.support.cluster.distance import Distance
 
 
 def test_bytes_arrive_late_in_order_and_their_delays_do_not_add_up() -> None:

@@ -9,11 +9,11 @@ from jsonschema_rs import Draft7Validator, ValidationError
 
 from broker.kinds import BY_MESSAGE, REPLIES, REQUESTS, TRANSPORT_REQUESTS
 from broker.topology import definitions
-from node.protocol.ids import NodeId
 from node.protocol.messages import Message
+from node.protocol.model.ids import NodeId
 from tests import ROOT
-from tests.kit.asyncapi_check import validator
-from tests.kit.broker_samples import EVERY_KIND, codec, keyrings, tag_all
+from tests.support.asyncapi_check import validator
+from tests.support.values.broker import EVERY_KIND, codec, keyrings, tag_all
 from tools.asyncapi import KINDS, document
 
 SCHEMA = ROOT / "tests" / "schemas" / "asyncapi-3.0.0.json"

@@ -13,12 +13,12 @@ from hypothesis import strategies as st
 from broker.codec import MESSAGES_BYTES_MAX, MESSAGES_MAX, Codec, EnvelopeRefused, Sealed
 from broker.kinds import BY_MESSAGE, ENVELOPE_BYTES_MAX, KINDS, TRANSPORT_REPLIES, TRANSPORT_REQUESTS
 from node.ports.transport import TaggedMessage
-from node.protocol.change import Change, ChangeKind, RefUpdate, Request
-from node.protocol.epochs import JournalEpoch
-from node.protocol.ids import Ballot, Digest, NodeId, Oid, Position, RefName, RepoId, TxnId
 from node.protocol.messages import InlinePack, Message, Ping, Prepare, Query, TransportReply, TransportRequest
-from tests.kit import broker_samples
-from tests.kit.broker_samples import EVERY_KIND, VOTERS, claim, keyrings, prepare, refused, tag_all
+from node.protocol.model.change import Change, ChangeKind, RefUpdate, Request
+from node.protocol.model.ids import Ballot, Digest, NodeId, Oid, Position, RefName, RepoId, TxnId
+from node.protocol.recovery.epochs import JournalEpoch
+from tests.support.values import broker as broker_samples
+from tests.support.values.broker import EVERY_KIND, VOTERS, claim, keyrings, prepare, refused, tag_all
 
 RINGS = keyrings("node-1", "node-2", "node-3")
 ONE, TWO, THREE = (NodeId(f"node-{number}") for number in (1, 2, 3))

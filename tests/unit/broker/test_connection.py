@@ -12,7 +12,7 @@ from pika.exceptions import ChannelWrongStateError
 
 from broker import connection
 from broker.connection import BACKOFF_FIRST_S, BACKOFF_LAST_S, Link, Session
-from tests.kit.stalls import ignore_stalls
+from tests.support.in_process.stalls import ignore_stalls
 
 
 async def never(session: Session) -> None:

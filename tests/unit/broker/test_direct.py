@@ -11,11 +11,11 @@ from broker.codec import Opened, Sealed
 from broker.direct import HELD_MAX, HOLD_S, STOP_S, DirectTransport, HttpPeers
 from node.ports.errors import PeerUnreachable
 from node.ports.transport import TaggedMessage
-from node.protocol.ids import NodeId
 from node.protocol.messages import Download
-from tests.kit.broker_samples import claim, codec, keyrings, refused, tag_all
-from tests.kit.journal_values import REPO, pack
-from tests.kit.runtime import simulated
+from node.protocol.model.ids import NodeId
+from tests.support.in_process.runtime import simulated
+from tests.support.values.broker import claim, codec, keyrings, refused, tag_all
+from tests.support.values.journal import REPO, pack
 
 ONE, TWO = NodeId("node-1"), NodeId("node-2")
 RINGS = keyrings(ONE, TWO)

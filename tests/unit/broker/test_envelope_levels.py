@@ -8,7 +8,7 @@ from broker.codec import EnvelopeRefused
 from node.ports.levels import LevelState
 from node.protocol.levels import FINAL, HIGHEST, INITIAL, Levels
 from node.protocol.messages import Ping
-from tests.kit.broker_samples import claim, codec, keyrings, tag_all
+from tests.support.values.broker import claim, codec, keyrings, tag_all
 
 RINGS = keyrings("node-1", "node-2")
 

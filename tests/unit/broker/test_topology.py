@@ -31,7 +31,7 @@ from broker.topology import (
     routing_key,
     whole,
 )
-from node.protocol.ids import NodeId
+from node.protocol.model.ids import NodeId
 
 MEMBERS = [NodeId("node-1"), NodeId("node.2"), NodeId("node-3")]
 REQUEST_WORDS = (*(kind.word for kind in TRANSPORT_REQUESTS), REQUESTS)

@@ -7,7 +7,7 @@ import pytest
 
 from node.command.client import NodeSilent, first_alive, get
 from node.command.output import CommandError
-from tests.kit.front_end import serving
+from tests.support.in_process.front_end import serving
 
 
 async def test_a_node_over_tls_needs_a_trusted_certificate(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -16,17 +16,17 @@ from node.access.operators import credential
 from node.command import client
 from node.command import credential_store as wallet
 from node.command.client import acting_with
+from node.command.cluster.selfcheck import run_git
 from node.command.credential_store import CredentialStore
 from node.command.local import git_credentials
 from node.command.local.home import Home
 from node.command.local.init import init
 from node.command.output import CommandError, Exit
-from node.command.selfcheck import run_git
 from node.config import Config
 from node.crypto.keys import Keyring, read_private
-from node.protocol.ids import NodeId
-from tests.kit.answers import Server, answering
-from tests.kit.command_cluster import Recorder, base_port, fake_home
+from node.protocol.model.ids import NodeId
+from tests.support.fakes.canned_server import Server, answering
+from tests.support.fakes.command_cluster import Recorder, base_port, fake_home
 
 ELSEWHERE = "http://git.example.org"
 

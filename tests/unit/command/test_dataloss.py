@@ -8,16 +8,16 @@ from typing import Any
 
 import pytest
 
-from node.command import dataloss as command
-from node.command import journals
-from node.command.dataloss import Holding, Source, _read, _read_refs, _repository
 from node.command.local.home import NodePlace
 from node.command.output import CommandError
+from node.command.recovery import dataloss as command
+from node.command.recovery import journals
+from node.command.recovery.dataloss import Holding, Source, _read, _read_refs, _repository
 from node.ports.errors import JournalDamaged
-from node.protocol.ids import RepoId
-from node.protocol.quorum import VoterSet
+from node.protocol.model.ids import RepoId
+from node.protocol.model.quorum import VoterSet
 from node.storage.journal.journal import SqliteJournal
-from tests.kit.journal_values import MAIN, ME, REPO, accept, ballot, commit, create, oid, point, update
+from tests.support.values.journal import MAIN, ME, REPO, accept, ballot, commit, create, oid, point, update
 
 OLD = Holding(3, "a" * 64, {"refs/heads/main": "1", "refs/heads/gone": "2"})
 NEW = Holding(4, "b" * 64, {"refs/heads/main": "3", "refs/heads/new": "4"})

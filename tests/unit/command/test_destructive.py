@@ -12,7 +12,7 @@ from node.__main__ import main
 from node.command.local.home import Home
 from node.command.local.init import init
 from node.command.output import Exit
-from tests.kit.answers import Server, answering
+from tests.support.fakes.canned_server import Server, answering
 
 
 @pytest.fixture

@@ -10,7 +10,7 @@ from node.command.doctor.webhooks import same_hooks
 from node.command.local.home import Home
 from node.command.local.init import init
 from node.crypto.hook_keys import fingerprint
-from tests.kit.answers import Server, answering
+from tests.support.fakes.canned_server import Server, answering
 
 HEALTH = {"status": "ok", "write_ready": True, "cluster": "test", "node_id": "node-1"}
 

@@ -2,9 +2,9 @@
 
 import pytest
 
-from node.command import repos
 from node.command.client import NodeAnswer
 from node.command.output import CommandError, Output
+from node.command.repo import repositories as repos
 
 
 @pytest.mark.parametrize(

@@ -7,19 +7,20 @@ import sys
 
 import pytest
 
-from node.command import names, repos
 from node.command.access import records, transfer, users
 from node.command.backup.backup import backup
 from node.command.backup.verify import verify
 from node.command.client import get
-from node.command.importing import ref_batches
-from node.command.importing.importing import import_
 from node.command.output import CommandError
 from node.command.remote import login, store
-from tests.kit.command_cluster import Recorder
-from tests.kit.interruptions import killed_at_each_step
-from tests.kit.operated import operated
-from tests.kit.runtime import A
+from node.command.repo import names
+from node.command.repo import repositories as repos
+from node.command.repo.importing import ref_batches
+from node.command.repo.importing.importing import import_
+from tests.support.fakes.command_cluster import Recorder
+from tests.support.in_process.operated import operated
+from tests.support.in_process.runtime import A
+from tests.support.interruptions import killed_at_each_step
 
 
 @pytest.fixture(scope="module")

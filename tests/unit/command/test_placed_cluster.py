@@ -8,13 +8,13 @@ import pytest
 from structlog.testing import capture_logs
 
 from node.command.client import acting_with
-from node.command.dataloss import _stored_refs
 from node.command.local.home import NodePlace
-from tests.cluster.harness import git
-from tests.kit.forwarding import forwarding_site
-from tests.kit.runtime import MAIN
-from tests.kit.site import site
-from tests.kit.terminal import Terminal, terminal
+from node.command.recovery.dataloss import _stored_refs
+from tests.support.cluster.harness import git
+from tests.support.in_process.forwarding import forwarding_site
+from tests.support.in_process.runtime import MAIN
+from tests.support.in_process.site import site
+from tests.support.in_process.terminal import Terminal, terminal
 
 pytestmark = pytest.mark.slow
 
@@ -37,8 +37,8 @@ async def placed(tmp_path, capsys):
 
 
 async def test_a_backup_is_complete_and_restores_by_name(placed, tmp_path, capsys, monkeypatch):
-    monkeypatch.setattr("node.maintenance.handovers.KEEP_S", 0.1)
-    monkeypatch.setattr("node.service.snapshots.COPIES_PAGE", 2)
+    monkeypatch.setattr("node.placement.moves.handovers.KEEP_S", 0.1)
+    monkeypatch.setattr("node.service.repositories.snapshots.COPIES_PAGE", 2)
     (here, shell, tips), folder = placed, tmp_path / "backup"
     assert "2 repositories" in (await shell.run(f"backup {folder}")).out
 

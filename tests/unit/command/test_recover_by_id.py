@@ -8,13 +8,13 @@ import re
 import pytest
 from structlog.testing import capture_logs
 
-from tests.cluster.harness import git
-from tests.kit.asgi import ask
-from tests.kit.forwarding import forwarding_site
-from tests.kit.moves import node_ids
-from tests.kit.operator_terminal import OperatorTerminal
-from tests.kit.site import site
-from tests.kit.terminal import terminal
+from tests.support.asgi import ask
+from tests.support.cluster.harness import git
+from tests.support.in_process.forwarding import forwarding_site
+from tests.support.in_process.moves import node_ids
+from tests.support.in_process.operator_terminal import OperatorTerminal
+from tests.support.in_process.site import site
+from tests.support.in_process.terminal import terminal
 from tests.unit.api.test_regions import switch_off
 
 pytestmark = pytest.mark.slow

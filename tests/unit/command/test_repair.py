@@ -5,9 +5,9 @@ from typing import Any
 
 import pytest
 
-from node.command import repair as command
 from node.command.client import NodeAnswer
 from node.command.output import CommandError, Exit, Output
+from node.command.recovery import repair as command
 
 HOME: Any = SimpleNamespace(load=lambda: SimpleNamespace(node=lambda name: SimpleNamespace(id=name, url="http://node")))
 

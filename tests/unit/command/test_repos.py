@@ -9,11 +9,13 @@ from typing import Any
 
 import pytest
 
-from node.command import client, repos, transactions, writes
+from node.command import client, writes
+from node.command.cluster import transactions
 from node.command.local.sockets import free_ports
 from node.command.output import CommandError, Exit
-from tests.kit.answers import Server, answering
-from tests.kit.command_cluster import Recorder
+from node.command.repo import repositories as repos
+from tests.support.fakes.canned_server import Server, answering
+from tests.support.fakes.command_cluster import Recorder
 
 COMMITTED = {"version": 1, "quorum": 2, "transaction_id": "tx-1", "committed_on": ["node-1", "node-2"]}
 

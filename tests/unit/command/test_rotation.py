@@ -17,15 +17,15 @@ from cryptography import x509
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
 from node.__main__ import main
-from node.access.nodes import NodeRecord
+from node.catalog.nodes import NodeRecord
 from node.command.client import NodeAnswer, NodeSilent
+from node.command.deploy.compose import FOLDER
+from node.command.deploy.helm import init_helm
+from node.command.deploy.machines import init_machines
 from node.command.doctor.rotation import shared_keys as check_keys
 from node.command.local import authority, shared_keys
-from node.command.local.compose import FOLDER
-from node.command.local.helm import init_helm
 from node.command.local.home import Home
 from node.command.local.init import init
-from node.command.local.machines import init_machines
 from node.command.output import Exit
 from node.command.rotation.rotate import Rotation
 from node.config import Config
@@ -35,9 +35,9 @@ from node.crypto.keys import KeyRefused, Keyring, public_text, read_private
 from node.crypto.shared_keys import KINDS, KeyChange, KeyFiles, new_key
 from node.membership.welcome import welcome
 from node.peers.nodes import Nodes
-from node.service.shared_keys import SharedKeyService
-from tests.kit.certificates import certify
-from tests.kit.command_cluster import Recorder
+from node.service.cluster.shared_keys import SharedKeyService
+from tests.support.fakes.command_cluster import Recorder
+from tests.support.values.certificates import certify
 
 URLS = {number: f"https://127.0.0.1:{number}" for number in (1, 2, 3)}
 FROM_FILE = Config.from_file

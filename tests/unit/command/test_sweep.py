@@ -4,8 +4,8 @@ from types import SimpleNamespace
 
 import pytest
 
-from node.command import sweep
 from node.command.output import Output
+from node.command.repo import sweep
 
 
 def test_a_long_sweep_is_announced_and_does_not_fill_the_access_log(

@@ -4,13 +4,13 @@ from itertools import count
 
 import pytest
 
-from node.command import undo
 from node.command.client import request
 from node.command.output import CommandError
-from node.service import undo as service
-from tests.cluster.harness import wait
-from tests.kit.command_cluster import Recorder
-from tests.kit.operated import operated
+from node.command.repo import undo
+from node.service.write import undo as service
+from tests.support.cluster.harness import wait
+from tests.support.fakes.command_cluster import Recorder
+from tests.support.in_process.operated import operated
 
 TOPIC = "refs/heads/topic"
 NUMBERS = count()

@@ -5,10 +5,10 @@ from types import SimpleNamespace
 
 import pytest
 
-from node.command import upgrade
+from node.command.cluster import upgrade
 from node.command.output import CommandError, Output
 from node.protocol.levels import HIGHEST
-from tests.kit.command_cluster import Recorder
+from tests.support.fakes.command_cluster import Recorder
 
 OLD = HIGHEST - 1
 

@@ -2,8 +2,8 @@
 
 import pytest
 
-from node.command import verify
-from tests.kit.answers import Server, answering
+from node.command.recovery import verify
+from tests.support.fakes.canned_server import Server, answering
 
 
 @pytest.mark.parametrize(

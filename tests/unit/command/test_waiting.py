@@ -6,8 +6,8 @@ from unittest.mock import Mock, patch
 
 import pytest
 
-from node.command import waiting
 from node.command.client import NodeAnswer
+from node.command.cluster import waiting
 from node.command.output import CommandError
 
 

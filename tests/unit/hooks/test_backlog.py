@@ -4,7 +4,7 @@ from itertools import pairwise
 
 from node.access.hooks import Hook
 from node.hooks.backlog import Backlog
-from node.protocol.ids import RepoId
+from node.protocol.model.ids import RepoId
 
 
 def test_a_receiver_that_is_away_for_a_day_is_tried_every_ten_minutes() -> None:

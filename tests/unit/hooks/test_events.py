@@ -7,9 +7,9 @@ import pytest
 from standardwebhooks import Webhook
 
 from node.hooks import events
-from node.protocol.ids import RefName
-from node.protocol.names import RepositoryName
-from tests.kit.runtime import A, B, oid, simulated
+from node.protocol.model.ids import RefName
+from node.protocol.model.names import RepositoryName
+from tests.support.in_process.runtime import A, B, oid, simulated
 from tests.unit.hooks.world import ADA, BOB, URL, World
 
 

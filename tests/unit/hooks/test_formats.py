@@ -9,11 +9,11 @@ from githubkit.webhooks import parse, verify
 from node.hooks import commits, events
 from node.ports.objects import EMPTY_PACK
 from node.ports.service import Command
-from node.protocol.names import RepositoryName
-from tests.kit.git_node import git
-from tests.kit.runtime import oid, simulated, stream, until
-from tests.kit.site import OPERATOR, site
-from tests.kit.terminal import terminal
+from node.protocol.model.names import RepositoryName
+from tests.support.in_process.git_node import git
+from tests.support.in_process.runtime import oid, simulated, stream, until
+from tests.support.in_process.site import OPERATOR, site
+from tests.support.in_process.terminal import terminal
 from tests.unit.hooks.world import BOB, TARGET, URL, World
 
 

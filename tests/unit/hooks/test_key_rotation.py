@@ -8,8 +8,8 @@ from standardwebhooks import Webhook
 from node.command.rotation import followers
 from node.command.rotation.holders import Survey
 from node.crypto.shared_keys import new_key
-from tests.kit.hooks import KEY
-from tests.kit.operated import operated
+from tests.support.fakes.hooks import KEY
+from tests.support.in_process.operated import operated
 from tests.unit.hooks.world import TARGET, URL
 
 

@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 
 from node.hooks.receivers import HttpReceivers
-from tests.kit.certificates import certify
-from tests.kit.hooks import HttpReceiver
+from tests.support.fakes.hooks import HttpReceiver
+from tests.support.values.certificates import certify
 
 
 @pytest.fixture

@@ -11,8 +11,8 @@ from node.access.records import RecordRefused, as_json
 from node.access.rules import Credential
 from node.hooks.delivery import Overtaken
 from node.ports.errors import AccessRefused, Busy
-from tests.kit.hooks import HANGS
-from tests.kit.runtime import A, B, C, Cluster, simulated
+from tests.support.fakes.hooks import HANGS
+from tests.support.in_process.runtime import A, B, C, Cluster, simulated
 from tests.unit.hooks.world import ADA, BOB, EVE, OPERATOR, TARGET, URL, World
 
 

@@ -7,8 +7,8 @@ import pytest
 from node.hooks import marks
 from node.hooks.sender import AT_ONCE
 from node.protocol.messages import HookMarks
-from tests.kit.hooks import HANGS
-from tests.kit.runtime import A, simulated
+from tests.support.fakes.hooks import HANGS
+from tests.support.in_process.runtime import A, simulated
 from tests.unit.hooks.world import BOB, EVE, TARGET, World
 
 MANY = [f"bob/r{number}" for number in range(30)]

@@ -7,12 +7,12 @@ from typing import Any, Self
 
 from node.access.rules import Credential
 from node.ports.service import Command
-from node.protocol.ids import NodeId, RefName
-from node.protocol.names import RepositoryName
-from node.protocol.outcome import Outcome, OutcomeKind
-from node.protocol.register import preferred
-from tests.kit.access import user
-from tests.kit.runtime import A, Cluster, oid, stream
+from node.protocol.consensus.outcome import Outcome, OutcomeKind
+from node.protocol.model.ids import NodeId, RefName
+from node.protocol.model.names import RepositoryName
+from node.protocol.model.register import preferred
+from tests.support.in_process.runtime import A, Cluster, oid, stream
+from tests.support.values.access import user
 
 TARGET = "https://ci.example.org"
 URL = f"{TARGET}/events/s3cr3t"

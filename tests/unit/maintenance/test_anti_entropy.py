@@ -2,13 +2,13 @@
 
 import asyncio
 
-from node.protocol.acceptor import CommitOp
-from node.protocol.change import Change, ChangeKind, RefUpdate, Request
-from node.protocol.ids import ZERO_OID, RefName, TxnId
-from node.protocol.names import RepositoryName
-from node.protocol.outcome import OutcomeKind
-from tests.kit.insides import context, followed
-from tests.kit.runtime import NAME, A, B, C, Cluster, NodeId, oid, simulated
+from node.protocol.consensus.acceptor import CommitOp
+from node.protocol.consensus.outcome import OutcomeKind
+from node.protocol.model.change import Change, ChangeKind, RefUpdate, Request
+from node.protocol.model.ids import ZERO_OID, RefName, TxnId
+from node.protocol.model.names import RepositoryName
+from tests.support.in_process.insides import context, followed
+from tests.support.in_process.runtime import NAME, A, B, C, Cluster, NodeId, oid, simulated
 
 OFTEN = {"anti_entropy_interval_s": 5.0}
 

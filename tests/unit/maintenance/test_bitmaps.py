@@ -11,21 +11,21 @@ import pytest
 from structlog.testing import capture_logs
 
 from node.access.rules import Credential
-from node.maintenance import obsolete_packs, pack_scheduler
+from node.maintenance.housekeeping import obsolete_packs, pack_scheduler
 from node.ports.errors import PackRefused
 from node.ports.service import Command
-from node.protocol.ids import ZERO_OID, Oid, RefName
-from node.protocol.outcome import OutcomeKind
-from node.protocol.register import Register
+from node.protocol.consensus.outcome import OutcomeKind
+from node.protocol.model.ids import ZERO_OID, Oid, RefName
+from node.protocol.model.register import Register
 from node.replica import applier
-from node.storage.git import repacker
-from node.storage.git.multi_pack_index import beside_index, bitmap_of, named_in_index, trailed
+from node.storage.git.packs import repacker
+from node.storage.git.packs.multi_pack_index import beside_index, bitmap_of, named_in_index, trailed
 from node.storage.git.process import GitLimits
+from node.storage.git.read.upload_pack import SETTINGS
 from node.storage.git.store import DiskObjects
-from node.storage.git.upload_pack import SETTINGS
-from tests.kit.repacked import files_of, pack_files, push
-from tests.kit.runtime import A, Cluster, stream, until
-from tests.kit.storage import MAIN, NAME, Thing, git, history
+from tests.support.in_process.repacked import files_of, pack_files, push
+from tests.support.in_process.runtime import A, Cluster, stream, until
+from tests.support.values.git import MAIN, NAME, Thing, git, history
 
 LARGE: dict[str, Any] = {"bitmap_objects": 600, "replaced_packs_keep_s": 0.05}
 

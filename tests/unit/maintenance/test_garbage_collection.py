@@ -19,22 +19,22 @@ from structlog.testing import capture_logs
 
 from node.access.records import REGISTER
 from node.access.rules import Credential
-from node.maintenance import garbage_collection, obsolete_packs, pack_scheduler
+from node.maintenance.housekeeping import garbage_collection, obsolete_packs, pack_scheduler
 from node.ports.errors import PackRefused
 from node.ports.service import Command
-from node.protocol.change import ChangeKind, PackRef
-from node.protocol.ids import ZERO_OID, NodeId, Oid, RefName, RepoId
-from node.protocol.outcome import Outcome, OutcomeKind
-from node.protocol.register import Register
+from node.protocol.consensus.outcome import Outcome, OutcomeKind
+from node.protocol.model.change import ChangeKind, PackRef
+from node.protocol.model.ids import ZERO_OID, NodeId, Oid, RefName, RepoId
+from node.protocol.model.register import Register
 from node.replica import applier, catch_up
-from node.storage.git import repacker
+from node.storage.git.packs import repacker
 from node.storage.git.process import GitLimits
 from node.storage.git.store import DiskObjects
-from tests.kit import insides
-from tests.kit.access import user
-from tests.kit.repacked import files_of, pack_files, push
-from tests.kit.runtime import A, B, C, Cluster, stream, until
-from tests.kit.storage import MAIN, NAME, Thing, blob, commit, git, history, pack_of, tag, tree
+from tests.support.in_process import insides
+from tests.support.in_process.repacked import files_of, pack_files, push
+from tests.support.in_process.runtime import A, B, C, Cluster, stream, until
+from tests.support.values.access import user
+from tests.support.values.git import MAIN, NAME, Thing, blob, commit, git, history, pack_of, tag, tree
 
 SOON: dict[str, Any] = {"replaced_packs_keep_s": 0.05}
 TOPIC, AGAIN = RefName("refs/heads/topic"), RefName("refs/heads/again")

@@ -5,12 +5,12 @@ from typing import Any
 
 import pytest
 
-from node.maintenance import history_compaction
-from node.protocol.outcome import OutcomeKind
+from node.maintenance.housekeeping import history_compaction
+from node.protocol.consensus.outcome import OutcomeKind
 from node.storage.journal.journal import SqliteJournal
-from tests.kit.maintenance import FAST, KEY, scrub
-from tests.kit.old_history import flip, small_blocks, spans
-from tests.kit.runtime import A, B, Cluster, until
+from tests.support.in_process.maintenance import FAST, KEY, scrub
+from tests.support.in_process.runtime import A, B, Cluster, until
+from tests.support.values.old_history import flip, small_blocks, spans
 
 BLOCK = 12
 

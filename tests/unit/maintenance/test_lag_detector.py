@@ -7,22 +7,22 @@ from unittest.mock import patch
 
 import pytest
 
+from node.common.platform.system import SystemClock
 from node.common.tasks import Tasks
-from node.maintenance.lag_detector import LagDetector
-from node.platform.system import SystemClock
+from node.maintenance.repair.lag_detector import LagDetector
 from node.ports.anti_entropy import Bookmark
 from node.ports.errors import DamagedPart, JournalDamaged, NotAMember
 from node.ports.journal import Loaded
-from node.protocol.ids import RepoId
+from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.messages import Commit, Pong, Prepare, Summaries, SummaryPage
-from node.protocol.names import RepositoryName
-from node.protocol.outcome import OutcomeKind
-from node.protocol.quorum import VoterSet
+from node.protocol.model.ids import RepoId
+from node.protocol.model.names import RepositoryName
+from node.protocol.model.quorum import VoterSet
 from node.protocol.unset import UNSET
-from tests.fakes.journal import MemoryJournal
-from tests.kit.insides import context, registry
-from tests.kit.moves import Placed
-from tests.kit.runtime import NAME, A, B, Cluster, simulated
+from tests.support.fakes.journal import MemoryJournal
+from tests.support.in_process.insides import context, registry
+from tests.support.in_process.moves import Placed
+from tests.support.in_process.runtime import NAME, A, B, Cluster, simulated
 
 
 class Peer:
@@ -172,7 +172,7 @@ def test_a_repository_that_cannot_be_read_keeps_no_other_from_being_followed(
     fault: Exception, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Otherwise every heartbeat would request the same page, and nothing on or after it would catch up."""
-    monkeypatch.setattr("node.service.peers.SUMMARY_PAGE", 4)
+    monkeypatch.setattr("node.service.cluster.peer_requests.SUMMARY_PAGE", 4)
 
     @simulated
     async def run() -> None:

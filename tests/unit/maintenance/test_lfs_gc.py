@@ -10,15 +10,15 @@ from unittest.mock import AsyncMock
 import pytest
 
 from node.access.rules import Credential
-from node.maintenance import pack_scheduler
+from node.maintenance.housekeeping import pack_scheduler
 from node.ports.service import Command
-from node.protocol.ids import ZERO_OID, NodeId
-from node.protocol.outcome import Outcome, OutcomeKind
-from node.protocol.pointers import file_named_by
-from node.service.lfs.pointers import lacking_files
-from tests.kit.lfs import download, file_of, pointer, upload
-from tests.kit.runtime import MAIN, NAME, A, B, C, Cluster, stream, until
-from tests.kit.storage import Thing, blob, commit, pack_of, tree
+from node.protocol.consensus.outcome import Outcome, OutcomeKind
+from node.protocol.model.ids import ZERO_OID, NodeId
+from node.protocol.model.lfs_pointers import file_named_by
+from node.service.write.lfs_pointers import lacking_files
+from tests.support.in_process.runtime import MAIN, NAME, A, B, C, Cluster, stream, until
+from tests.support.values.git import Thing, blob, commit, pack_of, tree
+from tests.support.values.lfs import download, file_of, pointer, upload
 
 STEPS = int(os.environ.get("STEPS", "120"))
 """The number of random steps. Set ``STEPS=10000`` for the long run."""
@@ -79,7 +79,7 @@ async def test_pushes_are_not_searched_for_pointers_before_the_first_upload(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     searches = AsyncMock(wraps=lacking_files)
-    monkeypatch.setattr("node.service.push.lacking_files", searches)
+    monkeypatch.setattr("node.service.write.push.lacking_files", searches)
     async with Cluster(disks=tmp_path) as cluster:
         await cluster.create()
         assert (await push(cluster, A, MAIN, pointing(b"lost"))).kind is OutcomeKind.COMMITTED

@@ -11,25 +11,26 @@ from structlog.testing import capture_logs
 
 from node.access.records import REGISTER
 from node.access.rules import Credential
-from node.command import dataloss
 from node.command.audit import audit
+from node.command.recovery import dataloss
 from node.common.counts import Load
 from node.hooks import events
-from node.maintenance import handovers, obsolete_packs, pack_scheduler, rebalancer
-from node.protocol.change import Change, ChangeKind, PackRef
-from node.protocol.ids import NodeId
+from node.maintenance.housekeeping import obsolete_packs, pack_scheduler
+from node.placement.moves import handovers, rebalancer
 from node.protocol.messages import Commit, Stage, Vote
-from node.protocol.register import Register
+from node.protocol.model.change import Change, ChangeKind, PackRef
+from node.protocol.model.ids import NodeId
+from node.protocol.model.register import Register
 from node.replica import applier
-from node.storage.git import repacker
-from tests.fakes.fakes import pack_of
-from tests.kit import insides
-from tests.kit.access import user
-from tests.kit.moves import node_ids
-from tests.kit.repacked import files_of, pack_files, push, replacing
-from tests.kit.runtime import A, B, C, Cluster, until
-from tests.kit.storage import MAIN, NAME, Thing, git, history
-from tests.kit.storage import register as nothing
+from node.storage.git.packs import repacker
+from tests.support.fakes.fakes import pack_of
+from tests.support.in_process import insides
+from tests.support.in_process.moves import node_ids
+from tests.support.in_process.repacked import files_of, pack_files, push, replacing
+from tests.support.in_process.runtime import A, B, C, Cluster, until
+from tests.support.values.access import user
+from tests.support.values.git import MAIN, NAME, Thing, git, history
+from tests.support.values.git import register as nothing
 
 SOON: dict[str, Any] = {"join_packs": 4, "replaced_packs_keep_s": 0.05}
 

@@ -6,14 +6,14 @@ import os
 
 import pytest
 
-from node.access.lists import Lists
+from node.catalog.repositories import Lists
 from node.ports.errors import PermissionDenied, ReadUnavailable
 from node.storage.errors import refusal
 from node.storage.journal.journal import SqliteJournal
-from tests.crash.subject import Subject
-from tests.crash.values import MAIN, NAME, A, packed
-from tests.kit.insides import context, registry
-from tests.kit.runtime import until
+from tests.longruns.crash.subject import Subject
+from tests.longruns.crash.values import MAIN, NAME, A, packed
+from tests.support.in_process.insides import context, registry
+from tests.support.in_process.runtime import until
 
 
 @pytest.fixture

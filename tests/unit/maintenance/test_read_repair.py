@@ -9,16 +9,16 @@ from unittest.mock import AsyncMock
 
 import pytest
 
-from node.maintenance.read_repair import HEAL_S, LOOKS_MAX, ReadRepair
+from node.maintenance.repair.read_repair import HEAL_S, LOOKS_MAX, ReadRepair
 from node.ports.errors import DamagedPart, JournalDamaged, ReadUnavailable, RepositoryAbsent, WrongKind
 from node.ports.object_checker import Finding, Spend, Suspicion
 from node.ports.service import Wanted
-from node.protocol.change import PackRef
-from node.protocol.ids import NodeId, Oid, RepoId
-from node.protocol.outcome import OutcomeKind
-from node.protocol.register import Register
-from tests.kit.maintenance import FAST, KEY, pushed, scrub
-from tests.kit.runtime import MAIN, NAME, A, B, C, Cluster, chunks_of, oid, simulated
+from node.protocol.consensus.outcome import OutcomeKind
+from node.protocol.model.change import PackRef
+from node.protocol.model.ids import NodeId, Oid, RepoId
+from node.protocol.model.register import Register
+from tests.support.in_process.maintenance import FAST, KEY, pushed, scrub
+from tests.support.in_process.runtime import MAIN, NAME, A, B, C, Cluster, chunks_of, oid, simulated
 
 FOREIGN = "upload-pack: not our ref 1234567890123456789012345678901234567890"
 

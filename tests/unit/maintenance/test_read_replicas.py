@@ -4,19 +4,19 @@ import asyncio
 
 import pytest
 
-from node.access.node_edits import NodeChangeRefused
 from node.access.records import REGISTER, RecordRefused
 from node.access.rules import Credential
+from node.catalog.node_edits import NodeChangeRefused
 from node.ports.errors import ReadUnavailable
 from node.ports.nodes import NodeUpdate
 from node.ports.service import Bounded, Consistency
 from node.protocol.messages import Commit, Prepare
-from node.protocol.names import RepositoryName
-from tests.fakes.fakes import Network
-from tests.kit.figures import Figures
-from tests.kit.insides import context
-from tests.kit.regions import Regions
-from tests.kit.runtime import NAME, A, simulated
+from node.protocol.model.names import RepositoryName
+from tests.support.fakes.fakes import Network
+from tests.support.in_process.insides import context
+from tests.support.in_process.regions import Regions
+from tests.support.in_process.runtime import NAME, A, simulated
+from tests.support.metrics import Figures
 
 HOME = {"node-1", "node-2", "node-3"}
 OTHER = RepositoryName("alice", "other")

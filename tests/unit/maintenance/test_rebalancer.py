@@ -5,16 +5,16 @@ import asyncio
 import pytest
 
 from node.access.records import REGISTER
-from node.maintenance.move_plan import next_step
-from node.maintenance.rebalancer import AT_ONCE
+from node.placement.moves.plan import next_step
+from node.placement.moves.rebalancer import AT_ONCE
 from node.ports.nodes import PlacementUpdate
+from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.messages import Claim
-from node.protocol.names import RepositoryName
-from node.protocol.outcome import OutcomeKind
-from tests.kit.figures import Figures
-from tests.kit.insides import context
-from tests.kit.moves import LARGE, Placed
-from tests.kit.runtime import NAME, A, simulated
+from node.protocol.model.names import RepositoryName
+from tests.support.in_process.insides import context
+from tests.support.in_process.moves import LARGE, Placed
+from tests.support.in_process.runtime import NAME, A, simulated
+from tests.support.metrics import Figures
 
 
 @pytest.mark.parametrize(
@@ -132,8 +132,8 @@ async def test_a_listed_repository_whose_creation_failed_leaves_a_draining_node(
 
 @simulated
 async def test_moves_for_balance_yield_to_clients_and_a_drain_does_not_wait_for_them(monkeypatch):
-    monkeypatch.setattr("node.maintenance.rebalancer.BALANCE_REST_SHARE", 10**6)
-    monkeypatch.setattr("node.maintenance.rebalancer.BALANCE_REST_S_MAX", 1000)
+    monkeypatch.setattr("node.placement.moves.rebalancer.BALANCE_REST_SHARE", 10**6)
+    monkeypatch.setattr("node.placement.moves.rebalancer.BALANCE_REST_S_MAX", 1000)
     async with Placed(3) as cluster:
         names, writing = await filled(cluster, 24, b""), True
         for box in cluster.boxes.values():
@@ -157,8 +157,8 @@ async def test_moves_for_balance_yield_to_clients_and_a_drain_does_not_wait_for_
 @pytest.mark.parametrize("down", [False, True])
 @simulated
 async def test_the_pause_for_clients_is_bounded_and_spares_repositories_that_lack_a_copy(monkeypatch, down):
-    monkeypatch.setattr("node.maintenance.rebalancer.BALANCE_REST_SHARE", 10**6)
-    monkeypatch.setattr("node.maintenance.rebalancer.BALANCE_REST_S_MAX", 1000 if down else 8)
+    monkeypatch.setattr("node.placement.moves.rebalancer.BALANCE_REST_SHARE", 10**6)
+    monkeypatch.setattr("node.placement.moves.rebalancer.BALANCE_REST_S_MAX", 1000 if down else 8)
     async with Placed(3) as cluster:
         names = await filled(cluster, 24, b"")
         for box in cluster.boxes.values():

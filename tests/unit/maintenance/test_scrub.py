@@ -9,20 +9,20 @@ from unittest.mock import patch
 import pytest
 
 from node.access.rules import Credential
-from node.maintenance.scrub import RETRY_S_MAX
+from node.maintenance.repair.scrub import RETRY_S_MAX
 from node.ports.errors import DamagedPart, DiskFull, JournalDamaged, NotAMember, ReadUnavailable, StorageError, WrongKind
 from node.ports.maintenance import RepairPlan
 from node.ports.object_checker import Finding
 from node.ports.service import Consistency
-from node.protocol.epochs import MemberState
-from node.protocol.ids import Oid, RefName, RepoId
-from node.protocol.names import RepositoryName
-from node.protocol.outcome import OutcomeKind
-from node.protocol.register import Register
-from node.protocol.set_aside import Cause, SetAside
-from tests.kit.insides import registry, rows
-from tests.kit.maintenance import FAST, KEY, look, pushed, scrub
-from tests.kit.runtime import MAIN, NAME, A, B, C, Cluster, oid, simulated
+from node.protocol.consensus.outcome import OutcomeKind
+from node.protocol.consensus.set_aside import Cause, SetAside
+from node.protocol.model.ids import Oid, RefName, RepoId
+from node.protocol.model.names import RepositoryName
+from node.protocol.model.register import Register
+from node.protocol.recovery.epochs import MemberState
+from tests.support.in_process.insides import registry, rows
+from tests.support.in_process.maintenance import FAST, KEY, look, pushed, scrub
+from tests.support.in_process.runtime import MAIN, NAME, A, B, C, Cluster, oid, simulated
 
 TWO_DIGESTS = SetAside(Cause.HISTORY, "version 2 has two digests")
 
@@ -606,7 +606,7 @@ async def test_a_rejoin_interrupts_a_repair_which_then_resumes_afterwards() -> N
 
 @simulated
 async def test_the_whole_file_is_checked_in_the_first_pass_then_weekly_and_when_asked(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("node.maintenance.scrub.THOROUGH_INTERVAL_S", 100.0)
+    monkeypatch.setattr("node.maintenance.repair.scrub.THOROUGH_INTERVAL_S", 100.0)
     cluster = Cluster(scrub_interval_s=10.0)
     integrity = cluster[A].journal.integrity
     integrity.untouched = True

@@ -3,13 +3,13 @@
 import pytest
 
 from node.access.rules import Credential
-from node.maintenance.garbage_collection import GarbageCollector
-from node.protocol.change import RefUpdate
-from node.protocol.ids import ZERO_OID
-from node.protocol.outcome import OutcomeKind
-from node.service.undo import NotRestored, restore_ref
-from tests.kit.runtime import A, Cluster
-from tests.kit.storage import NAME
+from node.maintenance.housekeeping.garbage_collection import GarbageCollector
+from node.protocol.consensus.outcome import OutcomeKind
+from node.protocol.model.change import RefUpdate
+from node.protocol.model.ids import ZERO_OID
+from node.service.write.undo import NotRestored, restore_ref
+from tests.support.in_process.runtime import A, Cluster
+from tests.support.values.git import NAME
 from tests.unit.maintenance.test_garbage_collection import (
     SOON,
     TOPIC,

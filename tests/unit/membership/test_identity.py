@@ -11,12 +11,12 @@ from node.membership.vouchers import FORGOTTEN
 from node.ports.errors import NodeError, RejoinRefused
 from node.ports.identity import FoundingRecord
 from node.ports.nodes import PlacementUpdate
-from node.protocol.founding import cluster_id
+from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.levels import UNAWARE
-from node.protocol.names import RepositoryName
-from node.protocol.outcome import OutcomeKind
-from tests.kit.insides import context
-from tests.kit.runtime import A, B, C, Cluster, MemoryFolder, number, simulated, until
+from node.protocol.model.names import RepositoryName
+from node.protocol.recovery.founding import cluster_id
+from tests.support.in_process.insides import context
+from tests.support.in_process.runtime import A, B, C, Cluster, MemoryFolder, number, simulated, until
 
 ALONE = RepositoryName("alice", "alone")
 

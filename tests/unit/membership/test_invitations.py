@@ -4,15 +4,15 @@ import pytest
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 from msgspec.structs import replace
 
-from node.access.node_edits import NodeChangeRefused
-from node.access.nodes import NodeList, NodeRecord
 from node.access.records import RecordRefused
+from node.catalog.node_edits import NodeChangeRefused
+from node.catalog.nodes import NodeList, NodeRecord
 from node.crypto.invitations import InvitationText
 from node.crypto.keys import KeyRefused, public_text
 from node.protocol.levels import HIGHEST
-from node.service.nodes import INVITATION_S
+from node.service.cluster.nodes import INVITATION_S
 from node.storage.node_list import DiskFolder, load_nodes
-from tests.kit.runtime import A, B, Cluster, simulated
+from tests.support.in_process.runtime import A, B, Cluster, simulated
 
 RECORD = NodeRecord("http://127.0.0.1:3002")
 KEY, OTHER = Ed25519PrivateKey.generate(), Ed25519PrivateKey.generate()

@@ -7,11 +7,11 @@ from dataclasses import replace
 import pytest
 
 from node.ports.errors import MembersChanged
-from node.protocol.epochs import MemberState
-from node.protocol.quorum import VoterSet
+from node.protocol.model.quorum import VoterSet
+from node.protocol.recovery.epochs import MemberState
 from node.storage.journal.journal import SqliteJournal
-from tests.kit.journal_values import ME, MEMBERS, commit, create
-from tests.kit.runtime import A, B, C, Cluster, simulated
+from tests.support.in_process.runtime import A, B, C, Cluster, simulated
+from tests.support.values.journal import ME, MEMBERS, commit, create
 
 FIVE = VoterSet.of([*MEMBERS.nodes, "node-4", "node-5"])
 CREATED = replace(create(), voters=MEMBERS)

@@ -5,14 +5,14 @@ import asyncio
 import pytest
 from msgspec.structs import replace
 
-from node.access.node_edits import NodeChangeRefused
 from node.access.records import RecordRefused
+from node.catalog.node_edits import NodeChangeRefused
 from node.crypto.keys import KeyRefused
 from node.ports.nodes import NodeUpdate, PlacementUpdate
 from node.protocol.levels import UNAWARE
-from node.protocol.names import RepositoryName
-from tests.kit.levels import at_level_1
-from tests.kit.runtime import MAIN, A, B, C, Cluster, oid, simulated
+from node.protocol.model.names import RepositoryName
+from tests.support.in_process.levels import at_level_1
+from tests.support.in_process.runtime import MAIN, A, B, C, Cluster, oid, simulated
 
 D, E = "node-4", "node-5"
 BY = "operator"

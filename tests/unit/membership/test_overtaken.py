@@ -8,15 +8,15 @@ import pytest
 from node.membership.restore import Restoring
 from node.ports.errors import DiskRefused, RejoinRefused
 from node.ports.journal import Loaded
-from node.protocol.acceptor import CommitOp
-from node.protocol.change import Change, ChangeKind, RefUpdate, Request
-from node.protocol.ids import ZERO_OID, RefName, RepoId, TxnId
-from node.protocol.names import RepositoryName
-from node.protocol.outcome import OutcomeKind
-from node.protocol.quorum import VoterSet
-from node.protocol.register import Register
-from tests.kit.insides import registry
-from tests.kit.runtime import NAME, A, B, Cluster, oid, simulated, until
+from node.protocol.consensus.acceptor import CommitOp
+from node.protocol.consensus.outcome import OutcomeKind
+from node.protocol.model.change import Change, ChangeKind, RefUpdate, Request
+from node.protocol.model.ids import ZERO_OID, RefName, RepoId, TxnId
+from node.protocol.model.names import RepositoryName
+from node.protocol.model.quorum import VoterSet
+from node.protocol.model.register import Register
+from tests.support.in_process.insides import registry
+from tests.support.in_process.runtime import NAME, A, B, Cluster, oid, simulated, until
 
 COMMITTED = OutcomeKind.COMMITTED
 OTHER = RepositoryName("zoe", "other")

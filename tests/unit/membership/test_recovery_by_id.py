@@ -6,17 +6,17 @@ from unittest.mock import patch
 
 import pytest
 
-from node.access.node_edits import NodeChangeRefused
 from node.access.records import REGISTER
-from node.access.recovery import may_succeed, successor_id
+from node.catalog.node_edits import NodeChangeRefused
+from node.catalog.recovery_edits import may_succeed, successor_id
 from node.ports.errors import RepositoryAbsent
 from node.ports.recovery import RecoveryRefused
-from node.protocol.set_aside import Cause, SetAside
-from node.service import successor, survey
-from tests.kit.insides import context, registry
-from tests.kit.moves import node_ids
-from tests.kit.names import OPERATOR, Client, committed, parse
-from tests.kit.runtime import A, B, C, Cluster, simulated
+from node.protocol.consensus.set_aside import Cause, SetAside
+from node.recovery import successor, survey
+from tests.support.in_process.insides import context, registry
+from tests.support.in_process.moves import node_ids
+from tests.support.in_process.names import OPERATOR, Client, committed, parse
+from tests.support.in_process.runtime import A, B, C, Cluster, simulated
 from tests.unit.membership.test_rejoin_by_repository import FIVE, D, E, created_on, lose_disk, restored
 
 

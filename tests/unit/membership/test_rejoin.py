@@ -11,10 +11,9 @@ from node.ports.epochs import Origin
 from node.ports.errors import NotAMember, ReadUnavailable, StorageError
 from node.ports.service import Consistency
 from node.ports.transport import TaggedMessage
-from node.protocol.acceptor import CommitOp
-from node.protocol.change import Change, ChangeKind, Request
-from node.protocol.epochs import MemberState
-from node.protocol.ids import Ballot, NodeId, TxnId
+from node.protocol.consensus.acceptor import CommitOp
+from node.protocol.consensus.outcome import OutcomeKind
+from node.protocol.consensus.set_aside import Cause, SetAside
 from node.protocol.messages import (
     AcceptorPage,
     AcceptorRecords,
@@ -27,12 +26,13 @@ from node.protocol.messages import (
     Prepare,
     Vote,
 )
-from node.protocol.outcome import OutcomeKind
-from node.protocol.quorum import VoterSet
-from node.protocol.set_aside import Cause, SetAside
-from tests.fakes.journal import MemoryJournal
-from tests.kit.insides import peers, registry
-from tests.kit.runtime import NAME, A, B, C, Cluster, simulated, until
+from node.protocol.model.change import Change, ChangeKind, Request
+from node.protocol.model.ids import Ballot, NodeId, TxnId
+from node.protocol.model.quorum import VoterSet
+from node.protocol.recovery.epochs import MemberState
+from tests.support.fakes.journal import MemoryJournal
+from tests.support.in_process.insides import peers, registry
+from tests.support.in_process.runtime import NAME, A, B, C, Cluster, simulated, until
 
 COMMITTED, ABORTED = OutcomeKind.COMMITTED, OutcomeKind.ABORTED
 

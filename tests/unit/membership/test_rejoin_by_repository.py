@@ -5,11 +5,11 @@ from itertools import count
 import pytest
 
 from node.ports.errors import NotAMember, RejoinRefused
-from node.protocol.ids import NodeId
+from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.messages import AcceptorRecords, Ping
-from node.protocol.names import RepositoryName
-from node.protocol.outcome import OutcomeKind
-from tests.kit.runtime import MAIN, NAME, A, B, C, Cluster, number, simulated, until
+from node.protocol.model.ids import NodeId
+from node.protocol.model.names import RepositoryName
+from tests.support.in_process.runtime import MAIN, NAME, A, B, C, Cluster, number, simulated, until
 
 D, E = NodeId("node-4"), NodeId("node-5")
 FIVE = (A, B, C, D, E)

@@ -6,7 +6,7 @@ import pytest
 
 from node.access.rules import Credential
 from node.ports.recovery import RecoveryRefused
-from tests.kit.runtime import MAIN, A, B, C, Cluster, number, simulated
+from tests.support.in_process.runtime import MAIN, A, B, C, Cluster, number, simulated
 from tests.unit.membership.test_rejoin_by_repository import COMMITTED, FIVE, D, E, created_on
 
 

@@ -1,11 +1,11 @@
 """A node with a rolled-back disk is detected even if it cannot reach the peers that saw its later epoch (R4)."""
 
 from node.membership.membership import Membership
-from node.protocol.ids import NodeId
+from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.messages import Ping, Pong, Prepare, Promise
-from node.protocol.outcome import OutcomeKind
+from node.protocol.model.ids import NodeId
 from node.protocol.unset import UNSET
-from tests.kit.runtime import A, B, C, Cluster, simulated, until
+from tests.support.in_process.runtime import A, B, C, Cluster, simulated, until
 
 D, E = NodeId("node-4"), NodeId("node-5")
 

@@ -4,10 +4,10 @@ import pytest
 
 from node.access.records import REGISTER
 from node.ports.errors import ReadUnavailable
-from node.protocol.outcome import OutcomeKind
-from tests.kit.insides import context
-from tests.kit.names import Client, committed
-from tests.kit.runtime import A, B, C, Cluster, simulated, until
+from node.protocol.consensus.outcome import OutcomeKind
+from tests.support.in_process.insides import context
+from tests.support.in_process.names import Client, committed
+from tests.support.in_process.runtime import A, B, C, Cluster, simulated, until
 
 NEW = {"replicas": 3, "trash_days": 7}
 
@@ -99,7 +99,7 @@ async def test_a_trash_that_is_configured_but_not_enabled_yet_is_not_bypassed(mo
     async def stalled(*_):
         raise ReadUnavailable("not yet")
 
-    monkeypatch.setattr("node.service.lists.ListWriter._begin", stalled)
+    monkeypatch.setattr("node.service.admin.lists.ListWriter._begin", stalled)
     async with Cluster(**NEW) as cluster:
         await cluster[C].crash()
         await cluster.settle(10)

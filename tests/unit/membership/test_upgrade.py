@@ -7,13 +7,13 @@ import pytest
 
 from api.app import create_app
 from node import __version__
-from node.command.upgrade import summarize
+from node.command.cluster.upgrade import summarize
 from node.ports.errors import DiskFull
 from node.ports.levels import UpgradeRefused
 from node.protocol.levels import FINAL, INITIAL, UNAWARE
-from tests.kit.asgi import ask
-from tests.kit.levels import at_level_1
-from tests.kit.runtime import A, B, C, Cluster, simulated
+from tests.support.asgi import ask
+from tests.support.in_process.levels import at_level_1
+from tests.support.in_process.runtime import A, B, C, Cluster, simulated
 
 
 def levels(cluster):

@@ -8,16 +8,16 @@ from typing import Any
 
 import pytest
 
-from node.maintenance.leftovers import scan_folders
+from node.maintenance.repair.leftovers import scan_folders
 from node.ports.errors import DamagedPart
-from node.protocol.epochs import MemberState
+from node.protocol.recovery.epochs import MemberState
 from node.storage.git.locations import RESCUED
 from node.storage.journal.schema import FILE_NAME, FOLDER_NAME
-from tests.crash.scripts import all_scripts
-from tests.crash.subject import Subject
-from tests.crash.values import MAIN, NAME, A, packed
-from tests.kit.insides import context, registry
-from tests.kit.storage import git
+from tests.longruns.crash.scripts import all_scripts
+from tests.longruns.crash.subject import Subject
+from tests.longruns.crash.values import MAIN, NAME, A, packed
+from tests.support.in_process.insides import context, registry
+from tests.support.values.git import git
 
 
 def subject(tmp_path: Path, epoch: str) -> Subject:

@@ -8,28 +8,28 @@ from pathlib import Path
 
 import pytest
 
+from node.common.platform.system import SystemClock
 from node.peers.epochs import SeenEpochs
 from node.peers.heartbeats import Heartbeats
-from node.platform.system import SystemClock
 from node.ports.errors import DiskFailed, DiskFull, DiskRefused
-from node.protocol.change import Needs
-from node.protocol.ids import NodeId, RefName
+from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.messages import InlinePack
-from node.protocol.names import RepositoryName
-from node.protocol.outcome import OutcomeKind
-from node.protocol.register import Register
+from node.protocol.model.change import Needs
+from node.protocol.model.ids import NodeId, RefName
+from node.protocol.model.names import RepositoryName
+from node.protocol.model.register import Register
 from node.storage import files
 from node.storage.errors import refusal
 from node.storage.files import rewrite_all, write_all
-from node.storage.git import stage as stage_module
 from node.storage.git import store as store_module
-from node.storage.git.packfile import describe
+from node.storage.git.packs import stage as stage_module
+from node.storage.git.packs.packfile import describe
 from node.storage.git.process import GitLimits
 from node.storage.git.store import DiskObjects
-from tests.fakes.fakes import FakePeers, Network
-from tests.fakes.journal import MemoryJournal
-from tests.kit.runtime import A, B, C, Cluster, simulated
-from tests.kit.storage import MAIN, NAME, change_of, created, git, history, moved, pack_of, pushed, receive
+from tests.support.fakes.fakes import FakePeers, Network
+from tests.support.fakes.journal import MemoryJournal
+from tests.support.in_process.runtime import A, B, C, Cluster, simulated
+from tests.support.values.git import MAIN, NAME, change_of, created, git, history, moved, pack_of, pushed, receive
 
 COMMITTED, ABORTED = OutcomeKind.COMMITTED, OutcomeKind.ABORTED
 
@@ -310,7 +310,7 @@ async def test_failing_to_write_the_multi_pack_index_does_not_fail_the_sync(
         asked.append(True)
         raise OSError(errno.EAGAIN, os.strerror(errno.EAGAIN))
 
-    monkeypatch.setattr("node.storage.git.pack_indexes.write_index", unstarted)
+    monkeypatch.setattr("node.storage.git.packs.pack_indexes.write_index", unstarted)
     monkeypatch.setattr(store_module, "NEW_PACKS", 0)
     store = DiskObjects(tmp_path / "data", GitLimits(warm_max=0, free_bytes_min=0))
     try:

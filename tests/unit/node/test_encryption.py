@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from node.platform.encryption import encrypted
+from node.common.platform.encryption import encrypted
 
 CRYPT, LVM = "CRYPT-LUKS2-5b1c-srv", "LVM-Gx1-root"
 

@@ -10,15 +10,15 @@ from node.command.local import shared_keys
 from node.command.local.home import Home
 from node.command.local.init import init, set_transport
 from node.command.output import CommandError, Exit
+from node.common.text.files import InvalidFile, decode, read_toml
 from node.config import Config
 from node.crypto.host_keys import read_host_keys
 from node.crypto.keys import public_text, read_hook_key, read_private
 from node.crypto.tls import ServerCertificate
-from node.text.files import InvalidFile, decode, read_toml
-from tests.kit.access_node import AccessNode
-from tests.kit.answers import answering
-from tests.kit.certificates import certify
-from tests.kit.command_cluster import Recorder
+from tests.support.fakes.access_node import AccessNode
+from tests.support.fakes.canned_server import answering
+from tests.support.fakes.command_cluster import Recorder
+from tests.support.values.certificates import certify
 
 
 @pytest.fixture(params=["utf-8", "utf-8-sig", "utf-16", "utf-16-le", "utf-16-be", "utf-32"])

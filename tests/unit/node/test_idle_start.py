@@ -12,11 +12,11 @@ from typing import Any
 
 import pytest
 
-from bench.growth.idlers import Idlers, name_of
 from node.storage.git.locations import RESCUED
-from tests.crash.subject import Subject
-from tests.crash.values import A, config
-from tests.kit.runtime import until
+from tests.longruns.crash.subject import Subject
+from tests.longruns.crash.values import A, config
+from tests.support.cluster.idle_repositories import Idlers, name_of
+from tests.support.in_process.runtime import until
 
 
 async def idle(data_dir: Path, count: int) -> None:

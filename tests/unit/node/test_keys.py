@@ -7,10 +7,10 @@ from broker.codec import EnvelopeRefused
 from node.access import operators
 from node.crypto.keys import Keyring, public_text
 from node.ports.transport import TaggedMessage
-from node.protocol.ids import NodeId
 from node.protocol.messages import Ping
-from tests.kit.broker_samples import codec
-from tests.kit.runtime import NAME, A, B, C, Cluster, simulated
+from node.protocol.model.ids import NodeId
+from tests.support.in_process.runtime import NAME, A, B, C, Cluster, simulated
+from tests.support.values.broker import codec
 
 
 def test_a_retired_key_is_valid_only_for_history() -> None:

@@ -21,8 +21,8 @@ from node.command.local.home import Home, NodePlace
 from node.command.local.init import init
 from node.command.output import CommandError, Exit
 from node.ports.errors import JournalRefused
-from tests.kit.certificates import certify
-from tests.kit.command_cluster import Recorder, base_port, fake_home
+from tests.support.fakes.command_cluster import Recorder, base_port, fake_home
+from tests.support.values.certificates import certify
 
 
 @pytest.fixture

@@ -11,9 +11,9 @@ from api.git.side_band import SideBand
 from node.__main__ import main
 from node.command.audit.writers import FIELDS, Csv
 from node.command.output import Output, facts, table
+from node.common.text.printable import printable
 from node.ports.errors import NodeError
-from node.text.printable import printable
-from tests.kit.answers import Server, answering
+from tests.support.fakes.canned_server import Server, answering
 
 RAW = "\x1b[2J\x9b1m\u202e\x07[/bold]:key:"
 SHOWN = r"\x1b[2J\x9b1m\u202e\x07[/bold]:key:"

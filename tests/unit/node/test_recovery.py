@@ -8,18 +8,18 @@ import pytest
 
 from node.ports.errors import DamagedPart, DiskRefused, JournalDamaged, StorageError
 from node.ports.journal import Loaded
-from node.protocol.ids import Ballot, NodeId, RefName, RepoId
+from node.protocol.consensus.outcome import OutcomeKind
+from node.protocol.consensus.set_aside import Cause, SetAside
 from node.protocol.messages import Commit, Download, History, HistoryPage, Prepare, Vote
-from node.protocol.names import RepositoryName
-from node.protocol.outcome import OutcomeKind
-from node.protocol.quorum import VoterSet
-from node.protocol.set_aside import Cause, SetAside
+from node.protocol.model.ids import Ballot, NodeId, RefName, RepoId
+from node.protocol.model.names import RepositoryName
+from node.protocol.model.quorum import VoterSet
 from node.replica import registry as registry_module
-from tests.fakes.fakes import pack_of
-from tests.kit.insides import loaded, peers, registry, rows
-from tests.kit.messaging import reply_to
-from tests.kit.runtime import NAME, A, B, C, Cluster, oid, simulated
-from tests.kit.storage import moved
+from tests.support.fakes.fakes import pack_of
+from tests.support.in_process.insides import loaded, peers, registry, rows
+from tests.support.in_process.messaging import reply_to
+from tests.support.in_process.runtime import NAME, A, B, C, Cluster, oid, simulated
+from tests.support.values.git import moved
 
 COMMITTED = OutcomeKind.COMMITTED
 OTHER = RefName("refs/heads/other")

@@ -4,7 +4,7 @@ import resource
 
 from api.server.limits import Limits
 from node.serve import take_descriptors
-from node.service.shared_fetches import KEPT_MAX
+from node.service.read.shared_fetches import KEPT_MAX
 
 
 def test_the_descriptor_limit_covers_the_maximum_number_of_clients() -> None:

@@ -12,11 +12,11 @@ from broker.connection import Link
 from node.common.tasks import LOG_EVERY_S, SHOWN_S, Supervisor
 from node.ports.errors import StorageError
 from node.protocol.events import Suspected
-from node.protocol.ids import NodeId
 from node.protocol.messages import Ping
-from tests.fakes.fakes import LoopClock
-from tests.kit.insides import peers
-from tests.kit.runtime import A, B, C, Cluster, simulated, until
+from node.protocol.model.ids import NodeId
+from tests.support.fakes.fakes import LoopClock
+from tests.support.in_process.insides import peers
+from tests.support.in_process.runtime import A, B, C, Cluster, simulated, until
 
 
 @pytest.fixture(autouse=True)
@@ -141,7 +141,7 @@ async def test_a_rejoin_interrupted_by_a_bug_begins_again(monkeypatch: pytest.Mo
             def broken(*args: object) -> None:
                 raise KeyError("a bug")
 
-            patch.setattr("node.protocol.rejoin.Rejoin.handle", broken)
+            patch.setattr("node.protocol.recovery.rejoin.Rejoin.handle", broken)
             await cluster[B].start()
             await cluster.settle(7)
             assert "ended by an internal error" in cluster[B].service.state().problem

@@ -11,8 +11,8 @@ import pytest
 
 from node.crypto import tls
 from node.crypto.tls import CertificateRefused, ServerCertificate
-from tests.kit.certificates import certify
-from tests.kit.runtime import A, Cluster, simulated
+from tests.support.in_process.runtime import A, Cluster, simulated
+from tests.support.values.certificates import certify
 
 
 @pytest.mark.parametrize(("days", "said"), [(15.1, ""), (13.9, "expires on"), (-1, "expired on")])

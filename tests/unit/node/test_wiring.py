@@ -5,7 +5,7 @@ import inspect
 from collections.abc import Iterator
 from functools import partial
 
-from tests.kit.runtime import A, Cluster, simulated
+from tests.support.in_process.runtime import A, Cluster, simulated
 
 
 def room(module: str) -> str:
@@ -15,7 +15,7 @@ def room(module: str) -> str:
 def kept(thing: object, seen: set[int]) -> Iterator[str]:
     """Yields the attributes reachable from ``thing`` that hold a function of another package."""
     module = type(thing).__module__
-    if id(thing) in seen or module.startswith("tests.fakes"):
+    if id(thing) in seen or module.startswith("tests.support.fakes"):
         return
     seen.add(id(thing))
     if isinstance(thing, dict | list | tuple | set):

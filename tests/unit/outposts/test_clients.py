@@ -6,13 +6,13 @@ import shlex
 
 import pytest
 
-from tests.cluster.harness import free_port_range
-from tests.kit.insides import registry
-from tests.kit.outposts import MAIN, WEB, world
-from tests.kit.runtime import A
-from tests.kit.site import site
-from tests.kit.ssh import need, ssh_command
-from tests.kit.terminal import Terminal, terminal
+from tests.support.cluster.harness import free_port_range
+from tests.support.in_process.insides import registry
+from tests.support.in_process.outposts import MAIN, WEB, world
+from tests.support.in_process.runtime import A
+from tests.support.in_process.site import site
+from tests.support.in_process.terminal import Terminal, terminal
+from tests.support.values.ssh import need, ssh_command
 from tests.unit.api.test_forwarding import ssh_port
 
 TAKEN = "taken by the outpost eu, not home yet: version"

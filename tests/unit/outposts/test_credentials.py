@@ -10,14 +10,15 @@ from node.access.rules import Credential, Login
 from node.access.ssh_keys import fingerprint_of_line
 from node.ports.objects import EMPTY_PACK
 from node.ports.service import Command, TokenRequest
-from node.protocol.ids import ZERO_OID
-from node.protocol.names import RepositoryName
-from node.protocol.outcome import OutcomeKind
-from node.protocol.outpost_refs import conflict_of
-from node.service import access_edits, push
-from tests.kit.outposts import WEB, world
-from tests.kit.runtime import A, stream
-from tests.kit.site import OPERATOR
+from node.protocol.consensus.outcome import OutcomeKind
+from node.protocol.model.ids import ZERO_OID
+from node.protocol.model.names import RepositoryName
+from node.protocol.model.outpost_refs import conflict_of
+from node.service.admin import access_edits
+from node.service.write import push
+from tests.support.in_process.outposts import WEB, world
+from tests.support.in_process.runtime import A, stream
+from tests.support.in_process.site import OPERATOR
 from tests.unit.outposts.test_reconciler import resolved
 
 

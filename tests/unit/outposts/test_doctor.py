@@ -9,16 +9,16 @@ from unittest.mock import patch
 
 from node.access import operators
 from node.command.client import acting_with
+from node.command.cluster.status import node_status
 from node.command.doctor import outposts
 from node.command.local.home import NodePlace
-from node.command.status import node_status
 from node.ports.nodes import NodeUpdate
 from node.protocol.outpost_reports import VOTERS_UNREACHABLE
-from tests.kit.insides import context
-from tests.kit.outposts import MAIN, WEB, world
-from tests.kit.runtime import A
-from tests.kit.site import OPERATOR
-from tests.kit.terminal import Terminal
+from tests.support.in_process.insides import context
+from tests.support.in_process.outposts import MAIN, WEB, world
+from tests.support.in_process.runtime import A
+from tests.support.in_process.site import OPERATOR
+from tests.support.in_process.terminal import Terminal
 from tests.unit.outposts.test_reconciler import resolved
 
 

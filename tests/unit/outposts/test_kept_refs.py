@@ -5,12 +5,12 @@ import shlex
 
 import pytest
 
-from tests.cluster.harness import free_port_range
-from tests.kit.insides import registry
-from tests.kit.outposts import MAIN, WEB, Clone, world
-from tests.kit.runtime import A
-from tests.kit.ssh import need, ssh_command
-from tests.kit.terminal import Terminal
+from tests.support.cluster.harness import free_port_range
+from tests.support.in_process.insides import registry
+from tests.support.in_process.outposts import MAIN, WEB, Clone, world
+from tests.support.in_process.runtime import A
+from tests.support.in_process.terminal import Terminal
+from tests.support.values.ssh import need, ssh_command
 from tests.unit.api.test_forwarding import ssh_port
 
 

@@ -11,21 +11,21 @@ import pytest
 
 from node.access.records import RecordRefused
 from node.access.rules import Credential
+from node.outposts import reconciler
+from node.outposts.carrier import Carrier
 from node.ports.errors import AccessRefused, PackRefused, ReadUnavailable
 from node.ports.objects import EMPTY_PACK
 from node.ports.service import Command
-from node.protocol.change import ChangeKind
-from node.protocol.ids import ZERO_OID
-from node.protocol.lfs import LfsUpdate
-from node.protocol.names import RepositoryName
-from node.protocol.outcome import OutcomeKind
-from node.service.outposts import reconciler
-from node.service.outposts.carrier import Carrier
-from tests.kit.insides import context, registry
-from tests.kit.outposts import MAIN, WEB, world
-from tests.kit.runtime import A, stream
-from tests.kit.site import OPERATOR
-from tests.kit.terminal import Terminal
+from node.protocol.consensus.outcome import OutcomeKind
+from node.protocol.model.change import ChangeKind
+from node.protocol.model.ids import ZERO_OID
+from node.protocol.model.lfs import LfsUpdate
+from node.protocol.model.names import RepositoryName
+from tests.support.in_process.insides import context, registry
+from tests.support.in_process.outposts import MAIN, WEB, world
+from tests.support.in_process.runtime import A, stream
+from tests.support.in_process.site import OPERATOR
+from tests.support.in_process.terminal import Terminal
 
 
 def kept(branch, oid, region="eu"):

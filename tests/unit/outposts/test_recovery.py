@@ -7,15 +7,15 @@ from unittest.mock import patch
 
 import pytest
 
-from node.access.node_edits import NodeChangeRefused
+from node.catalog.node_edits import NodeChangeRefused
+from node.outposts.carrier import Carrier
 from node.ports.errors import PackRefused
 from node.ports.nodes import PlacementUpdate
-from node.protocol.set_aside import Cause, SetAside
-from node.service.outposts.carrier import Carrier
-from tests.kit.insides import context, registry
-from tests.kit.operator_terminal import OperatorTerminal
-from tests.kit.outposts import MAIN, WEB, world
-from tests.kit.runtime import A
+from node.protocol.consensus.set_aside import Cause, SetAside
+from tests.support.in_process.insides import context, registry
+from tests.support.in_process.operator_terminal import OperatorTerminal
+from tests.support.in_process.outposts import MAIN, WEB, world
+from tests.support.in_process.runtime import A
 from tests.unit.api.test_regions import switch_off
 
 pytestmark = pytest.mark.slow

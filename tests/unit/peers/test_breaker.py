@@ -7,11 +7,11 @@ import pytest
 
 from node.peers.breaker import FAILURES_MAX, GOOD_MAX, PAUSE_S, PAUSE_S_MAX, SLOW_MAX, SLOW_S, TRIALS_MAX, Breakers
 from node.peers.majority import HEDGE_S
-from node.protocol.ids import NodeId, RefName
+from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.messages import Message, Ping, Pong, Prepare, Query
-from node.protocol.outcome import OutcomeKind
-from tests.kit.insides import breakers, peers
-from tests.kit.runtime import A, B, C, Cluster, simulated, until
+from node.protocol.model.ids import NodeId, RefName
+from tests.support.in_process.insides import breakers, peers
+from tests.support.in_process.runtime import A, B, C, Cluster, simulated, until
 
 
 class Changes:

@@ -8,13 +8,13 @@ import pytest
 from node.access.rules import Credential
 from node.command.doctor.clocks import clocks_agree
 from node.command.local.home import NodePlace
-from node.maintenance import history_compaction, pack_scheduler
+from node.maintenance.housekeeping import history_compaction, pack_scheduler
+from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.messages import History, Ping
-from node.protocol.outcome import OutcomeKind
-from tests.kit.lfs import upload
-from tests.kit.repacked import push
-from tests.kit.runtime import MAIN, NAME, A, B, C, Cluster, simulated, until
-from tests.kit.storage import git, history
+from tests.support.in_process.repacked import push
+from tests.support.in_process.runtime import MAIN, NAME, A, B, C, Cluster, simulated, until
+from tests.support.values.git import git, history
+from tests.support.values.lfs import upload
 
 DAY_MS = 86_400_000
 

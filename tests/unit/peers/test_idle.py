@@ -3,7 +3,7 @@
 import pytest
 
 from node.peers.heartbeats import IDLE_BEATS, IDLE_SLOWER
-from tests.kit.runtime import A, B, C, Cluster, simulated
+from tests.support.in_process.runtime import A, B, C, Cluster, simulated
 
 
 async def pings(cluster: Cluster, seconds: float) -> int:

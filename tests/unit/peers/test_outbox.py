@@ -16,12 +16,12 @@ from node.peers.retry_budget import RetryBudget
 from node.peers.router import Router
 from node.ports.errors import PeerUnreachable
 from node.ports.transport import Mailbox, TaggedMessage
-from node.protocol.epochs import JournalEpoch
-from node.protocol.ids import NodeId, RepoId
 from node.protocol.messages import Claim, Message, Ping, Refused, TransportReply, TransportRequest
-from tests.fakes.fakes import LoopClock
-from tests.kit.broker_samples import claim, prepare, refused
-from tests.kit.runtime import simulated
+from node.protocol.model.ids import NodeId, RepoId
+from node.protocol.recovery.epochs import JournalEpoch
+from tests.support.fakes.fakes import LoopClock
+from tests.support.in_process.runtime import simulated
+from tests.support.values.broker import claim, prepare, refused
 
 ONE, TWO, THREE = (NodeId(f"node-{number}") for number in (1, 2, 3))
 

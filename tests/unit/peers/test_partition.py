@@ -10,13 +10,13 @@ from api.app import create_app
 from node.peers.partition import ISOLATION_S_MAX, GatedEndpoint, GatedPeers, GatedTransport, Isolation
 from node.ports.errors import NoAnswer
 from node.ports.transport import DirectAnswer
-from node.protocol.ids import Ballot, NodeId
 from node.protocol.messages import Claim, DirectReply, DirectRequest, Download, Ping, Pong, Query
-from tests.fakes.fakes import FakePeers, Network, pack_of
-from tests.kit.asgi import ask
-from tests.kit.fake_service import FakeService, make_config
-from tests.kit.insides import peers
-from tests.kit.runtime import NAME, A, B, Cluster, simulated
+from node.protocol.model.ids import Ballot, NodeId
+from tests.support.asgi import ask
+from tests.support.fakes.fakes import FakePeers, Network, pack_of
+from tests.support.fakes.service import FakeService, make_config
+from tests.support.in_process.insides import peers
+from tests.support.in_process.runtime import NAME, A, B, Cluster, simulated
 
 
 @simulated

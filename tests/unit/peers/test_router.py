@@ -6,8 +6,8 @@ import pytest
 
 from node.peers.router import HEDGE_S
 from node.protocol.messages import Prepare, TransportReply, TransportRequest, Vote
-from tests.fakes.fakes import LATENCY_S, Network
-from tests.kit.runtime import A, B, C, Cluster, simulated
+from tests.support.fakes.fakes import LATENCY_S, Network
+from tests.support.in_process.runtime import A, B, C, Cluster, simulated
 
 NODES = (A, B, C)
 

@@ -10,11 +10,11 @@ from broker.direct_server import COMPANY_S, DirectServer
 from node.peers.shared_queries import GATHER_S, SharedQueries
 from node.ports.errors import Busy, NoAnswer, PeerUnreachable
 from node.ports.transport import TOGETHER_MAX
-from node.protocol.acceptor import AcceptorRecord
-from node.protocol.ids import ORIGIN, NodeId, RepoId
+from node.protocol.consensus.acceptor import AcceptorRecord
 from node.protocol.messages import Query, Status
-from tests.kit.broker_samples import codec, keyrings
-from tests.kit.runtime import simulated
+from node.protocol.model.ids import ORIGIN, NodeId, RepoId
+from tests.support.in_process.runtime import simulated
+from tests.support.values.broker import codec, keyrings
 
 ONE, TWO = NodeId("node-1"), NodeId("node-2")
 RINGS = keyrings(ONE, TWO)

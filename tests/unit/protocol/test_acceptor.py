@@ -6,11 +6,11 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from node.protocol.acceptor import Accepted, AcceptOp, AcceptorRecord, CommitOp, Op, PromiseOp, RejoinOp, WriteVerdict
-from node.protocol.change import Change
-from node.protocol.ids import NO_BALLOT, ORIGIN, Digest, Position
-from tests.kit.machine_values import BASE, CREATION, RECORD, A, B, C, ballot, change
+from node.protocol.consensus.acceptor import Accepted, AcceptOp, AcceptorRecord, CommitOp, Op, PromiseOp, RejoinOp, WriteVerdict
+from node.protocol.model.change import Change
+from node.protocol.model.ids import NO_BALLOT, ORIGIN, Digest, Position
 from tests.scenarios.values import REPOSITORY
+from tests.support.values.machines import BASE, CREATION, RECORD, A, B, C, ballot, change
 
 ONE = change("t1")
 DONE, REPEATED, REFUSED = WriteVerdict.DONE, WriteVerdict.REPEATED, WriteVerdict.REFUSED

@@ -2,11 +2,11 @@
 
 import pytest
 
-from node.protocol.barrier import Barrier, barrier
-from node.protocol.ids import NO_BALLOT, Ballot, Digest, Position
 from node.protocol.messages import Status
-from tests.kit.machine_values import VOTERS, A, B, ballot
+from node.protocol.model.ids import NO_BALLOT, Ballot, Digest, Position
+from node.protocol.reads.barrier import Barrier, barrier
 from tests.scenarios.values import REPOSITORY
+from tests.support.values.machines import VOTERS, A, B, ballot
 
 
 def status(committed: int, at: Ballot = NO_BALLOT, base: int = 0, *, change: bool = False) -> Status:

@@ -5,14 +5,14 @@ from dataclasses import replace
 from hypothesis import given
 from hypothesis import strategies as st
 
-from node.protocol.batch import Pending, form
-from node.protocol.change import REQUESTS_PER_CHANGE_MAX, Change, ChangeKind, RefUpdate, Request
+from node.protocol.consensus.batch import Pending, form
 from node.protocol.events import Submitted
-from node.protocol.ids import NodeId, RefName, TxnId
 from node.protocol.messages import INLINE_TOTAL_BYTES_MAX
-from node.protocol.register import Register
-from tests.kit.machine_values import REGISTER, VOTERS, submitted
+from node.protocol.model.change import REQUESTS_PER_CHANGE_MAX, Change, ChangeKind, RefUpdate, Request
+from node.protocol.model.ids import NodeId, RefName, TxnId
+from node.protocol.model.register import Register
 from tests.scenarios.values import REPOSITORY, oid, update
+from tests.support.values.machines import REGISTER, VOTERS, submitted
 
 
 def pending(txn: str, branch: str, old: str = "-", **more: bool) -> Pending:

@@ -4,12 +4,12 @@ from dataclasses import replace
 
 import pytest
 
-from node.protocol.catch_up import HistoryRefused, steps
-from node.protocol.certificate import Certificate
-from node.protocol.change import Change
 from node.protocol.messages import HistoryEntry, HistoryPage
-from tests.kit.machine_values import BASE, VOTERS, change
+from node.protocol.model.certificate import Certificate
+from node.protocol.model.change import Change
+from node.protocol.recovery.catch_up import HistoryRefused, steps
 from tests.scenarios.values import REPOSITORY, founding_certificate, genuine
+from tests.support.values.machines import BASE, VOTERS, change
 
 ONE = change("t1", packed=True)
 TWO = change("t2", ONE.position)

@@ -4,11 +4,11 @@ from dataclasses import replace
 
 import pytest
 
-from node.protocol.certificate import Certificate, SignedVote, Statement, StatementKind
-from node.protocol.ids import NodeId, RepoId
-from node.protocol.quorum import VoterSet
-from tests.kit.machine_values import VOTERS, A, B, ballot, change
+from node.protocol.model.certificate import Certificate, SignedVote, Statement, StatementKind
+from node.protocol.model.ids import NodeId, RepoId
+from node.protocol.model.quorum import VoterSet
 from tests.scenarios.values import founding_certificate, genuine, sign
+from tests.support.values.machines import VOTERS, A, B, ballot, change
 
 GOOD = founding_certificate(change("t1"), VOTERS)
 

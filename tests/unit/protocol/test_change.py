@@ -6,10 +6,10 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from node.protocol.change import Change, ChangeKind, PackRef, RefUpdate, Request
-from node.protocol.ids import ORIGIN, Digest, NodeId, Oid, Position, RefName, TxnId
-from tests.kit.machine_values import BASE, CREATION, VOTERS, A, change
+from node.protocol.model.change import Change, ChangeKind, PackRef, RefUpdate, Request
+from node.protocol.model.ids import ORIGIN, Digest, NodeId, Oid, Position, RefName, TxnId
 from tests.scenarios.values import REPOSITORY, oid, pack, update
+from tests.support.values.machines import BASE, CREATION, VOTERS, A, change
 
 
 def test_the_position_is_one_version_after_the_base() -> None:

@@ -4,18 +4,18 @@ from dataclasses import replace
 
 import pytest
 
-from node.protocol.batch import Pending, form
-from node.protocol.change import Change, ChangeKind, Request
+from node.protocol.consensus.batch import Pending, form
 from node.protocol.effects import Alarm, KeepAside
 from node.protocol.events import Decided, Submitted
-from node.protocol.ids import RefName, TxnId
 from node.protocol.messages import Vote, VoteKind
-from node.protocol.refs import Ref
-from node.protocol.register import Register
+from node.protocol.model.change import Change, ChangeKind, Request
+from node.protocol.model.ids import RefName, TxnId
+from node.protocol.model.refs import Ref
+from node.protocol.model.register import Register
 from node.protocol.replica import Replica, machines
-from tests.kit.desk import prepare, replies, voter_desk
-from tests.kit.machine_values import RECORD, REGISTER, TIMING, A, B, change, only
 from tests.scenarios.values import oid, pack
+from tests.support.machine_harness import prepare, replies, voter_desk
+from tests.support.values.machines import RECORD, REGISTER, TIMING, A, B, change, only
 
 WRONG = replace(REGISTER, refs=REGISTER.refs.changed({RefName("refs/heads/ghost"): Ref(oid("g"))}))
 

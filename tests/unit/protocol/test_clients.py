@@ -4,16 +4,16 @@ from dataclasses import replace
 
 import pytest
 
-from node.protocol.batch import Pending
-from node.protocol.change import Change
-from node.protocol.clients import QUEUE_MAX, Clients
+from node.protocol.consensus.batch import Pending
+from node.protocol.consensus.clients import QUEUE_MAX, Clients
+from node.protocol.consensus.outcome import OutcomeKind
+from node.protocol.consensus.proposal import Proposal, ProposalKind
+from node.protocol.consensus.reach import Reach
 from node.protocol.effects import Answer
 from node.protocol.events import Committed
-from node.protocol.outcome import OutcomeKind
-from node.protocol.proposal import Proposal, ProposalKind
-from node.protocol.reach import Reach
-from tests.kit.desk import vote
-from tests.kit.machine_values import BASE, REGISTER, TIMING, VOTERS, A, B, C, ballot, change, submitted
+from node.protocol.model.change import Change
+from tests.support.machine_harness import vote
+from tests.support.values.machines import BASE, REGISTER, TIMING, VOTERS, A, B, C, ballot, change, submitted
 
 DEADLINE = TIMING.prepare_s
 

@@ -4,20 +4,20 @@ from dataclasses import replace
 
 import pytest
 
-from node.protocol.acceptor import AcceptOp, AcceptorRecord, PromiseOp, WriteVerdict
-from node.protocol.coordinator import Coordinator
-from node.protocol.coordinator_states import TRANSITIONS, State, Trigger
+from node.protocol.consensus.acceptor import AcceptOp, AcceptorRecord, PromiseOp, WriteVerdict
+from node.protocol.consensus.coordinator import Coordinator
+from node.protocol.consensus.coordinator_states import TRANSITIONS, State, Trigger
+from node.protocol.consensus.outcome import OutcomeKind
+from node.protocol.consensus.set_aside import Cause, SetAside
 from node.protocol.effects import Aborted, Alarm, Answer, CatchUp, Decide, Effect, StageObjects
 from node.protocol.events import ObjectsStaged, SettleNow, Suspected, Written
-from node.protocol.ids import NodeId
 from node.protocol.messages import VoteKind
-from node.protocol.outcome import OutcomeKind
-from node.protocol.quorum import VoterSet
-from node.protocol.set_aside import Cause, SetAside
-from tests.kit.desk import Desk, coordinator_desk, promise, refused, sent, state, vote, wishes
-from tests.kit.desk import made as change
-from tests.kit.machine_values import BASE, RECORD, REGISTER, TIMING, A, B, C, ballot, only, submitted
+from node.protocol.model.ids import NodeId
+from node.protocol.model.quorum import VoterSet
 from tests.scenarios.values import REPOSITORY
+from tests.support.machine_harness import Desk, coordinator_desk, promise, refused, sent, state, vote, wishes
+from tests.support.machine_harness import made as change
+from tests.support.values.machines import BASE, RECORD, REGISTER, TIMING, A, B, C, ballot, only, submitted
 
 DEADLINE = TIMING.prepare_s
 

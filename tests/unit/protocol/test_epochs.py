@@ -5,12 +5,8 @@ from itertools import permutations
 
 import pytest
 
-from node.protocol.epochs import (
-    JournalEpoch,
-    merge_epochs,
-    together,
-)
-from node.protocol.ids import NodeId
+from node.protocol.model.ids import NodeId
+from node.protocol.recovery.epochs import JournalEpoch, merge_epochs, together
 
 A, B, C = NodeId("node-1"), NodeId("node-2"), NodeId("node-3")
 EPOCH = JournalEpoch(2, "journal", 5, "mine", 100, writes_at_boot=97)

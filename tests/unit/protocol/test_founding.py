@@ -4,9 +4,9 @@ from collections.abc import Mapping
 
 import pytest
 
-from node.protocol.epochs import MemberRecord, MemberState
-from node.protocol.founding import Found, Lost, Undecided, cluster_id, foreign, founding, merge_founders
-from node.protocol.ids import NodeId
+from node.protocol.model.ids import NodeId
+from node.protocol.recovery.epochs import MemberRecord, MemberState
+from node.protocol.recovery.founding import Found, Lost, Undecided, cluster_id, foreign, founding, merge_founders
 
 B, C = NodeId("node-2"), NodeId("node-3")
 NEW, REJOINING = MemberRecord(MemberState.NEW), MemberRecord(MemberState.REJOINING)

@@ -5,16 +5,16 @@ from dataclasses import replace
 import msgspec
 import pytest
 
-from node.protocol.batch import Pending, form
-from node.protocol.change import Change, ChangeKind, Label, Request
+from node.protocol.consensus.batch import Pending, form
+from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.events import Submitted
-from node.protocol.handover import Handover
-from node.protocol.ids import NO_BALLOT, ORIGIN, digest_of
 from node.protocol.messages import Claim, HistoryEntry, Query, Refused, SnapshotPage, Status
-from node.protocol.outcome import OutcomeKind
-from node.protocol.quorum import VoterSet
-from node.protocol.register import LABELED_ALREADY, LABELED_MEANWHILE, Register
-from node.protocol.snapshot import Snapshot, proved
+from node.protocol.model.change import Change, ChangeKind, Label, Request
+from node.protocol.model.handover import Handover
+from node.protocol.model.ids import NO_BALLOT, ORIGIN, digest_of
+from node.protocol.model.quorum import VoterSet
+from node.protocol.model.register import LABELED_ALREADY, LABELED_MEANWHILE, Register
+from node.protocol.recovery.snapshot import Snapshot, proved
 from tests.scenarios.script import Script
 from tests.scenarios.values import REPOSITORY, creation
 

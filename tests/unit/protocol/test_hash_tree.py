@@ -3,8 +3,8 @@
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from node.protocol.hash_tree import DEPTH, PREFIXES_MAX, Difference, HashTree, Leaf
-from node.protocol.ids import Digest, Position, RepoId
+from node.protocol.model.ids import Digest, Position, RepoId
+from node.protocol.recovery.hash_tree import DEPTH, PREFIXES_MAX, Difference, HashTree, Leaf
 
 NAMES = st.integers(0, 60).map(lambda number: RepoId(f"o/r{number}"))
 POSITIONS = st.builds(lambda version, digit: Position(version, Digest(f"{digit:064x}")), st.integers(1, 5), st.integers(0, 3))

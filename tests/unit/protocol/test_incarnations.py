@@ -2,16 +2,16 @@
 
 from dataclasses import replace
 
-from node.protocol.barrier import fresh
-from node.protocol.coordinator_states import State
+from node.protocol.consensus.coordinator_states import State
 from node.protocol.effects import Decide
 from node.protocol.events import Enrolled
-from node.protocol.ids import ORIGIN
-from node.protocol.incarnations import merged, newest
 from node.protocol.messages import Status
-from tests.kit.desk import Desk, coordinator_desk, made, promise, sent, state, vote
-from tests.kit.machine_values import BASE, TIMING, VOTERS, A, B, C, ballot, only, submitted
+from node.protocol.model.ids import ORIGIN
+from node.protocol.reads.barrier import fresh
+from node.protocol.recovery.incarnations import merged, newest
 from tests.scenarios.values import REPOSITORY
+from tests.support.machine_harness import Desk, coordinator_desk, made, promise, sent, state, vote
+from tests.support.values.machines import BASE, TIMING, VOTERS, A, B, C, ballot, only, submitted
 
 YES = replace(vote(made("t1")), quorum=3)
 

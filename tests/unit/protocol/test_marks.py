@@ -4,10 +4,10 @@ from dataclasses import replace
 
 import pytest
 
-from node.protocol.change import Change, ChangeKind, PackRef, Request
-from node.protocol.ids import NodeId, TxnId
-from node.protocol.quorum import VoterSet
-from node.protocol.register import MARKED_MEANWHILE, Register
+from node.protocol.model.change import Change, ChangeKind, PackRef, Request
+from node.protocol.model.ids import NodeId, TxnId
+from node.protocol.model.quorum import VoterSet
+from node.protocol.model.register import MARKED_MEANWHILE, Register
 from tests.scenarios.values import REPOSITORY, creation, pack, update
 
 VOTERS = VoterSet((NodeId("node-1"),))

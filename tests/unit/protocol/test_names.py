@@ -4,7 +4,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from node.protocol.names import (
+from node.protocol.model.names import (
     BadIdentifier,
     BadRefName,
     BadRepositoryName,

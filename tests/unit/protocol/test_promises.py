@@ -2,12 +2,12 @@
 
 from dataclasses import replace
 
-from node.protocol.acceptor import Accepted
-from node.protocol.ids import Ballot, Digest, NodeId, Position, digest_of
+from node.protocol.consensus.acceptor import Accepted
+from node.protocol.consensus.promises import Promises
 from node.protocol.messages import InlinePack, Promise
-from node.protocol.promises import Promises
-from tests.kit.machine_values import VOTERS, A, B, C, change
+from node.protocol.model.ids import Ballot, Digest, NodeId, Position, digest_of
 from tests.scenarios.values import REPOSITORY
+from tests.support.values.machines import VOTERS, A, B, C, change
 
 BALLOT = Ballot(9, A, 0)
 

@@ -6,8 +6,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from node.protocol.ids import NodeId
-from node.protocol.quorum import QuorumRefused, Verdict, VoterSet, blocking, majority, quorum, tally
+from node.protocol.model.ids import NodeId
+from node.protocol.model.quorum import QuorumRefused, Verdict, VoterSet, blocking, majority, quorum, tally
 
 NODES = [NodeId(f"node-{n}") for n in range(1, 8)]
 

@@ -6,13 +6,13 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from node.protocol.change import Change, ChangeKind, RefUpdate, Request
-from node.protocol.ids import NodeId, RefName, TxnId
-from node.protocol.quorum import VoterSet
-from node.protocol.refs import Ref
-from node.protocol.register import DEFAULT_HEAD, Register, preferred
-from tests.kit.machine_values import REGISTER, VOTERS, A, B, C, change
+from node.protocol.model.change import Change, ChangeKind, RefUpdate, Request
+from node.protocol.model.ids import NodeId, RefName, TxnId
+from node.protocol.model.quorum import VoterSet
+from node.protocol.model.refs import Ref
+from node.protocol.model.register import DEFAULT_HEAD, Register, preferred
 from tests.scenarios.values import REPOSITORY, oid, update
+from tests.support.values.machines import REGISTER, VOTERS, A, B, C, change
 
 DELETION = Change(REPOSITORY, REGISTER.position, ChangeKind.DELETE, (Request(TxnId("d"), "alice", A, 0),))
 

@@ -6,15 +6,15 @@ from types import MappingProxyType
 
 import pytest
 
-from node.protocol.acceptor import Accepted
+from node.protocol.consensus.acceptor import Accepted
 from node.protocol.effects import Wake
-from node.protocol.epochs import JournalEpoch
 from node.protocol.events import Tick
-from node.protocol.ids import NO_BALLOT, ORIGIN, Digest, NodeId, Position, RepoId
-from node.protocol.incarnations import Incarnations
 from node.protocol.messages import AcceptorPage, AcceptorRecords, Enrol, Enrolment, HeldRecord
-from node.protocol.quorum import VoterSet
-from node.protocol.rejoin import (
+from node.protocol.model.ids import NO_BALLOT, ORIGIN, Digest, NodeId, Position, RepoId
+from node.protocol.model.quorum import VoterSet
+from node.protocol.recovery.epochs import JournalEpoch
+from node.protocol.recovery.incarnations import Incarnations
+from node.protocol.recovery.rejoin import (
     ANSWER_S,
     PAUSE_S_MAX,
     RESTORES_MAX,
@@ -32,9 +32,9 @@ from node.protocol.rejoin import (
     Restore,
     Restored,
 )
-from node.protocol.rejoin_states import TRANSITIONS, RejoinStep, RejoinTrigger
-from tests.kit.machine_values import BASE, VOTERS, A, B, C, ballot, change, only
+from node.protocol.recovery.rejoin_states import TRANSITIONS, RejoinStep, RejoinTrigger
 from tests.scenarios.values import REPOSITORY
+from tests.support.values.machines import BASE, VOTERS, A, B, C, ballot, change, only
 
 FIVE = VoterSet.of(NodeId(f"node-{n}") for n in range(1, 6))
 HELD = HeldRecord(REPOSITORY, VOTERS, ballot(2, A, 0), None, BASE)

@@ -2,11 +2,11 @@
 
 import pytest
 
-from node.protocol.ids import NO_BALLOT, Digest, Position
 from node.protocol.messages import AcceptorPage, HeldRecord
-from node.protocol.quorum import VoterSet
-from node.protocol.rejoin import Restore
-from node.protocol.rejoin_repository import Wait, decide
+from node.protocol.model.ids import NO_BALLOT, Digest, Position
+from node.protocol.model.quorum import VoterSet
+from node.protocol.recovery.rejoin import Restore
+from node.protocol.recovery.rejoin_repository import Wait, decide
 
 OLD = VoterSet.of("abc")
 NEW = OLD.successor("abd", 1)

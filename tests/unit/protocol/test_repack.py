@@ -3,8 +3,8 @@
 from dataclasses import replace
 from random import Random
 
-from node.protocol.change import REPLACED_MAX, PackRef
-from node.protocol.ids import Digest
+from node.protocol.model.change import REPLACED_MAX, PackRef
+from node.protocol.model.ids import Digest
 from node.protocol.repack import Thresholds, chosen, size_of
 
 MIB = 1024**2

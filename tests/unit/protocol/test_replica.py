@@ -2,14 +2,14 @@
 
 import pytest
 
-from node.protocol.acceptor import AcceptorRecord, CommitOp, WriteVerdict
+from node.protocol.consensus.acceptor import AcceptorRecord, CommitOp, WriteVerdict
+from node.protocol.consensus.set_aside import Cause, SetAside
 from node.protocol.effects import Alarm, Apply, Broke, Effect, KeepAside, Note, Wake, WriteLater
 from node.protocol.events import Committed, Decided, Event, ObjectsStaged, Received, Requested, SettleNow, Tick, Written
-from node.protocol.ids import NO_BALLOT
 from node.protocol.messages import Claim, Refused
+from node.protocol.model.ids import NO_BALLOT
 from node.protocol.replica import Replica
-from node.protocol.set_aside import Cause, SetAside
-from tests.kit.machine_values import REGISTER, REPOSITORY, VOTERS, B, ballot, change, submitted
+from tests.support.values.machines import REGISTER, REPOSITORY, VOTERS, B, ballot, change, submitted
 
 REQUEST = Requested(1, B, Claim(REPOSITORY, VOTERS.digest, ballot(1, B, 0), 2.0))
 DIGEST = change("t1").position.digest

@@ -8,12 +8,12 @@ from dataclasses import replace
 
 import pytest
 
-from node.protocol.batch import Pending, form
-from node.protocol.ids import RefName
-from node.protocol.refs import Ref, RefTable
-from node.protocol.table import SMALL_MAX
-from tests.kit.machine_values import REGISTER, submitted
+from node.protocol.consensus.batch import Pending, form
+from node.protocol.model.ids import RefName
+from node.protocol.model.refs import Ref, RefTable
+from node.protocol.model.table import SMALL_MAX
 from tests.scenarios.values import oid
+from tests.support.values.machines import REGISTER, submitted
 
 
 def name(number: int) -> RefName:

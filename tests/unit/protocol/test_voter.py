@@ -4,18 +4,18 @@ from dataclasses import replace
 
 import pytest
 
-from node.protocol.acceptor import AcceptOp, AcceptorRecord, PromiseOp, WriteVerdict
+from node.protocol.consensus.acceptor import AcceptOp, AcceptorRecord, PromiseOp, WriteVerdict
+from node.protocol.consensus.session import TRANSITIONS, Phase, VoterTrigger
+from node.protocol.consensus.set_aside import Cause, SetAside
+from node.protocol.consensus.voter import SESSIONS_MAX, Voter
 from node.protocol.effects import Aborted, Alarm, CatchUp, CheckHistory, Discard, Settle, StageObjects
 from node.protocol.events import ObjectsStaged, Suspected, Written
-from node.protocol.ids import Digest, Position
 from node.protocol.messages import Promise, Refused, Vote, VoteKind
-from node.protocol.quorum import VoterSet
-from node.protocol.session import TRANSITIONS, Phase, VoterTrigger
-from node.protocol.set_aside import Cause, SetAside
-from node.protocol.voter import SESSIONS_MAX, Voter
-from tests.kit.desk import Desk, abort, claim, commit, prepare, replies, voter_desk, wishes
-from tests.kit.machine_values import BASE, RECORD, REGISTER, TIMING, A, B, C, ballot, change, only
+from node.protocol.model.ids import Digest, Position
+from node.protocol.model.quorum import VoterSet
 from tests.scenarios.values import REPOSITORY
+from tests.support.machine_harness import Desk, abort, claim, commit, prepare, replies, voter_desk, wishes
+from tests.support.values.machines import BASE, RECORD, REGISTER, TIMING, A, B, C, ballot, change, only
 
 ONE = change("t1")
 TWO = change("t2", ONE.position)

@@ -8,16 +8,16 @@ import pytest
 from structlog.testing import capture_logs
 
 from node.ports.errors import DiskRefused
-from node.protocol.change import Change, PackRef
-from node.protocol.ids import NodeId
+from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.messages import INLINE_TOTAL_BYTES_MAX, History, HistoryPage, InlinePack, Message, Summaries
-from node.protocol.outcome import OutcomeKind
-from node.protocol.register import Register
+from node.protocol.model.change import Change, PackRef
+from node.protocol.model.ids import NodeId
+from node.protocol.model.register import Register
 from node.replica import applier as applying
 from node.replica.catch_up import HISTORY_PAGE
-from node.replica.packs import Packs
-from tests.fakes.fakes import pack_of
-from tests.kit.runtime import NAME, A, B, C, Cluster, simulated
+from node.replica.transfer.packs import Packs
+from tests.support.fakes.fakes import pack_of
+from tests.support.in_process.runtime import NAME, A, B, C, Cluster, simulated
 
 BEHIND = 150
 

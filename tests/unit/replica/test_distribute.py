@@ -4,13 +4,13 @@ import asyncio
 from types import SimpleNamespace
 from typing import Any
 
-from node.protocol.change import PackRef
-from node.protocol.ids import Digest, NodeId
 from node.protocol.messages import Stage, Staged
-from node.protocol.register import Register
-from node.replica.distribute import Distributor
-from tests.kit.runtime import A, B, C, Cluster, simulated
-from tests.kit.storage import NAME
+from node.protocol.model.change import PackRef
+from node.protocol.model.ids import Digest, NodeId
+from node.protocol.model.register import Register
+from node.replica.transfer.distribute import Distributor
+from tests.support.in_process.runtime import A, B, C, Cluster, simulated
+from tests.support.values.git import NAME
 
 LARGE = PackRef("pack-" + "a" * 40, Digest("b" * 64), 324_000_000, Digest("c" * 64), 12_000_000)
 

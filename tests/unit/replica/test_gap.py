@@ -8,16 +8,16 @@ import pytest
 
 from node.ports.errors import DamagedPart, DiskFailed, DiskFull, JournalDamaged, PackRefused, ReadUnavailable
 from node.ports.service import Consistency
-from node.protocol.acceptor import CommitOp
-from node.protocol.change import Change, Needs
-from node.protocol.epochs import MemberState
+from node.protocol.consensus.acceptor import CommitOp
+from node.protocol.consensus.outcome import OutcomeKind
+from node.protocol.consensus.set_aside import Cause, SetAside
 from node.protocol.messages import InlinePack
-from node.protocol.outcome import OutcomeKind
-from node.protocol.register import Register
-from node.protocol.set_aside import Cause, SetAside
-from tests.kit.insides import registry, repair, rows
-from tests.kit.maintenance import FAST, KEY
-from tests.kit.runtime import NAME, A, B, C, Cluster, simulated
+from node.protocol.model.change import Change, Needs
+from node.protocol.model.register import Register
+from node.protocol.recovery.epochs import MemberState
+from tests.support.in_process.insides import registry, repair, rows
+from tests.support.in_process.maintenance import FAST, KEY
+from tests.support.in_process.runtime import NAME, A, B, C, Cluster, simulated
 
 COMMITTED = OutcomeKind.COMMITTED
 

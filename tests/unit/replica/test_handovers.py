@@ -5,10 +5,9 @@ import asyncio
 import pytest
 
 from node.access.rules import Credential
-from node.maintenance.handovers import NotMoved
+from node.placement.moves.handovers import NotMoved
 from node.ports.errors import DamagedPart, JournalDamaged, NotAVoter, ReadUnavailable
-from node.protocol import snapshot
-from node.protocol.ids import Ballot
+from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.messages import (
     CheckCopy,
     Claim,
@@ -26,13 +25,14 @@ from node.protocol.messages import (
     Summaries,
     TreeHashes,
 )
-from node.protocol.names import RepositoryName
-from node.protocol.outcome import OutcomeKind
+from node.protocol.model.ids import Ballot
+from node.protocol.model.names import RepositoryName
+from node.protocol.recovery import snapshot
 from node.protocol.unset import UNSET
-from tests.kit.insides import context, rows
-from tests.kit.lfs import file_of, upload
-from tests.kit.moves import LARGE, Placed
-from tests.kit.runtime import NAME, simulated
+from tests.support.in_process.insides import context, rows
+from tests.support.in_process.moves import LARGE, Placed
+from tests.support.in_process.runtime import NAME, simulated
+from tests.support.values.lfs import file_of, upload
 from tests.unit.membership.test_rejoin_by_repository import lose_disk, restored
 
 LOGO = b"a large file"

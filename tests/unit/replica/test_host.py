@@ -5,13 +5,13 @@ from collections.abc import Sequence
 
 import pytest
 
+from node.protocol.consensus.outcome import OutcomeKind
+from node.protocol.consensus.set_aside import SetAside
 from node.protocol.effects import Effect
 from node.protocol.events import Event, Received, Requested, Submitted, Tick
-from node.protocol.outcome import OutcomeKind
-from node.protocol.set_aside import SetAside
 from node.replica.host import ReplicaHost
-from tests.kit.insides import rows, unanswered
-from tests.kit.runtime import NAME, A, B, C, Cluster, simulated
+from tests.support.in_process.insides import rows, unanswered
+from tests.support.in_process.runtime import NAME, A, B, C, Cluster, simulated
 
 COMMITTED, ABORTED, UNKNOWN = OutcomeKind.COMMITTED, OutcomeKind.ABORTED, OutcomeKind.UNKNOWN
 

@@ -5,15 +5,15 @@ from types import SimpleNamespace
 
 import pytest
 
-from node.protocol.certificate import SignedVote
 from node.protocol.effects import Decide
-from node.protocol.ids import NodeId
 from node.protocol.messages import InlinePack, TransportReply, TransportRequest, Vote
+from node.protocol.model.certificate import SignedVote
+from node.protocol.model.ids import NodeId
 from node.replica.messaging import Messaging
-from node.replica.report import Report
-from tests.kit.desk import abort, claim, prepare, refused, vote
-from tests.kit.machine_values import VOTERS, A, B, C, ballot, change
+from node.replica.transactions.report import Report
 from tests.scenarios.values import REPOSITORY, genuine, pack, sign
+from tests.support.machine_harness import abort, claim, prepare, refused, vote
+from tests.support.values.machines import VOTERS, A, B, C, ballot, change
 
 SMALL = InlinePack(pack("t1").sha256, b"pack", b"index")
 

@@ -9,15 +9,15 @@ import pytest
 from node.access.rules import Credential
 from node.ports.errors import Busy, DiskRefused, StorageError
 from node.ports.service import Command, Wanted
-from node.protocol.ids import ZERO_OID, NodeId, RefName
+from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.messages import Download, Message, Prepare, Promise, Stage
-from node.protocol.outcome import OutcomeKind
-from node.storage.git import stage as stage_module
-from node.storage.git.stage import DiskStage
+from node.protocol.model.ids import ZERO_OID, NodeId, RefName
+from node.storage.git.packs import stage as stage_module
+from node.storage.git.packs.stage import DiskStage
 from node.storage.threads import Threads
-from tests.fakes.fakes import pack_of
-from tests.kit.insides import transfers, unanswered
-from tests.kit.runtime import MAIN, NAME, A, B, C, Cluster, oid, simulated, stream, until
+from tests.support.fakes.fakes import pack_of
+from tests.support.in_process.insides import transfers, unanswered
+from tests.support.in_process.runtime import MAIN, NAME, A, B, C, Cluster, oid, simulated, stream, until
 
 COMMITTED, ABORTED = OutcomeKind.COMMITTED, OutcomeKind.ABORTED
 BIG = b"z" * 2_000_000
@@ -314,7 +314,7 @@ async def test_a_staged_pack_that_no_change_names_expires(stage: DiskStage) -> N
 
 
 async def test_a_staged_pack_that_a_change_names_stays(stage: DiskStage) -> None:
-    from tests.kit.storage import change_of, register
+    from tests.support.values.git import change_of, register
 
     pack, _ = pack_of(BIG)
     path = put(stage, BIG)

@@ -9,13 +9,13 @@ import pytest
 
 from node.ports.errors import DiskFull, DiskRefused, ReadUnavailable, StorageError
 from node.ports.service import Consistency, Wanted
-from node.protocol.acceptor import CommitOp
-from node.protocol.ids import NodeId, Oid, RefName
+from node.protocol.consensus.acceptor import CommitOp
+from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.messages import Commit, History, Message, Vote
-from node.protocol.outcome import OutcomeKind
+from node.protocol.model.ids import NodeId, Oid, RefName
 from node.replica.applier import SYNC_DELAY_S
-from tests.kit.insides import rows
-from tests.kit.runtime import NAME, A, B, C, Cluster, oid, simulated
+from tests.support.in_process.insides import rows
+from tests.support.in_process.runtime import NAME, A, B, C, Cluster, oid, simulated
 
 COMMITTED = OutcomeKind.COMMITTED
 MAIN = RefName("refs/heads/main")

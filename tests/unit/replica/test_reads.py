@@ -13,12 +13,12 @@ import pytest
 from node.peers.majority import HEDGE_S, LATE_MAX
 from node.ports.errors import ReadUnavailable, RepositoryAbsent, StorageError, VersionNotReached
 from node.ports.service import Consistency
-from node.protocol.ids import NodeId, RefName
+from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.messages import Abort, Claim, Commit, History, Message, Pong, Prepare, Query, Status
-from node.protocol.outcome import OutcomeKind
-from node.protocol.quorum import VoterSet
-from tests.kit.insides import late_answers
-from tests.kit.runtime import NAME, A, B, C, Cluster, SimulatedLoop, simulated, until
+from node.protocol.model.ids import NodeId, RefName
+from node.protocol.model.quorum import VoterSet
+from tests.support.in_process.insides import late_answers
+from tests.support.in_process.runtime import NAME, A, B, C, Cluster, SimulatedLoop, simulated, until
 
 Got = TypeVar("Got")
 Rule = Callable[[NodeId, NodeId, Message], float | None]

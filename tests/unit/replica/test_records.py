@@ -4,11 +4,11 @@ import asyncio
 
 from node.access.rules import Credential
 from node.ports.journal import TransactionRecord
-from node.protocol.ids import NodeId, RefName, TxnId
+from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.messages import Abort, Commit, Message, Prepare, Vote
-from node.protocol.outcome import OutcomeKind
-from tests.kit.insides import transactions
-from tests.kit.runtime import NAME, A, B, C, Cluster, simulated, until
+from node.protocol.model.ids import NodeId, RefName, TxnId
+from tests.support.in_process.insides import transactions
+from tests.support.in_process.runtime import NAME, A, B, C, Cluster, simulated, until
 
 COMMITTED, ABORTED, UNKNOWN = OutcomeKind.COMMITTED, OutcomeKind.ABORTED, OutcomeKind.UNKNOWN
 MAIN_OTHER = RefName("refs/heads/other")

@@ -11,22 +11,22 @@ import pytest
 
 from node.membership.restore import Restoring
 from node.ports.errors import DamagedPart
-from node.protocol.acceptor import CommitOp
-from node.protocol.ids import NO_BALLOT, ORIGIN
-from node.protocol.names import RepositoryName
-from node.protocol.register import Register
-from node.protocol.rejoin import Restore
-from node.protocol.set_aside import Cause
+from node.protocol.consensus.acceptor import CommitOp
+from node.protocol.consensus.set_aside import Cause
+from node.protocol.model.ids import NO_BALLOT, ORIGIN
+from node.protocol.model.names import RepositoryName
+from node.protocol.model.register import Register
+from node.protocol.recovery.rejoin import Restore
 from node.replica.dirty_set import DirtySet
 from node.replica.materialise import place
 from node.replica.replay import replay
 from node.storage.git.process import GitLimits
 from node.storage.git.store import DiskObjects
 from node.storage.journal.journal import SqliteJournal
-from tests.fakes.fakes import LoopClock
-from tests.kit.insides import damage, forget_small_packs
-from tests.kit.runtime import A, Cluster
-from tests.kit.storage import (
+from tests.support.fakes.fakes import LoopClock
+from tests.support.in_process.insides import damage, forget_small_packs
+from tests.support.in_process.runtime import A, Cluster
+from tests.support.values.git import (
     MAIN,
     NAME,
     created,

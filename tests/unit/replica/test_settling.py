@@ -11,11 +11,11 @@ import pytest
 from node.access.rules import Credential
 from node.ports.errors import NodeError, VersionNotReached
 from node.ports.journal import TransactionRecord
-from node.protocol.ids import NodeId, RefName, RepoId, TxnId
+from node.protocol.consensus.outcome import Base, Outcome, OutcomeKind
 from node.protocol.messages import Abort, Claim, Commit, Message, Prepare, Query, Vote
-from node.protocol.outcome import Base, Outcome, OutcomeKind
-from node.replica.settling import SETTLE_EVERY_S
-from tests.kit.runtime import NAME, A, B, C, Cluster, simulated, until
+from node.protocol.model.ids import NodeId, RefName, RepoId, TxnId
+from node.replica.transactions.settling import SETTLE_EVERY_S
+from tests.support.in_process.runtime import NAME, A, B, C, Cluster, simulated, until
 
 COMMITTED, ABORTED, UNKNOWN = OutcomeKind.COMMITTED, OutcomeKind.ABORTED, OutcomeKind.UNKNOWN
 OTHER = RefName("refs/heads/other")

@@ -6,24 +6,24 @@ from typing import Any
 
 import pytest
 
-from node.maintenance import backfill
-from node.maintenance.repair_sources import Unrepaired
+from node.maintenance.repair import backfill
+from node.maintenance.repair.sources import Unrepaired
 from node.ports.errors import HistorySkipped
-from node.protocol import snapshot
-from node.protocol.acceptor import Op, SnapshotOp
-from node.protocol.change import ChangeKind, Request
+from node.protocol.consensus.acceptor import Op, SnapshotOp
+from node.protocol.consensus.outcome import OutcomeKind
+from node.protocol.consensus.set_aside import Cause, SetAside
 from node.protocol.events import Submitted
-from node.protocol.ids import NodeId, RefName, RepoId
 from node.protocol.messages import Download, History, SnapshotPage, SnapshotWanted
-from node.protocol.names import RepositoryName
-from node.protocol.outcome import OutcomeKind
-from node.protocol.set_aside import Cause, SetAside
+from node.protocol.model.change import ChangeKind, Request
+from node.protocol.model.ids import NodeId, RefName, RepoId
+from node.protocol.model.names import RepositoryName
+from node.protocol.recovery import snapshot
 from node.replica import catch_up
 from node.replica.context import Context
-from node.service.peer_history import PeerHistory
-from node.service.peers import PeerService
-from tests.kit.figures import Figures
-from tests.kit.runtime import NAME, A, B, C, Cluster, simulated, until
+from node.service.cluster.peer_history import PeerHistory
+from node.service.cluster.peer_requests import PeerService
+from tests.support.in_process.runtime import NAME, A, B, C, Cluster, simulated, until
+from tests.support.metrics import Figures
 
 FAR = 8
 

@@ -11,12 +11,12 @@ from api.rest.transactions import state_of
 from node.access.rules import Credential
 from node.common import timeline
 from node.ports.service import Command
-from node.protocol.ids import ZERO_OID, NodeId
+from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.messages import Message, Prepare, Vote
-from node.protocol.outcome import Outcome, OutcomeKind
+from node.protocol.model.ids import ZERO_OID, NodeId
 from node.replica.messaging import Messaging
-from node.replica.times import PHASES
-from tests.kit.runtime import MAIN, NAME, A, B, C, Cluster, oid, simulated
+from node.replica.transactions.times import PHASES
+from tests.support.in_process.runtime import MAIN, NAME, A, B, C, Cluster, oid, simulated
 
 QUICK = 0.001
 

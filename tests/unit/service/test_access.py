@@ -18,16 +18,16 @@ from node.access.rules import CLUSTER, Credential, Right, Ruling
 from node.config import Issuer
 from node.ports.errors import AccessRefused, Busy, DiskFull, PackRefused, ReadUnavailable, RepositoryAbsent
 from node.ports.service import Command, Consistency, TokenRequest
-from node.protocol.ids import OwnerId
+from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.messages import INLINE_PACK_BYTES_MAX
-from node.protocol.names import RepositoryName
-from node.protocol.outcome import Outcome, OutcomeKind
-from node.protocol.quorum import VoterSet
-from node.service import access_edits
-from node.service.access import FOLLOW_SHARE
-from tests.kit.access import tokens, user
-from tests.kit.runtime import MAIN, NAME, A, B, C, Cluster, oid, simulated, until
-from tests.kit.runtime import stream as pack
+from node.protocol.model.ids import OwnerId
+from node.protocol.model.names import RepositoryName
+from node.protocol.model.quorum import VoterSet
+from node.service.access.authorizer import FOLLOW_SHARE
+from node.service.admin import access_edits
+from tests.support.in_process.runtime import MAIN, NAME, A, B, C, Cluster, oid, simulated, until
+from tests.support.in_process.runtime import stream as pack
+from tests.support.values.access import tokens, user
 
 OPERATOR = Credential(operator=A)
 ADA = {"ada": user("ada", admin=True)}

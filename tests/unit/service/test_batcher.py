@@ -4,8 +4,8 @@ import asyncio
 
 import pytest
 
-from node.service.batcher import WAIT_S, Batcher
-from tests.kit.runtime import simulated
+from node.common.batcher import WAIT_S, Batcher
+from tests.support.in_process.runtime import simulated
 
 
 async def write(batcher: Batcher, comes_s: float, takes_s: float) -> float:

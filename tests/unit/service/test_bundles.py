@@ -7,10 +7,10 @@ from structlog.testing import capture_logs
 
 from node.access.rules import Credential
 from node.ports.errors import StorageError
-from node.service import bundles
-from tests.kit.repacked import push
-from tests.kit.runtime import A, Cluster, until
-from tests.kit.storage import MAIN, NAME, history
+from node.service.read import bundles
+from tests.support.in_process.repacked import push
+from tests.support.in_process.runtime import A, Cluster, until
+from tests.support.values.git import MAIN, NAME, history
 
 
 async def filled(cluster):

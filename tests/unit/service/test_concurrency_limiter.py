@@ -4,12 +4,12 @@ import asyncio
 
 import pytest
 
+from node.common.concurrency_limiter import ConcurrencyLimiter
 from node.peers.retry_budget import FLOOR_PER_S, RATIO, TOKENS_MAX, RetryBudget
 from node.ports.errors import Busy
-from node.protocol.ids import RepoId
-from node.service.concurrency_limiter import ConcurrencyLimiter
-from tests.fakes.fakes import LoopClock
-from tests.kit.runtime import simulated
+from node.protocol.model.ids import RepoId
+from tests.support.fakes.fakes import LoopClock
+from tests.support.in_process.runtime import simulated
 
 ONE, TWO = RepoId("alice/one"), RepoId("alice/two")
 

@@ -7,10 +7,10 @@ from node.access.rules import Credential
 from node.ports.errors import ReadUnavailable
 from node.ports.routing import Elsewhere, RoutedRequest, require_local
 from node.ports.service import Command
-from node.protocol.names import RepositoryName
-from node.protocol.outcome import OutcomeKind
-from node.service import directory
-from tests.kit.runtime import MAIN, NAME, A, Cluster, oid, simulated
+from node.protocol.consensus.outcome import OutcomeKind
+from node.protocol.model.names import RepositoryName
+from node.service.read import directory
+from tests.support.in_process.runtime import MAIN, NAME, A, Cluster, oid, simulated
 
 SEVEN = tuple(f"node-{number}" for number in range(1, 8))
 

@@ -8,15 +8,15 @@ import pytest
 from node.access.rules import Credential
 from node.ports.lfs import Forked
 from node.ports.service import Command
-from node.protocol.ids import ZERO_OID, NodeId, RefName
+from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.messages import Download, Prepare, Stage
-from node.protocol.names import RepositoryName
-from node.protocol.outcome import OutcomeKind
-from node.service import fork as forks
-from tests.kit.lfs import download, upload
-from tests.kit.repacked import push
-from tests.kit.runtime import MAIN, NAME, A, B, C, Cluster, simulated, stream
-from tests.kit.storage import git, history, pack_of
+from node.protocol.model.ids import ZERO_OID, NodeId, RefName
+from node.protocol.model.names import RepositoryName
+from node.service.repositories import fork as forks
+from tests.support.in_process.repacked import push
+from tests.support.in_process.runtime import MAIN, NAME, A, B, C, Cluster, simulated, stream
+from tests.support.values.git import git, history, pack_of
+from tests.support.values.lfs import download, upload
 
 FORK = RepositoryName("ada", "experiment")
 

@@ -4,10 +4,10 @@ import pytest
 
 from node.access.rules import Credential
 from node.ports.service import Command
-from node.protocol.ids import ZERO_OID
-from tests.kit.access import user
-from tests.kit.runtime import MAIN, NAME, A, Cluster, oid, simulated, stream
-from tests.kit.site import OPERATOR
+from node.protocol.model.ids import ZERO_OID
+from tests.support.in_process.runtime import MAIN, NAME, A, Cluster, oid, simulated, stream
+from tests.support.in_process.site import OPERATOR
+from tests.support.values.access import user
 
 
 @pytest.mark.parametrize(

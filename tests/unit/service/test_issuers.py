@@ -14,10 +14,10 @@ from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 from node.access.rules import Credential, Right, Ruling, decide
 from node.common.tasks import Tasks
 from node.config import Issuer
-from node.protocol.ids import OwnerId
-from node.service.issuers import AGAIN_S, KEPT_S, REFRESH_S, Issuers
-from tests.kit.access import NOW, access, user
-from tests.kit.issuer import KEY, NOW_S, FakeIssuer, issuer, jwk, other_key
+from node.protocol.model.ids import OwnerId
+from node.service.access.issuers import AGAIN_S, KEPT_S, REFRESH_S, Issuers
+from tests.support.fakes.issuer import KEY, NOW_S, FakeIssuer, issuer, jwk, other_key
+from tests.support.values.access import NOW, access, user
 
 DAY_S = 24 * 3600
 WORLD = access({"bob": user("bob", links={"corp": "00u1"})})

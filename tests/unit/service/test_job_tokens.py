@@ -9,16 +9,16 @@ from node.access.protect import refused
 from node.access.records import RecordRefused, encode
 from node.access.rules import Credential, Right, Ruling, identify, warning
 from node.ports.service import TokenRequest
-from node.protocol.change import RefUpdate
-from node.protocol.refs import Ref
-from tests.kit.access import NOW, access, shows, tokens
-from tests.kit.asgi import ask
-from tests.kit.levels import at_level_1
-from tests.kit.lfs import file_of
-from tests.kit.runtime import MAIN, A, oid, simulated
-from tests.kit.ssh import need, new_key
-from tests.kit.ssh_listener import WEB, ssh_site
-from tests.kit.terminal import terminal
+from node.protocol.model.change import RefUpdate
+from node.protocol.model.refs import Ref
+from tests.support.asgi import ask
+from tests.support.in_process.levels import at_level_1
+from tests.support.in_process.runtime import MAIN, A, oid, simulated
+from tests.support.in_process.ssh_listener import WEB, ssh_site
+from tests.support.in_process.terminal import terminal
+from tests.support.values.access import NOW, access, shows, tokens
+from tests.support.values.lfs import file_of
+from tests.support.values.ssh import need, new_key
 from tests.unit.hooks.world import BOB, OPERATOR, TARGET, URL, World
 
 

@@ -7,13 +7,13 @@ import pytest
 
 from node.access.rules import Credential
 from node.ports.errors import DiskFull, FileRefused, FileTooLarge, ReadUnavailable
-from node.protocol.change import ChangeKind
+from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.messages import Commit, DownloadFile, Prepare, StageFile, Vote
-from node.protocol.names import RepositoryName
-from node.protocol.outcome import OutcomeKind
-from node.replica import relay
-from tests.kit.lfs import download, file_of, upload
-from tests.kit.runtime import NAME, A, B, C, Cluster, simulated, stream
+from node.protocol.model.change import ChangeKind
+from node.protocol.model.names import RepositoryName
+from node.replica.transfer import relay
+from tests.support.in_process.runtime import NAME, A, B, C, Cluster, simulated, stream
+from tests.support.values.lfs import download, file_of, upload
 
 LOGO = b"logo" * 1000
 OTHER = RepositoryName("alice", "other")

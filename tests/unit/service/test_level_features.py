@@ -4,11 +4,11 @@ import pytest
 
 from node.access.hooks import Hook
 from node.access.records import check_level, name_of, tag_of
-from node.protocol.names import NameRefused, RepositoryName, check_writable_ref
-from node.protocol.outcome import OutcomeKind
-from tests.kit.levels import at_level_1
-from tests.kit.runtime import NAME, A, B, simulated
-from tests.kit.site import OPERATOR, site
+from node.protocol.consensus.outcome import OutcomeKind
+from node.protocol.model.names import NameRefused, RepositoryName, check_writable_ref
+from tests.support.in_process.levels import at_level_1
+from tests.support.in_process.runtime import NAME, A, B, simulated
+from tests.support.in_process.site import OPERATOR, site
 
 ADVICE = "gitquorum upgrade finalize"
 

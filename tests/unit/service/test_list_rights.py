@@ -3,17 +3,17 @@
 import pytest
 
 from api.rest.repositories import RepositoryRoutes
-from node.access.lists import entry_tag
 from node.access.records import REGISTER
+from node.catalog.repositories import entry_tag
 from node.command.local import authority
 from node.crypto.certificates import AUTHORITY_NAME
 from node.membership.welcome import welcome
 from node.ports.errors import AccessRefused
 from node.ports.service import Command
-from node.protocol.ids import ZERO_OID
-from node.service.access import EVERYBODY
-from tests.kit.names import OPERATOR, committed
-from tests.kit.runtime import A, Cluster, simulated, stream
+from node.protocol.model.ids import ZERO_OID
+from node.service.access.authorizer import EVERYBODY
+from tests.support.in_process.names import OPERATOR, committed
+from tests.support.in_process.runtime import A, Cluster, simulated, stream
 from tests.unit.service.test_names import TARGET, WEB, account, with_web
 
 

@@ -5,22 +5,22 @@ from contextlib import asynccontextmanager
 
 import pytest
 
-from node.access import naming
-from node.access.naming import NameTaken
 from node.access.records import REGISTER
 from node.access.rules import Credential
+from node.catalog import repository_edits as naming
+from node.catalog.repository_edits import NameTaken
 from node.ports.errors import AccessRefused, ReadUnavailable, RepositoryAbsent
 from node.ports.levels import UpgradeRefused
 from node.ports.service import Consistency, TokenRequest
-from node.protocol.change import ChangeKind
+from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.messages import Prepare, Promise
-from node.protocol.outcome import OutcomeKind
-from node.protocol.register import LABELED_MEANWHILE
-from node.protocol.table import SMALL_MAX, Table
-from tests.fakes.fakes import LATENCY_S
-from tests.kit.levels import at_level_1
-from tests.kit.names import OPERATOR, Client, committed, parse, race
-from tests.kit.runtime import A, B, C, Cluster, simulated, until
+from node.protocol.model.change import ChangeKind
+from node.protocol.model.register import LABELED_MEANWHILE
+from node.protocol.model.table import SMALL_MAX, Table
+from tests.support.fakes.fakes import LATENCY_S
+from tests.support.in_process.levels import at_level_1
+from tests.support.in_process.names import OPERATOR, Client, committed, parse, race
+from tests.support.in_process.runtime import A, B, C, Cluster, simulated, until
 
 WEB, SITE = "acme/web", "acme/site"
 TARGET = "https://ci.example.org"
@@ -339,7 +339,7 @@ async def test_a_hook_follows_a_rename_and_reports_the_trash():
 
 @simulated
 async def test_a_change_of_the_list_walks_no_large_table(monkeypatch):
-    monkeypatch.setattr("node.service.access.RECORDS_INLINE_MAX", 10_000)  # simulated time has no threads
+    monkeypatch.setattr("node.service.access.authorizer.RECORDS_INLINE_MAX", 10_000)  # simulated time has no threads
     async with with_web(access="tokens") as (cluster, client):
         listing = client.lists.get(WEB)
         (blob,) = naming.listed(client.lists, WEB, listing).values()

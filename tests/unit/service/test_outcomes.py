@@ -5,10 +5,10 @@ import pytest
 from node.access.records import REGISTER
 from node.access.rules import Credential
 from node.ports.errors import AccessRefused
-from node.protocol.ids import RepoId, TxnId
-from node.protocol.outcome import Base, OutcomeKind
-from tests.kit.access import user
-from tests.kit.runtime import NAME, A, B, C, Cluster, simulated
+from node.protocol.consensus.outcome import Base, OutcomeKind
+from node.protocol.model.ids import RepoId, TxnId
+from tests.support.in_process.runtime import NAME, A, B, C, Cluster, simulated
+from tests.support.values.access import user
 
 OPERATOR = Credential(operator=A)
 ABORTED, UNKNOWN = OutcomeKind.ABORTED, OutcomeKind.UNKNOWN

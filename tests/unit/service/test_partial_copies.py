@@ -9,16 +9,16 @@ import pytest
 
 from node.ports.errors import QuotaExceeded, ReadUnavailable
 from node.ports.service import Command
-from node.protocol.change import ChangeKind, Request
-from node.protocol.lfs import LfsUpdate
-from node.protocol.names import RepositoryName
-from node.protocol.outcome import OutcomeKind
-from node.protocol.register import preferred
+from node.protocol.consensus.outcome import OutcomeKind
+from node.protocol.model.change import ChangeKind, Request
+from node.protocol.model.lfs import LfsUpdate
+from node.protocol.model.names import RepositoryName
+from node.protocol.model.register import preferred
 from node.service.lfs import in_bucket
-from node.service.write import always
-from tests.kit.access import user
-from tests.kit.lfs import file_of
-from tests.kit.runtime import A, Cluster, oid, simulated, stream, until
+from node.service.write.writes import always
+from tests.support.in_process.runtime import A, Cluster, oid, simulated, stream, until
+from tests.support.values.access import user
+from tests.support.values.lfs import file_of
 from tests.unit.hooks.world import ADA, BOB, OPERATOR, TARGET, URL
 
 parse = RepositoryName.parse
@@ -154,7 +154,7 @@ async def test_an_owners_quota_counts_other_nodes_transfers_and_the_trash():
 
 @simulated
 async def test_one_node_lists_every_id_for_a_backup_while_others_are_created(monkeypatch):
-    monkeypatch.setattr("node.service.snapshots.SUMMARY_PAGE", 3)
+    monkeypatch.setattr("node.service.repositories.snapshots.SUMMARY_PAGE", 3)
     async with Placed() as cluster:
         names = {f"bob/r{number}" for number in range(6)}
         await cluster.make(*sorted(names))

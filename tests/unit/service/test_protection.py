@@ -8,15 +8,15 @@ from node.access.records import REGISTER
 from node.access.rules import Credential
 from node.ports.errors import StorageError
 from node.ports.service import Command, Consistency
-from node.protocol.ids import ZERO_OID, NodeId, Oid, RefName
+from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.messages import Commit, Message, Pong, Prepare
-from node.protocol.names import RepositoryName
-from node.protocol.outcome import Outcome, OutcomeKind
-from node.service.access import FOLLOW_SHARE
-from node.service.protection import REWINDS_MAX
-from tests.kit.access import user
-from tests.kit.git_node import git
-from tests.kit.runtime import MAIN, NAME, A, B, C, Cluster, oid, simulated, stream
+from node.protocol.model.ids import ZERO_OID, NodeId, Oid, RefName
+from node.protocol.model.names import RepositoryName
+from node.service.access.authorizer import FOLLOW_SHARE
+from node.service.write.protection import REWINDS_MAX
+from tests.support.in_process.git_node import git
+from tests.support.in_process.runtime import MAIN, NAME, A, B, C, Cluster, oid, simulated, stream
+from tests.support.values.access import user
 
 COMMITTED, REJECTED = OutcomeKind.COMMITTED, OutcomeKind.REJECTED
 OPERATOR, ADA, BOB = Credential(operator=A), Credential.of("ada-all"), Credential.of("bob-all")

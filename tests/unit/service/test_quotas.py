@@ -8,15 +8,15 @@ import pytest
 
 from node.ports.errors import AccessRefused, QuotaExceeded
 from node.ports.service import Command
-from node.protocol.names import RepositoryName
-from node.protocol.outcome import OutcomeKind
-from node.service.quotas import stored_bytes
-from tests.cluster.harness import git
-from tests.kit.asgi import ask
-from tests.kit.lfs import file_of
-from tests.kit.runtime import A, B, oid, simulated, stream
-from tests.kit.site import site
-from tests.kit.terminal import terminal
+from node.protocol.consensus.outcome import OutcomeKind
+from node.protocol.model.names import RepositoryName
+from node.service.write.quotas import stored_bytes
+from tests.support.asgi import ask
+from tests.support.cluster.harness import git
+from tests.support.in_process.runtime import A, B, oid, simulated, stream
+from tests.support.in_process.site import site
+from tests.support.in_process.terminal import terminal
+from tests.support.values.lfs import file_of
 from tests.unit.hooks.world import ADA, BOB, World
 
 WEB = RepositoryName("bob", "web")

@@ -6,11 +6,11 @@ import pytest
 
 from node.ports.errors import ReadUnavailable, RepositoryAbsent
 from node.ports.service import Consistency
+from node.protocol.consensus.outcome import OutcomeKind
+from node.protocol.consensus.set_aside import Cause, SetAside
 from node.protocol.messages import Query
-from node.protocol.outcome import OutcomeKind
-from node.protocol.set_aside import Cause, SetAside
-from tests.kit.insides import registry
-from tests.kit.runtime import NAME, A, B, Cluster, simulated
+from tests.support.in_process.insides import registry
+from tests.support.in_process.runtime import NAME, A, B, Cluster, simulated
 
 COMMITTED = OutcomeKind.COMMITTED
 

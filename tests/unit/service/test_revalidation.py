@@ -13,18 +13,18 @@ from api.git.smart_http import SmartHttp
 from node.ports.errors import ReadUnavailable
 from node.ports.objects import EMPTY_PACK
 from node.ports.service import Consistency
-from node.protocol.ids import ZERO_OID, NodeId
 from node.protocol.messages import INLINE_PACK_BYTES_MAX, Commit, Message, Pong, Prepare
-from node.protocol.names import RepositoryName
-from node.protocol.register import Register
+from node.protocol.model.ids import ZERO_OID, NodeId
+from node.protocol.model.names import RepositoryName
+from node.protocol.model.register import Register
 from node.replica.applier import SYNC_DELAY_S
-from node.service import revalidation
-from node.service.revalidation import Revalidation
-from tests.kit.asgi import Answer, ask
-from tests.kit.git_node import GitNode, git
-from tests.kit.insides import transactions
-from tests.kit.runtime import NAME, A, B, C, Cluster, simulated
-from tests.kit.wire import PUSH_TYPE, push_body
+from node.service.write import revalidation
+from node.service.write.revalidation import Revalidation
+from tests.support.asgi import Answer, ask
+from tests.support.in_process.git_node import GitNode, git
+from tests.support.in_process.insides import transactions
+from tests.support.in_process.runtime import NAME, A, B, C, Cluster, simulated
+from tests.support.wire import PUSH_TYPE, push_body
 
 WHO = {f"GIT_{role}_{what}": "a" for role in ("AUTHOR", "COMMITTER") for what in ("NAME", "EMAIL")}
 

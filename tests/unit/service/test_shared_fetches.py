@@ -7,8 +7,8 @@ import pytest
 
 from node.ports.errors import Busy, DiskFull, FetchBroke
 from node.ports.service import Waiting
-from node.service import shared_fetches
-from node.service.shared_answer import (
+from node.service.read import shared_fetches
+from node.service.read.shared_answer import (
     GRACE_S,
     MEMORY_BYTES,
     PACE_BYTES_PER_S,
@@ -18,9 +18,9 @@ from node.service.shared_answer import (
     WORD_S,
     AnswerReader,
 )
-from node.service.shared_fetches import KEEP_S, WAIT_S, Fetches
-from tests.fakes.fakes import FakeObjects, FakeSpool, LoopClock
-from tests.kit.runtime import simulated
+from node.service.read.shared_fetches import KEEP_S, WAIT_S, Fetches
+from tests.support.fakes.fakes import FakeObjects, FakeSpool, LoopClock
+from tests.support.in_process.runtime import simulated
 
 PIECE_BYTES = 64 * 1024
 MANY = 4 * MEMORY_BYTES // PIECE_BYTES

@@ -9,15 +9,15 @@ import pytest
 from node.peers.retry_budget import FLOOR_PER_S, RATIO, TOKENS_MAX
 from node.ports.errors import Busy, NotAMember
 from node.ports.service import Consistency
-from node.protocol.change import ChangeKind, Request
+from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.events import Submitted
-from node.protocol.ids import Ballot, RefName, TxnId
 from node.protocol.messages import Claim, Message, Prepare, Refused
-from node.protocol.names import RepositoryName
-from node.protocol.outcome import Outcome, OutcomeKind
-from tests.kit.insides import registry, unanswered
-from tests.kit.messaging import reply_to
-from tests.kit.runtime import NAME, A, B, Cluster, simulated
+from node.protocol.model.change import ChangeKind, Request
+from node.protocol.model.ids import Ballot, RefName, TxnId
+from node.protocol.model.names import RepositoryName
+from tests.support.in_process.insides import registry, unanswered
+from tests.support.in_process.messaging import reply_to
+from tests.support.in_process.runtime import NAME, A, B, Cluster, simulated
 
 LIMITS = {"writes_max": 8, "repository_writes_max": 4, "writes_waiting_max": 40, "turn_wait_s": 1.0}
 STORM = 200

@@ -12,14 +12,14 @@ import pytest
 from node.access.rules import Credential
 from node.ports.errors import DiskFailed, DiskRefused, StorageError
 from node.ports.service import Command, Consistency
-from node.protocol.acceptor import AcceptOp, CommitOp, PromiseOp
+from node.protocol.consensus.acceptor import AcceptOp, CommitOp, PromiseOp
+from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.events import Committed, Event, Written
-from node.protocol.ids import NodeId, RefName
 from node.protocol.messages import Commit, Message, Prepare, Promise, Vote
-from node.protocol.names import RepositoryName
-from node.protocol.outcome import OutcomeKind
-from tests.kit.insides import rows, unanswered
-from tests.kit.runtime import MAIN, NAME, A, B, C, Cluster, oid, simulated, stream
+from node.protocol.model.ids import NodeId, RefName
+from node.protocol.model.names import RepositoryName
+from tests.support.in_process.insides import rows, unanswered
+from tests.support.in_process.runtime import MAIN, NAME, A, B, C, Cluster, oid, simulated, stream
 
 COMMITTED, ABORTED, UNKNOWN, REJECTED = OutcomeKind.COMMITTED, OutcomeKind.ABORTED, OutcomeKind.UNKNOWN, OutcomeKind.REJECTED
 LONGEST_S = 2.0 + 0.6 + 0.1
@@ -105,8 +105,8 @@ async def test_nothing_is_promised_or_voted_before_it_is_durable() -> None:
 
 @simulated
 async def test_both_state_machines_get_every_version_once_and_in_order(monkeypatch: pytest.MonkeyPatch) -> None:
-    from node.protocol.coordinator import Coordinator
-    from node.protocol.voter import Voter
+    from node.protocol.consensus.coordinator import Coordinator
+    from node.protocol.consensus.voter import Voter
 
     heard: dict[int, list[int]] = {}
     wrong: list[str] = []

@@ -11,16 +11,16 @@ from unittest.mock import AsyncMock, Mock
 import pytest
 
 from node.ports.errors import DiskFailed, OutOfResources, PermissionDenied, UnsupportedEnvironment
-from node.protocol.epochs import MemberState
+from node.protocol.recovery.epochs import MemberState
 from node.storage.environment import check_environment
 from node.storage.errors import refusal
-from node.storage.git import verify
 from node.storage.git.process import GitLimits
+from node.storage.git.repair import verify
 from node.storage.git.store import DiskObjects
 from node.storage.journal.errors import check_pages
 from node.storage.journal.journal import SqliteJournal
-from tests.kit.journal_values import ME, commit, create
-from tests.kit.storage import filled
+from tests.support.values.git import filled
+from tests.support.values.journal import ME, commit, create
 
 
 def contents(folder):

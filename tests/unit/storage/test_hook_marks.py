@@ -7,8 +7,8 @@ from pathlib import Path
 from structlog.testing import capture_logs
 
 from node.hooks.marks import Marks
-from node.protocol.ids import RepoId
 from node.protocol.messages import HookMark
+from node.protocol.model.ids import RepoId
 from node.storage.hook_marks import FILE, SqliteMarks
 
 WEB, API = HookMark("hook:ci@1", RepoId("acme/web"), 3, 4), HookMark("hook:ci@1", RepoId("acme/api"), 7, 7)

@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from node.access.nodes import NodeList, NodeRecord
+from node.catalog.nodes import NodeList, NodeRecord
 from node.ports.identity import FoundingRecord
 from node.storage.node_list import DiskFolder, load_nodes
 from node.storage.reset import former_data, request_reset, reset_if_requested

@@ -9,7 +9,7 @@ from broker.codec import OUTDATED
 from node.common.counts import Histogram
 from node.telemetry.metrics import GIT_COMMANDS, METRICS, REFUSALS, TIMED_ROUTES
 from node.telemetry.text import Reading, Text
-from tests.kit.figures import Figures
+from tests.support.metrics import Figures
 
 ROOT = Path(__file__).parents[3]
 

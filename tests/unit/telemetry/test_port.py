@@ -14,9 +14,9 @@ from node.telemetry import port, scrapes
 from node.telemetry.port import MetricsPort
 from node.telemetry.scrapes import Scrapes
 from node.telemetry.text import Reading
-from tests.kit.fake_service import make_config
-from tests.kit.figures import Figures
-from tests.kit.front_end import Client
+from tests.support.fakes.service import make_config
+from tests.support.in_process.front_end import Client
+from tests.support.metrics import Figures
 
 
 async def text() -> bytes:

@@ -6,13 +6,13 @@ from pathlib import Path
 from cryptography import x509
 from structlog.testing import capture_logs
 
-from node.maintenance import usage
-from node.protocol.ids import NodeId, RefName
+from node.maintenance.housekeeping import usage
 from node.protocol.messages import Commit, History, Message, Ping, Prepare, Query, Vote
-from node.protocol.names import RepositoryName
-from tests.kit.certificates import certify
-from tests.kit.figures import Figures
-from tests.kit.runtime import NAME, A, B, C, Cluster, simulated
+from node.protocol.model.ids import NodeId, RefName
+from node.protocol.model.names import RepositoryName
+from tests.support.in_process.runtime import NAME, A, B, C, Cluster, simulated
+from tests.support.metrics import Figures
+from tests.support.values.certificates import certify
 
 
 def figures(cluster: Cluster, node: NodeId = A) -> Figures:

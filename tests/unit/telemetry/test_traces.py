@@ -13,15 +13,15 @@ import pytest
 from structlog.testing import capture_logs
 
 from node.ports.journal import TransactionRecord
-from node.protocol.ids import RepoId, TxnId
-from node.protocol.outcome import OutcomeKind, VoterReport
+from node.protocol.consensus.outcome import OutcomeKind, VoterReport
+from node.protocol.model.ids import RepoId, TxnId
 from node.telemetry import traces
 from node.telemetry.spans import export, link_of, spans_of, trace_id
 from node.telemetry.traces import BATCH_MAX, WAITING_MAX, Traces
-from tests.fakes.fakes import SeededEntropy
-from tests.fakes.journal import MemoryJournal
-from tests.kit.otlp import Receiver, attributes, parsed, receiver
-from tests.kit.runtime import A, B, C, until
+from tests.support.fakes.fakes import SeededEntropy
+from tests.support.fakes.journal import MemoryJournal
+from tests.support.fakes.otlp import Receiver, attributes, parsed, receiver
+from tests.support.in_process.runtime import A, B, C, until
 
 CLIENT = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01"
 VOTES = (

@@ -14,8 +14,8 @@ from hypothesis import strategies as st
 
 from api.git import body as git_body
 from api.git.body import BodyMalformed, BodyTimeout, BodyTooLarge, ClientGone, RequestBody
-from tests.kit.fake_service import make_config
-from tests.kit.runtime import simulated
+from tests.support.fakes.service import make_config
+from tests.support.in_process.runtime import simulated
 
 CONFIG = make_config(Path("/nowhere"), body_timeout_s=50, gzip_ratio_max=100)
 

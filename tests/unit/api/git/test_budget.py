@@ -6,7 +6,7 @@ import pytest
 
 from api.git.budget import BYTES_MAX, SMALL_BYTES, WAIT_S, Budget, Share
 from node.ports.errors import Busy
-from tests.kit.runtime import simulated
+from tests.support.in_process.runtime import simulated
 
 LARGE, MOST = 2 * SMALL_BYTES, BYTES_MAX // 4
 

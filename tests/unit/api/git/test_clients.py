@@ -11,7 +11,7 @@ import pytest
 from node.ports.errors import Busy, ReadUnavailable
 from node.ports.service import Consistency
 from node.storage.git.process import Git
-from tests.kit.git_server import Ran, Server, serve
+from tests.support.in_process.git_server import Ran, Server, serve
 
 
 @pytest.fixture

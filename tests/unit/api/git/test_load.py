@@ -14,8 +14,8 @@ import psutil
 import pytest
 
 from tests import ROOT
-from tests.kit.git_server import Server, serve
-from tests.kit.wire import ZERO, push_body, push_request
+from tests.support.in_process.git_server import Server, serve
+from tests.support.wire import ZERO, push_body, push_request
 
 BIG_BYTES = 100 * 1024**2
 GROWTH_BYTES_MAX = 40 * 1024**2
@@ -38,7 +38,7 @@ def server(tmp_path: Path) -> Iterator[Server]:
 def foreign(tmp_path: Path) -> Iterator[tuple[Server, psutil.Process]]:
     """A server in a process of its own."""
     process = subprocess.Popen(
-        [sys.executable, "-m", "tests.kit.git_server", str(tmp_path)],
+        [sys.executable, "-m", "tests.support.in_process.git_server", str(tmp_path)],
         stdin=subprocess.PIPE,
         stdout=subprocess.PIPE,
         text=True,

@@ -2,10 +2,10 @@
 
 from api.git.pkt import FLUSH_PKT, packets, pkt
 from api.git.smart_http import SmartHttp
-from node.protocol.ids import ZERO_OID
-from tests.kit.asgi import ask
-from tests.kit.git_node import git_node
-from tests.kit.wire import PUSH_TYPE
+from node.protocol.model.ids import ZERO_OID
+from tests.support.asgi import ask
+from tests.support.in_process.git_node import git_node
+from tests.support.wire import PUSH_TYPE
 
 
 async def test_an_oversized_list_of_refs_is_refused_with_the_limit(tmp_path):

@@ -13,10 +13,10 @@ from api.git.push_parser import PUSH_OPTION_BYTES_MAX, PUSH_OPTIONS_MAX, BadPush
 from api.git.report_status import remark, report
 from node.ports.errors import Busy, NodeError, PackRefused
 from node.ports.service import Command
-from node.protocol.ids import ZERO_OID, Oid, RefName, TxnId
-from node.protocol.outcome import Outcome, OutcomeKind
-from node.service.bad_refs import select
-from tests.kit.fake_service import committed
+from node.protocol.consensus.outcome import Outcome, OutcomeKind
+from node.protocol.model.ids import ZERO_OID, Oid, RefName, TxnId
+from node.service.write.bad_refs import select
+from tests.support.fakes.service import committed
 
 A, B = Oid("a" * 40), Oid("b" * 40)
 OIDS = st.sampled_from([A, B, ZERO_OID])
@@ -152,7 +152,7 @@ def test_every_invalid_command_is_refused_with_its_reason() -> None:
 
 
 def test_more_refs_than_a_request_may_carry_are_left_for_the_next_push(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("node.service.bad_refs.UPDATES_PER_REQUEST_MAX", 2)
+    monkeypatch.setattr("node.service.write.bad_refs.UPDATES_PER_REQUEST_MAX", 2)
     updates, refused = select([Command(f"refs/tags/{n}", ZERO_OID, A) for n in range(3)], 1)
     assert len(updates) == 2
     assert list(refused) == ["refs/tags/2"]

@@ -8,9 +8,9 @@ from typing import Any
 import pytest
 
 from node.access.rules import Credential
-from tests.kit.access import user
-from tests.kit.git_server import Server, serve
-from tests.kit.runtime import A
+from tests.support.in_process.git_server import Server, serve
+from tests.support.in_process.runtime import A
+from tests.support.values.access import user
 
 FORCE = "(protected: force needs admin)"
 

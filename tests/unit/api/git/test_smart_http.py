@@ -18,15 +18,15 @@ from api.git.smart_http import SmartHttp
 from node.ports.errors import Busy, DiskRefused, PackRefused, ReadUnavailable, RepositoryAbsent, StorageError
 from node.ports.objects import EMPTY_PACK
 from node.ports.service import Consistency
-from node.protocol.ids import ZERO_OID, Position, RefName, TxnId, digest_of
-from node.protocol.names import RepositoryName
-from node.protocol.outcome import Outcome, OutcomeKind
-from node.protocol.refs import Ref
-from node.protocol.register import Register
-from tests.kit.asgi import Answer, ask
-from tests.kit.git_node import GitNode, git, git_node
-from tests.kit.runtime import A, chunks_of, stream
-from tests.kit.wire import CAPABILITIES, PUSH_TYPE, bands_of, push_body
+from node.protocol.consensus.outcome import Outcome, OutcomeKind
+from node.protocol.model.ids import ZERO_OID, Position, RefName, TxnId, digest_of
+from node.protocol.model.names import RepositoryName
+from node.protocol.model.refs import Ref
+from node.protocol.model.register import Register
+from tests.support.asgi import Answer, ask
+from tests.support.in_process.git_node import GitNode, git, git_node
+from tests.support.in_process.runtime import A, chunks_of, stream
+from tests.support.wire import CAPABILITIES, PUSH_TYPE, bands_of, push_body
 
 REPOSITORY = "/alice/project.git"
 UPLOAD = f"{REPOSITORY}/git-upload-pack"

@@ -3,7 +3,7 @@
 import re
 
 from api.github.app import ROUTES
-from tests.kit.asgi import ask
+from tests.support.asgi import ask
 from tests.unit.api.test_authorization import (
     ADMINS,
     ANYBODY,

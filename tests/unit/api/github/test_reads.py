@@ -3,9 +3,9 @@
 import re
 from base64 import b64decode
 
-from tests.kit.git_node import git
-from tests.kit.github import WEB, Api, validate
-from tests.kit.site import site
+from tests.support.github import WEB, Api, validate
+from tests.support.in_process.git_node import git
+from tests.support.in_process.site import site
 
 
 async def test_unusual_files_and_paths_are_served_or_refused_correctly(tmp_path):

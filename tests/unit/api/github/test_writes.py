@@ -6,17 +6,17 @@ from unittest.mock import AsyncMock
 
 from api.github.request import BODY_BYTES_MAX
 from node.command.audit import audit
-from node.maintenance import obsolete_packs, pack_scheduler
-from node.pages.diffs import EMPTY_TREE
+from node.maintenance.housekeeping import obsolete_packs, pack_scheduler
 from node.ports.service import Consistency, TokenRequest
-from node.protocol.names import RepositoryName
-from node.protocol.outcome import OutcomeKind
+from node.protocol.consensus.outcome import OutcomeKind
+from node.protocol.model.names import RepositoryName
 from node.replica import applier
-from node.storage.git import repacker
-from tests.kit.git_node import git
-from tests.kit.github import NATIVE, WEB, Api, file, files
-from tests.kit.runtime import A, B, C
-from tests.kit.site import OPERATOR, site
+from node.storage.git.packs import repacker
+from node.workers.html.diffs import EMPTY_TREE
+from tests.support.github import NATIVE, WEB, Api, file, files
+from tests.support.in_process.git_node import git
+from tests.support.in_process.runtime import A, B, C
+from tests.support.in_process.site import OPERATOR, site
 
 NAME = RepositoryName.parse(WEB)
 ABSENT = "1" * 40

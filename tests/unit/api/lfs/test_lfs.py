@@ -14,10 +14,10 @@ from api.lfs.app import ROUTES
 from node.access import tickets
 from node.access.rules import Credential
 from node.ports.service import TokenRequest
-from tests.kit.asgi import Answer, ask
-from tests.kit.git_node import git_node
-from tests.kit.lfs import file_of
-from tests.kit.runtime import A
+from tests.support.asgi import Answer, ask
+from tests.support.in_process.git_node import git_node
+from tests.support.in_process.runtime import A
+from tests.support.values.lfs import file_of
 
 LOGO = b"0123456789"
 OID = file_of(LOGO).sha256

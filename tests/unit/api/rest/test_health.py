@@ -9,10 +9,10 @@ from typing import Any
 import pytest
 
 from api.app import create_app
-from node.platform.machine import Sampler, take
+from node.common.platform.machine import Sampler, take
 from node.ports.service import PeerState
-from tests.kit.asgi import ask
-from tests.kit.fake_service import SECOND, FakeService, make_config
+from tests.support.asgi import ask
+from tests.support.fakes.service import SECOND, FakeService, make_config
 
 
 @pytest.fixture

@@ -10,12 +10,12 @@ from api.app import create_app
 from node.access.rules import Credential
 from node.ports.errors import Busy, DiskRefused
 from node.ports.journal import TransactionRecord
-from node.protocol.change import RefUpdate
-from node.protocol.ids import ZERO_OID, NodeId, Oid, RefName, RepoId, TxnId
-from node.protocol.names import RepositoryName
-from node.protocol.outcome import Base, Outcome, OutcomeKind
-from tests.kit.asgi import ask
-from tests.kit.fake_service import FakeService, make_config
+from node.protocol.consensus.outcome import Base, Outcome, OutcomeKind
+from node.protocol.model.change import RefUpdate
+from node.protocol.model.ids import ZERO_OID, NodeId, Oid, RefName, RepoId, TxnId
+from node.protocol.model.names import RepositoryName
+from tests.support.asgi import ask
+from tests.support.fakes.service import FakeService, make_config
 
 
 @pytest.fixture(scope="module")

@@ -23,8 +23,8 @@ from schemathesis.specs.openapi.checks import (
 
 from api.app import create_app
 from node.access.rules import Credential
-from node.protocol.names import RepositoryName
-from tests.kit.fake_service import FakeService, make_config
+from node.protocol.model.names import RepositoryName
+from tests.support.fakes.service import FakeService, make_config
 
 load_all_checks()
 SERVER_ERRORS = CHECKS.get_one("not_a_server_error")

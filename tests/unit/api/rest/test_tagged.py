@@ -8,10 +8,10 @@ import pytest
 from api.app import bare_app, create_app
 from api.rest import openapi
 from node.access.rules import Credential
-from node.protocol.names import RepositoryName
-from tests.kit.access import FakeAccess, access, user
-from tests.kit.asgi import Answer, ask
-from tests.kit.fake_service import FakeService, make_config
+from node.protocol.model.names import RepositoryName
+from tests.support.asgi import Answer, ask
+from tests.support.fakes.service import FakeService, make_config
+from tests.support.values.access import FakeAccess, access, user
 
 READS = {path: methods["get"] for path, methods in openapi.document(bare_app())["paths"].items() if "get" in methods}
 NOT_KEPT = {"/-/nodes", "/-/ssh", "/-/upgrade", "/health", "/livez", "/readyz", "/problems/{slug}"}

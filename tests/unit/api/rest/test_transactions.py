@@ -7,11 +7,11 @@ import pytest
 from api.rest.transactions import find, state_of
 from node.access.rules import Credential
 from node.ports.errors import AccessRefused
-from node.protocol.ids import NodeId, RepoId, TxnId
-from node.protocol.names import RepositoryName
-from node.protocol.outcome import Base
-from tests.kit.access import user
-from tests.kit.runtime import NAME, A, B, C, Cluster, simulated
+from node.protocol.consensus.outcome import Base
+from node.protocol.model.ids import NodeId, RepoId, TxnId
+from node.protocol.model.names import RepositoryName
+from tests.support.in_process.runtime import NAME, A, B, C, Cluster, simulated
+from tests.support.values.access import user
 
 OPERATOR, EVE = Credential(operator=A), Credential.of("eve-all")
 OWN = RepositoryName.parse("eve/own")

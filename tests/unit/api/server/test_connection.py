@@ -20,12 +20,12 @@ from api.server.client_transport import ClientTransport
 from api.server.limits import Limits
 from api.server.server import listen, serve
 from node.ports.service import Consistency
-from node.protocol.names import RepositoryName
-from node.protocol.register import Register
+from node.protocol.model.names import RepositoryName
+from node.protocol.model.register import Register
 from tests import ROOT
-from tests.kit.fake_service import FakeService, make_config
-from tests.kit.front_end import QUICK, Client, Server, lifespan, serving
-from tests.kit.stalls import ignore_stalls
+from tests.support.fakes.service import FakeService, make_config
+from tests.support.in_process.front_end import QUICK, Client, Server, lifespan, serving
+from tests.support.in_process.stalls import ignore_stalls
 
 
 @pytest.fixture
@@ -590,7 +590,7 @@ import asyncio, sys
 from pathlib import Path
 from api.app import create_app
 from api.server.server import listen, serve
-from tests.kit.fake_service import FakeService, make_config
+from tests.support.fakes.service import FakeService, make_config
 
 async def main():
     config = make_config(Path(sys.argv[1]))

@@ -13,7 +13,7 @@ from node.crypto import peer_tls
 from node.crypto.keys import public_text
 from node.crypto.peer_tls import ALPN, PeerTls
 from node.crypto.tls import ServerCertificate
-from tests.kit.certificates import certify
+from tests.support.values.certificates import certify
 
 
 class Wire(asyncio.Transport, asyncio.Protocol):

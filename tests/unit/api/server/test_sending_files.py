@@ -11,9 +11,9 @@ from typing import IO, Any
 import pytest
 
 from node.ports.objects import Stored
-from node.storage.git.spool import DiskSpool
+from node.storage.git.read.spool import DiskSpool
 from node.storage.threads import Threads
-from tests.kit.front_end import Client, Server, lifespan, serving
+from tests.support.in_process.front_end import Client, Server, lifespan, serving
 
 CONTENT = os.urandom(3 * 1024**2 + 1)
 ASK = b"GET / HTTP/1.1\r\nHost: a\r\n\r\n"

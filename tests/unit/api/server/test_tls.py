@@ -11,8 +11,8 @@ import pytest
 from api.server import tls
 from api.server.tls import TlsLayer
 from node.crypto.tls import POLL_S, ServerCertificate
-from tests.kit.certificates import certify
-from tests.kit.front_end import QUICK, Client, serving
+from tests.support.in_process.front_end import QUICK, Client, serving
+from tests.support.values.certificates import certify
 
 ASK = b"GET /livez HTTP/1.1\r\nHost: a\r\n\r\n"
 

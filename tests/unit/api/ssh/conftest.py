@@ -3,8 +3,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.kit.ssh import need
-from tests.kit.ssh_listener import SshSite, ssh_site
+from tests.support.in_process.ssh_listener import SshSite, ssh_site
+from tests.support.values.ssh import need
 
 
 @pytest.fixture

@@ -4,12 +4,12 @@ import pytest
 
 from api.git.pkt import FLUSH_PKT, pkt
 from api.git.smart_http import SmartHttp
-from node.protocol.ids import ZERO_OID
-from tests.kit.asgi import ask
-from tests.kit.git_node import git_node
-from tests.kit.ssh_listener import started
-from tests.kit.storage import pack_of
-from tests.kit.wire import PUSH_TYPE
+from node.protocol.model.ids import ZERO_OID
+from tests.support.asgi import ask
+from tests.support.in_process.git_node import git_node
+from tests.support.in_process.ssh_listener import started
+from tests.support.values.git import pack_of
+from tests.support.wire import PUSH_TYPE
 
 MALFORMED = ["want abc", "filter blob:limit=-1", "filter tree:x", "deepen -x", "deepen-since x", "shallow abc"]
 LIMIT = b"ng refs/heads/new at most 256 push options of 4096 bytes each"

@@ -11,12 +11,12 @@ from api.git.pkt import FLUSH_PKT, pkt
 from api.ssh import connection as ssh_connection
 from api.ssh import fetch
 from api.ssh.channel import Channel
-from node.protocol.ids import ZERO_OID
-from node.protocol.names import RepositoryName
-from tests.cluster.harness import git
-from tests.kit.runtime import A
-from tests.kit.ssh_listener import WEB, SshSite, children, ssh_site, started, until
-from tests.kit.storage import history, pack_of
+from node.protocol.model.ids import ZERO_OID
+from node.protocol.model.names import RepositoryName
+from tests.support.cluster.harness import git
+from tests.support.in_process.runtime import A
+from tests.support.in_process.ssh_listener import WEB, SshSite, children, ssh_site, started, until
+from tests.support.values.git import history, pack_of
 
 V0 = ("-c", "protocol.version=0")
 

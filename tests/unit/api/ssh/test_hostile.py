@@ -21,11 +21,11 @@ from api.git.pkt import FLUSH_PKT, pkt
 from api.ssh import connection as ssh_connection
 from api.ssh import listener, negotiation
 from api.ssh.connection_limiter import ConnectionLimiter, network_of
-from node.protocol.ids import ZERO_OID, NodeId
+from node.protocol.model.ids import ZERO_OID, NodeId
 from node.ssh import ipc
-from tests.kit.ssh import new_key
-from tests.kit.ssh_listener import WEB, SshSite, children, ssh_site, started, until
-from tests.kit.storage import pack_of
+from tests.support.in_process.ssh_listener import WEB, SshSite, children, ssh_site, started, until
+from tests.support.values.git import pack_of
+from tests.support.values.ssh import new_key
 
 V2 = {"GIT_PROTOCOL": "version=2"}
 LS_REFS = pkt(b"command=ls-refs\n") + FLUSH_PKT

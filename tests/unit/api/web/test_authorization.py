@@ -12,10 +12,10 @@ import pytest
 from api.web import addresses
 from node.access import sessions
 from node.access.rules import Credential
-from node.protocol.names import RepositoryName
-from tests.kit.asgi import Answer, ask
-from tests.kit.runtime import A, B, C
-from tests.kit.site import OPERATOR, Site, Visitor, site, words
+from node.protocol.model.names import RepositoryName
+from tests.support.asgi import Answer, ask
+from tests.support.in_process.runtime import A, B, C
+from tests.support.in_process.site import OPERATOR, Site, Visitor, site, words
 
 SECRET = "the-secret-words"
 

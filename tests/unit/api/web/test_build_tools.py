@@ -5,9 +5,9 @@ import tarfile
 from base64 import b64encode
 
 from api import rate_limiter
-from tests.kit.asgi import ask
-from tests.kit.git_node import git
-from tests.kit.site import HOST, site
+from tests.support.asgi import ask
+from tests.support.in_process.git_node import git
+from tests.support.in_process.site import HOST, site
 
 WEB = "ada/web"
 

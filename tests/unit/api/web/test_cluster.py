@@ -13,12 +13,12 @@ from api.web import authorization, pushes
 from node.access.rules import Credential
 from node.ports.errors import StorageError
 from node.ports.service import Command
-from node.protocol.ids import Oid
-from node.protocol.names import RepositoryName
-from node.protocol.outcome import OutcomeKind
-from tests.kit.git_node import git
-from tests.kit.runtime import A, B, C, stream, until
-from tests.kit.site import OPERATOR, Site, Visitor, site
+from node.protocol.consensus.outcome import OutcomeKind
+from node.protocol.model.ids import Oid
+from node.protocol.model.names import RepositoryName
+from tests.support.in_process.git_node import git
+from tests.support.in_process.runtime import A, B, C, stream, until
+from tests.support.in_process.site import OPERATOR, Site, Visitor, site
 
 WEB = RepositoryName.parse("ada/Web")
 ABSENT = "/-/push/20260101-000000000000"

@@ -11,11 +11,11 @@ from pathlib import Path
 
 import pytest
 
-from node.pages import diffs
-from tests.kit.asgi import ask
-from tests.kit.git_node import git
-from tests.kit.runtime import A
-from tests.kit.site import BROWSER, Site, Visitor, site, words
+from node.workers.html import diffs
+from tests.support.asgi import ask
+from tests.support.in_process.git_node import git
+from tests.support.in_process.runtime import A
+from tests.support.in_process.site import BROWSER, Site, Visitor, site, words
 
 WEB = "acme/web"
 PNG = b"\x89PNG\r\n\x1a\n\0\0\0\rIHDR"

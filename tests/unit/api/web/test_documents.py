@@ -4,7 +4,7 @@ import re
 
 import pytest
 
-from tests.kit.site import site
+from tests.support.in_process.site import site
 
 WEB = "acme/web"
 TEXTS = {

@@ -14,9 +14,9 @@ from node.access import operators
 from node.access.records import REGISTER
 from node.access.rules import Credential
 from node.ports.service import Consistency, TokenRequest
-from node.protocol.names import RepositoryName
-from tests.kit.runtime import A, B, C
-from tests.kit.site import HOST, OPERATOR, Site, Visitor, site, words
+from node.protocol.model.names import RepositoryName
+from tests.support.in_process.runtime import A, B, C
+from tests.support.in_process.site import HOST, OPERATOR, Site, Visitor, site, words
 
 SETTINGS, TARGET, KEY = "/ada/web/settings", "https://ci.example.org", "0" * 32
 NEW = {"key": KEY, "owner": "ada", "name": "shop", "about": "The shop", "branch": "trunk"}

@@ -10,8 +10,8 @@ from structlog.testing import capture_logs
 from api.web import downloads, repositories
 from api.web.page_request import PageRequest
 from node.ports.journal import Changed
-from tests.kit.git_node import git
-from tests.kit.site import site
+from tests.support.in_process.git_node import git
+from tests.support.in_process.site import site
 
 WEB = "acme/web"
 

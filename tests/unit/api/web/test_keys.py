@@ -3,8 +3,8 @@
 from pathlib import Path
 
 from node.crypto.host_keys import new_pair
-from tests.kit.site import site, words
-from tests.kit.ssh import public_line
+from tests.support.in_process.site import site, words
+from tests.support.values.ssh import public_line
 
 
 async def test_a_key_is_added_after_confirming_the_token_then_listed_and_removed(tmp_path: Path) -> None:

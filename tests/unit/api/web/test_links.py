@@ -7,13 +7,13 @@ import aiohttp
 import pytest
 
 from api.server.limits import Limits
-from bench.backend import _running, connects, free_ports
-from tests.cluster.harness import git
-from tests.crawl import crawl
-from tests.kit.front_end import serving
-from tests.kit.lfs import FILTER
-from tests.kit.runtime import until
-from tests.kit.site import site
+from tests.longruns.crawl import crawl
+from tests.support.cluster.backend import _running, connects, free_ports
+from tests.support.cluster.harness import git
+from tests.support.in_process.front_end import serving
+from tests.support.in_process.runtime import until
+from tests.support.in_process.site import site
+from tests.support.values.lfs import FILTER
 
 pytestmark = pytest.mark.slow
 

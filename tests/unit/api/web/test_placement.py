@@ -1,9 +1,9 @@
 """The cluster page shows the list of nodes and their moves."""
 
 from node.ports.nodes import NodeUpdate
-from node.protocol.progress import Progress
-from tests.kit.runtime import A
-from tests.kit.site import site
+from node.protocol.move_reports import Progress
+from tests.support.in_process.runtime import A
+from tests.support.in_process.site import site
 
 
 async def test_only_admins_see_placement_and_moves(tmp_path, monkeypatch):

@@ -7,9 +7,9 @@ import pytest
 
 from node.access import operators, sessions
 from node.access.rules import Credential
-from tests.kit.asgi import ask
-from tests.kit.runtime import A, B, C
-from tests.kit.site import HOST, Site, Visitor, site
+from tests.support.asgi import ask
+from tests.support.in_process.runtime import A, B, C
+from tests.support.in_process.site import HOST, Site, Visitor, site
 
 
 @pytest.fixture

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from api.web.static import FOLDER
-from tests.kit.site import site
+from tests.support.in_process.site import site
 
 STYLE = (FOLDER / "page.css").read_text()
 TEXTS = ("ink", "quiet", "accent", "good", "warn", "bad", "keyword", "string")

@@ -3,7 +3,7 @@
 import re
 from html import unescape
 
-from tests.kit.site import site, words
+from tests.support.in_process.site import site, words
 
 
 async def test_a_writer_restores_a_branch_and_a_reader_cannot(tmp_path):

@@ -17,10 +17,10 @@ from node.command.access.records import change
 from node.command.access.tokens import Holder, whose
 from node.command.client import NodeSilent, acting_with
 from node.command.output import CommandError, Exit, Output
-from tests.kit.access import group, user
-from tests.kit.access_node import AccessNode
-from tests.kit.answers import answering
-from tests.kit.command_cluster import Recorder
+from tests.support.fakes.access_node import AccessNode
+from tests.support.fakes.canned_server import answering
+from tests.support.fakes.command_cluster import Recorder
+from tests.support.values.access import group, user
 
 Capture = pytest.CaptureFixture[str]
 

@@ -20,17 +20,17 @@ from node.access.rules import Credential
 from node.command.audit.audit import AuditFilter, records_of, write
 from node.command.audit.proof import Proofs
 from node.command.audit.writers import Csv, Json, Text, Writer
-from node.command.journals import copied
+from node.command.recovery.journals import copied
 from node.config import Config
 from node.ports.service import Command
-from node.protocol.acceptor import CommitOp
-from node.protocol.ids import ZERO_OID, Oid
+from node.protocol.consensus.acceptor import CommitOp
 from node.protocol.messages import HistoryEntry
+from node.protocol.model.ids import ZERO_OID, Oid
 from node.storage.journal.journal import SqliteJournal
-from tests.kit.access import user
-from tests.kit.git_node import git, git_node
-from tests.kit.old_history import compress, small_blocks
-from tests.kit.runtime import MAIN, NAME, A, B, Cluster, oid, simulated, stream
+from tests.support.in_process.git_node import git, git_node
+from tests.support.in_process.runtime import MAIN, NAME, A, B, Cluster, oid, simulated, stream
+from tests.support.values.access import user
+from tests.support.values.old_history import compress, small_blocks
 
 Capture = pytest.CaptureFixture[str]
 OPERATOR = Credential(operator=A)

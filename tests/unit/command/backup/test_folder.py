@@ -15,13 +15,13 @@ from node.command.backup.prune import prune
 from node.command.output import CommandError
 from node.crypto.keys import public_text
 from node.ports.snapshots import Signers
-from node.protocol.certificate import Certificate, SignedVote, StatementKind
-from node.protocol.change import Change, ChangeKind, Request
-from node.protocol.ids import ORIGIN, Ballot, NodeId, RepoId, TxnId
 from node.protocol.messages import HistoryEntry
-from node.protocol.quorum import VoterSet
-from node.protocol.register import Register
-from node.protocol.snapshot import Snapshot
+from node.protocol.model.certificate import Certificate, SignedVote, StatementKind
+from node.protocol.model.change import Change, ChangeKind, Request
+from node.protocol.model.ids import ORIGIN, Ballot, NodeId, RepoId, TxnId
+from node.protocol.model.quorum import VoterSet
+from node.protocol.model.register import Register
+from node.protocol.recovery.snapshot import Snapshot
 
 NODE, NAME, KEY = NodeId("node-1"), RepoId("acme/web"), Ed25519PrivateKey.generate()
 SIGNERS = Signers("test", {NODE: (public_text(KEY),)})

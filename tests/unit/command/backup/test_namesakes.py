@@ -6,9 +6,9 @@ import re
 
 import pytest
 
-from tests.cluster.harness import git
-from tests.kit.site import site
-from tests.kit.terminal import terminal
+from tests.support.cluster.harness import git
+from tests.support.in_process.site import site
+from tests.support.in_process.terminal import terminal
 
 LOSSES = {
     "acme/renamed": ("rename {} acme/other", "create {}", "delete acme/other --permanent --yes"),

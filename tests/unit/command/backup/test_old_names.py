@@ -5,9 +5,9 @@ import pytest
 from node.command.backup.backup import backup
 from node.command.backup.restore import restore
 from node.command.client import acting_with, request
-from node.protocol.names import RepositoryName
-from tests.kit.command_cluster import Recorder
-from tests.kit.operated import Operated, operated
+from node.protocol.model.names import RepositoryName
+from tests.support.fakes.command_cluster import Recorder
+from tests.support.in_process.operated import Operated, operated
 
 NAMES = ["ada/etc.", "inc./web"]
 

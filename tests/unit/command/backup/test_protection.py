@@ -5,9 +5,9 @@ import pytest
 from node.command.backup import restore as restoring
 from node.command.backup.backup import backup
 from node.command.backup.restore import restore
-from tests.kit.command_cluster import Recorder
-from tests.kit.operated import operated
-from tests.kit.ssh import public_line
+from tests.support.fakes.command_cluster import Recorder
+from tests.support.in_process.operated import operated
+from tests.support.values.ssh import public_line
 
 WEB = "acme/web"
 KEPT = {"about": "The shop", "protect": {"refs/heads/release/*": {"push": ["ada"]}}}

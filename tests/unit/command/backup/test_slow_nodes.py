@@ -7,13 +7,13 @@ from unittest.mock import AsyncMock, Mock
 
 import pytest
 
-from node.command.importing import ref_batches
 from node.command.output import CommandError
+from node.command.repo.importing import ref_batches
 from node.ports.errors import PeerUnreachable, ReadUnavailable, StorageError
-from node.protocol.ids import NodeId
-from node.protocol.quorum import VoterSet
-from node.service.snapshots import NodeSnapshots
-from tests.kit.command_cluster import Recorder
+from node.protocol.model.ids import NodeId
+from node.protocol.model.quorum import VoterSet
+from node.service.repositories.snapshots import NodeSnapshots
+from tests.support.fakes.command_cluster import Recorder
 from tests.unit.command.backup.test_folder import NODE, snapshot
 
 

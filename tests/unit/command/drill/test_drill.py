@@ -26,7 +26,7 @@ from node.command.drill.round import DrillLimits, Round, run_round
 from node.command.drill.targets import Fault, Target, why_not
 from node.command.local.home import Home
 from node.command.output import CommandError, Exit
-from tests.kit.command_cluster import Recorder
+from tests.support.fakes.command_cluster import Recorder
 
 
 def pushed(node: str = "n", fate: Fate = Fate.ACKNOWLEDGED, txn: str = "", new: str = "a" * 40, at: float = 1.0) -> Pushed:

@@ -9,15 +9,15 @@ import pytest
 
 from api.git.pkt import FLUSH_PKT, pkt
 from node.command.client import get
-from node.command.importing import importing, ref_batches
-from node.command.importing.importing import import_
-from node.command.importing.selection import select
-from node.command.importing.source import branch_in
 from node.command.output import CommandError, Exit
-from tests.kit.answers import Server as Answers
-from tests.kit.answers import answering
-from tests.kit.command_cluster import Recorder
-from tests.kit.git_server import Server, serve
+from node.command.repo.importing import importing, ref_batches
+from node.command.repo.importing.importing import import_
+from node.command.repo.importing.selection import select
+from node.command.repo.importing.source import branch_in
+from tests.support.fakes.canned_server import Server as Answers
+from tests.support.fakes.canned_server import answering
+from tests.support.fakes.command_cluster import Recorder
+from tests.support.in_process.git_server import Server, serve
 
 
 @pytest.fixture(scope="module")

@@ -14,7 +14,7 @@ from node.command.local.init import init
 from node.command.local.rabbitmq import Endpoints, PrivateRabbitmq, RabbitmqRefused
 from node.command.output import CommandError, Exit
 from node.config import Config
-from tests.kit.command_cluster import Recorder
+from tests.support.fakes.command_cluster import Recorder
 
 
 @pytest.fixture

@@ -8,12 +8,12 @@ from pathlib import Path
 import pytest
 
 import node.__main__ as command
-from node.command.local.compose import FOLDER, IMAGE_UID, ComposeOptions, init_compose
+from node.command.deploy.compose import FOLDER, IMAGE_UID, ComposeOptions, init_compose
 from node.command.output import CommandError, Exit
 from node.config import Config
 from node.crypto.keys import Keyring, read_private
-from node.protocol.ids import NodeId
-from tests.kit.command_cluster import Recorder
+from node.protocol.model.ids import NodeId
+from tests.support.fakes.command_cluster import Recorder
 
 
 @pytest.fixture

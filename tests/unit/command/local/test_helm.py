@@ -1,4 +1,4 @@
-"""``gitquorum init --helm``. ``tests/cluster/chart.py`` checks the chart itself."""
+"""``gitquorum init --helm``. ``tests/longruns/kubernetes/chart.py`` checks the chart itself."""
 
 import json
 import re
@@ -12,13 +12,13 @@ from cryptography import x509
 
 from node import __version__
 from node.__main__ import main
-from node.command.local import helm
-from node.command.local.machines import UNIT
+from node.command.deploy import helm
+from node.command.deploy.machines import UNIT
 from node.command.output import Exit
 from node.crypto.keys import public_text, read_private
-from tests.cluster.chart import CHART
-from tests.kit.command_cluster import Recorder
-from tests.kit.interruptions import killed_at_each_step
+from tests.longruns.kubernetes.chart import CHART
+from tests.support.fakes.command_cluster import Recorder
+from tests.support.interruptions import killed_at_each_step
 
 VALUES = Path("git-helm/values.json")
 

@@ -10,7 +10,7 @@ from node.command.local.init import init, set_transport
 from node.command.output import CommandError, Exit
 from node.config import Config
 from node.crypto.keys import Keyring, read_private
-from node.protocol.ids import NodeId
+from node.protocol.model.ids import NodeId
 
 
 @pytest.fixture

@@ -9,10 +9,11 @@ import psutil
 import pytest
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
-from node.access.nodes import NodeList, NodeRecord
-from node.command import nodes
-from node.command.local import brokers, git_credentials, grow, join, link, processes, shared_keys, sockets
-from node.command.local.compose import FOLDER, ComposeOptions, init_compose
+from node.catalog.nodes import NodeList, NodeRecord
+from node.command.cluster import nodes
+from node.command.deploy import join
+from node.command.deploy.compose import FOLDER, ComposeOptions, init_compose
+from node.command.local import brokers, git_credentials, grow, link, processes, shared_keys, sockets
 from node.command.local.down import down
 from node.command.local.home import Home
 from node.command.local.init import init
@@ -23,8 +24,8 @@ from node.config import Config
 from node.crypto.invitations import InvitationText, Welcome
 from node.crypto.keys import Keyring, public_text, read_private
 from node.storage.node_list import DiskFolder
-from tests.kit.command_cluster import Recorder, base_port, fake_home
-from tests.kit.interruptions import killed_at_each_step
+from tests.support.fakes.command_cluster import Recorder, base_port, fake_home
+from tests.support.interruptions import killed_at_each_step
 
 
 @pytest.fixture

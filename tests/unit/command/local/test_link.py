@@ -14,8 +14,8 @@ from node.command.local.link import Selection
 from node.command.local.up import UpOptions, up
 from node.command.output import CommandError, Exit
 from node.config import Config
-from tests.cluster.harness import free_port_range
-from tests.kit.command_cluster import Recorder
+from tests.support.cluster.harness import free_port_range
+from tests.support.fakes.command_cluster import Recorder
 
 
 @pytest.fixture

@@ -10,16 +10,16 @@ from pathlib import Path
 import pytest
 
 import node.__main__ as command
+from node.command.deploy import machines
+from node.command.deploy.machines import init_machines
 from node.command.doctor.unit import installed_unit
-from node.command.local import machines
-from node.command.local.machines import init_machines
 from node.command.output import CommandError, Exit, Output
+from node.common.text.files import read_toml
 from node.config import Config
 from node.crypto.keys import Keyring, public_text, read_private
-from node.protocol.ids import NodeId
-from node.text.files import read_toml
-from tests.kit.certificates import certify
-from tests.kit.interruptions import killed_at_each_step
+from node.protocol.model.ids import NodeId
+from tests.support.interruptions import killed_at_each_step
+from tests.support.values.certificates import certify
 
 URLS = ("https://git1.example.org", "https://git2.example.org", "https://git3.example.org:8443")
 

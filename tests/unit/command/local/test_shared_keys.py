@@ -9,7 +9,7 @@ from node.command.local.home import Home
 from node.command.local.init import init
 from node.config import Config
 from node.crypto.keys import KeyRefused, read_hook_key
-from tests.kit.fake_service import make_config
+from tests.support.fakes.service import make_config
 
 
 def test_all_nodes_get_one_key_and_a_lost_one_comes_from_the_others(tmp_path: Path) -> None:

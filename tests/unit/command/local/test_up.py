@@ -9,13 +9,13 @@ from pathlib import Path
 import psutil
 import pytest
 
+from node.command.cluster.status import status
 from node.command.local import faults, processes
 from node.command.local.down import down
 from node.command.local.home import Home
 from node.command.local.up import UpOptions, next_steps, up
 from node.command.output import CommandError, Exit
-from node.command.status import status
-from tests.kit.command_cluster import Recorder, base_port, fake_home
+from tests.support.fakes.command_cluster import Recorder, base_port, fake_home
 
 
 @pytest.fixture

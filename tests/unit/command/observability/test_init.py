@@ -7,11 +7,11 @@ import pytest
 import yaml
 
 import node.__main__ as command
-from node.command.local.machines import init_machines
+from node.command.deploy.machines import init_machines
 from node.command.observability.files import shipped
 from node.command.observability.receiver import names_a_receiver, receiver_of
 from node.command.output import Exit
-from tests.kit.command_cluster import Recorder
+from tests.support.fakes.command_cluster import Recorder
 
 HOOK = "https://example.org/alerts?key=secret"
 COMPOSE = ("init", "--compose", "--observability")

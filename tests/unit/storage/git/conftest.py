@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from node.storage.git import repacker
+from node.storage.git.packs import repacker
 from node.storage.git.process import GitLimits
 from node.storage.git.store import DiskObjects
 

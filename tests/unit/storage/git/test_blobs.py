@@ -4,9 +4,9 @@ import subprocess
 from pathlib import Path
 from unittest.mock import patch
 
-from node.protocol.ids import Oid
-from node.storage.git.blobs import read_blobs
+from node.protocol.model.ids import Oid
 from node.storage.git.process import Git, GitLimits
+from node.storage.git.read.blobs import read_blobs
 from node.storage.threads import Threads
 
 

@@ -9,11 +9,11 @@ from pathlib import Path
 import pytest
 
 from node.ports.errors import PackRefused
-from node.storage.git.index_pack import IGNORED
 from node.storage.git.process import GitLimits
+from node.storage.git.receive.index_pack import IGNORED
 from node.storage.git.store import DiskObjects
 from tests import ROOT
-from tests.kit.storage import COMMIT, GIT_ENVIRONMENT, TAG, TREE, WHO, Thing, blob, commit, pack_of, receive, tree
+from tests.support.values.git import COMMIT, GIT_ENVIRONMENT, TAG, TREE, WHO, Thing, blob, commit, pack_of, receive, tree
 
 TAKEN, REFUSED, NEVER = "accepted", "refused", "never seen"
 FILE = b"100644"

@@ -7,11 +7,11 @@ from pathlib import Path
 import pytest
 
 from node.ports.objects import ObjectStore
-from node.protocol.names import RepositoryName
+from node.protocol.model.names import RepositoryName
 from node.storage.git.process import GitLimits
 from node.storage.git.store import DiskObjects
-from tests.kit.insides import remembered_repositories
-from tests.kit.storage import MAIN, NAME, created, git, history, pack_of, pushed
+from tests.support.in_process.insides import remembered_repositories
+from tests.support.values.git import MAIN, NAME, created, git, history, pack_of, pushed
 
 
 @pytest.fixture

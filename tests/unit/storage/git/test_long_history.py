@@ -6,12 +6,12 @@ from pathlib import Path
 
 import pytest
 
-from node.protocol.change import RefUpdate
-from node.protocol.ids import ZERO_OID, Oid, RefName
+from node.protocol.model.change import RefUpdate
+from node.protocol.model.ids import ZERO_OID, Oid, RefName
 from node.storage.git.process import GitLimits
 from node.storage.git.store import DiskObjects
-from tests.kit.history import long_history
-from tests.kit.storage import GIT_ENVIRONMENT, NAME, change_of, created, git, receive, refs_by_git
+from tests.support.values.git import GIT_ENVIRONMENT, NAME, change_of, created, git, receive, refs_by_git
+from tests.support.values.history import long_history
 
 
 @pytest.mark.slow

@@ -10,14 +10,14 @@ from pathlib import Path
 import pytest
 
 from node.ports.errors import ShortOfMemory
-from node.protocol.ids import TxnId
+from node.protocol.model.ids import TxnId
 from node.storage.git import memory
 from node.storage.git.memory import machine_bytes
 from node.storage.git.process import Git, GitLimits, Spawned
 from node.storage.git.store import DiskObjects
 from node.storage.threads import Threads
-from tests.kit.runtime import until
-from tests.kit.storage import NAME, blob, filled, pack_of
+from tests.support.in_process.runtime import until
+from tests.support.values.git import NAME, blob, filled, pack_of
 
 MIB = 1024**2
 
@@ -81,7 +81,7 @@ async def test_a_killed_push_or_fetch_reports_the_lack_of_memory(tmp_path: Path,
         await store.receive(NAME, TxnId("ended"), pack[:1000], rest())
     assert not list((tmp_path / ".quarantine").iterdir())
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr("node.storage.git.upload_pack._feed", lambda *_: asyncio.sleep(60))  # git waits for its request
+        patch.setattr("node.storage.git.read.upload_pack._feed", lambda *_: asyncio.sleep(60))  # git waits for its request
         with pytest.raises(ShortOfMemory):
             await anext(store.reader.upload_pack(value.name, protocol="", request=b"0000"))
     await store.close()

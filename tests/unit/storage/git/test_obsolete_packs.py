@@ -12,15 +12,16 @@ import pytest
 
 from node.ports.object_checker import INDEX_OVER_PACKS
 from node.ports.object_reader import Export
-from node.protocol.register import Register
-from node.storage.git import obsolete_packs, ref_targets
-from node.storage.git.multi_pack_index import NEW_PACKS, named_in_index
-from node.storage.git.obsolete_packs import DiskObsoletePacks
-from node.storage.git.packfile import EntryKind
+from node.protocol.model.register import Register
+from node.storage.git.packs import obsolete_packs
+from node.storage.git.packs.multi_pack_index import NEW_PACKS, named_in_index
+from node.storage.git.packs.obsolete_packs import DiskObsoletePacks
+from node.storage.git.packs.packfile import EntryKind
+from node.storage.git.receive import ref_targets
 from node.storage.git.store import DiskObjects
-from tests.kit.repacked import all_repacked, files_of, pack_files, with_pushes
-from tests.kit.runtime import chunks_of
-from tests.kit.storage import MAIN, NAME, blob, change_of, git, history, pack_of, pushed
+from tests.support.in_process.repacked import all_repacked, files_of, pack_files, with_pushes
+from tests.support.in_process.runtime import chunks_of
+from tests.support.values.git import MAIN, NAME, blob, change_of, git, history, pack_of, pushed
 
 REPOSITORY = str(NAME)
 
@@ -181,7 +182,7 @@ async def test_removal_waits_for_earlier_git_processes_but_not_for_later_ones(jo
 async def test_no_pack_is_removed_while_fsck_runs(joined: Joined, monkeypatch: pytest.MonkeyPatch) -> None:
     await joined.obsolete_packs.leave_out(REPOSITORY, joined.old)
     go_on = threading.Event()
-    monkeypatch.setattr("node.storage.git.verify.verify_objects", lambda *_: go_on.wait(10))
+    monkeypatch.setattr("node.storage.git.repair.verify.verify_objects", lambda *_: go_on.wait(10))
     checking = asyncio.create_task(joined.objects.checker.verify_objects(REPOSITORY))
     hiding = asyncio.create_task(joined.obsolete_packs.remove(joined.after, joined.old, set(), lambda: ()))
     await asyncio.sleep(0.2)

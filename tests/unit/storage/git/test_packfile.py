@@ -5,11 +5,11 @@ from pathlib import Path
 
 import pytest
 
-from node.protocol.change import RefUpdate
-from node.protocol.ids import ZERO_OID, Oid, RefName
-from node.storage.git.packfile import EntryKind, MalformedPack, Pack, delta_sizes
-from node.storage.git.ref_targets import ObjectLookup
-from tests.cluster.harness import git
+from node.protocol.model.change import RefUpdate
+from node.protocol.model.ids import ZERO_OID, Oid, RefName
+from node.storage.git.packs.packfile import EntryKind, MalformedPack, Pack, delta_sizes
+from node.storage.git.receive.ref_targets import ObjectLookup
+from tests.support.cluster.harness import git
 
 
 @pytest.fixture

@@ -16,11 +16,11 @@ from dulwich.protocol import pkt_line
 from node.ports.errors import DiskRefused, FetchBroke, RepositoryAbsent, StorageError
 from node.storage.git import store as store_module
 from node.storage.git.process import Git, GitLimits, Spawned, git_words
+from node.storage.git.read.upload_pack import HELD_BYTES, safe_protocol
 from node.storage.git.store import DiskObjects
-from node.storage.git.upload_pack import HELD_BYTES, safe_protocol
 from node.storage.threads import Threads
-from tests.kit.runtime import chunks_of
-from tests.kit.storage import MAIN, NAME, created, filled, history, pack_of, pushed
+from tests.support.in_process.runtime import chunks_of
+from tests.support.values.git import MAIN, NAME, created, filled, history, pack_of, pushed
 
 MIB = 1024**2
 
@@ -170,7 +170,7 @@ def test_only_a_valid_git_protocol_header_is_passed_on(text: str, safe: str) -> 
 
 
 async def test_the_beginning_of_a_fetch_is_held_back(objects: DiskObjects, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("node.storage.git.upload_pack.HELD_S", 0.0)  # this client wants no progress
+    monkeypatch.setattr("node.storage.git.read.upload_pack.HELD_S", 0.0)  # this client wants no progress
     things = history(1, os.urandom(HELD_BYTES - 4096))
     await pushed(objects, await created(objects), pack_of(*things), {MAIN: things[-1].oid}, "one")
     lines = [b"command=fetch", None, f"want {things[-1].oid}\n".encode(), b"no-progress\n", b"done\n", None]

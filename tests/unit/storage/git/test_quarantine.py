@@ -15,17 +15,17 @@ import psutil
 import pytest
 
 from node.ports.errors import Busy, DiskRefused, PackRefused, PreReceiveBroke
-from node.protocol.change import RefUpdate
-from node.protocol.ids import ZERO_OID, Oid, RefName, TxnId
 from node.protocol.messages import INLINE_PACK_BYTES_MAX
-from node.protocol.names import RepositoryName
-from node.storage.git import hook, index_pack, quarantine
-from node.storage.git.packfile import verify_small
+from node.protocol.model.change import RefUpdate
+from node.protocol.model.ids import ZERO_OID, Oid, RefName, TxnId
+from node.protocol.model.names import RepositoryName
+from node.storage.git.packs.packfile import verify_small
 from node.storage.git.process import GitLimits
+from node.storage.git.receive import hook, index_pack, quarantine
 from node.storage.git.store import DiskObjects
-from tests.kit.insides import warm_processes
-from tests.kit.runtime import until
-from tests.kit.storage import (
+from tests.support.in_process.insides import warm_processes
+from tests.support.in_process.runtime import until
+from tests.support.values.git import (
     BLOB,
     MAIN,
     NAME,

@@ -10,15 +10,15 @@ from pathlib import Path
 import pytest
 
 from node.ports.errors import PackRefused
-from node.protocol.change import PackRef
-from node.protocol.ids import Digest
 from node.protocol.messages import InlinePack
-from node.storage.git import repacker
+from node.protocol.model.change import PackRef
+from node.protocol.model.ids import Digest
 from node.storage.git.locations import QUARANTINE, STAGE
-from node.storage.git.packfile import Pack
+from node.storage.git.packs import repacker
+from node.storage.git.packs.packfile import Pack
 from node.storage.git.store import DiskObjects
-from tests.kit.repacked import all_repacked, files_of, pack_files, with_pushes
-from tests.kit.storage import NAME, Thing, blob, chunked, git, history, pack_of, pushed, tag
+from tests.support.in_process.repacked import all_repacked, files_of, pack_files, with_pushes
+from tests.support.values.git import NAME, Thing, blob, chunked, git, history, pack_of, pushed, tag
 
 REPOSITORY = str(NAME)
 

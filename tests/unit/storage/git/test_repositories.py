@@ -12,16 +12,16 @@ from typing import Any
 import pytest
 
 from node.ports.errors import DiskRefused, RepositoryAbsent, StorageError
-from node.protocol.change import Change, PackRef
-from node.protocol.ids import Oid, RefName
 from node.protocol.messages import INLINE_PACK_BYTES_MAX, InlinePack
-from node.protocol.names import BadRepositoryName, RepositoryName
-from node.protocol.register import Register
+from node.protocol.model.change import Change, PackRef
+from node.protocol.model.ids import Oid, RefName
+from node.protocol.model.names import BadRepositoryName, RepositoryName
+from node.protocol.model.register import Register
 from node.storage.git import repositories, write_tracker
 from node.storage.git import store as store_module
 from node.storage.git.process import GitLimits
 from node.storage.git.store import DiskObjects
-from tests.kit.storage import (
+from tests.support.values.git import (
     MAIN,
     NAME,
     change_of,

@@ -7,26 +7,13 @@ import pytest
 from dulwich.protocol import pkt_line
 
 from node.ports.errors import PackRefused
-from node.protocol.ids import Oid
-from node.storage.git import quarantine
-from node.storage.git.index_pack import IndexPack
-from node.storage.git.multi_pack_index import write_index
+from node.protocol.model.ids import Oid
+from node.storage.git.packs.multi_pack_index import write_index
 from node.storage.git.process import GitLimits
+from node.storage.git.receive import quarantine
+from node.storage.git.receive.index_pack import IndexPack
 from node.storage.git.store import DiskObjects
-from tests.kit.storage import (
-    MAIN,
-    NAME,
-    Thing,
-    blob,
-    commit,
-    created,
-    pack_of,
-    pushed,
-    receive,
-    ref_delta,
-    tree,
-    varint,
-)
+from tests.support.values.git import MAIN, NAME, Thing, blob, commit, created, pack_of, pushed, receive, ref_delta, tree, varint
 
 MIB = 1024**2
 FILE = b"100644"

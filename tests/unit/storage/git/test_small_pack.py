@@ -2,9 +2,9 @@
 
 import pytest
 
-from node.storage.git.packfile import MalformedPack
-from node.storage.git.small_pack import SmallPack
-from tests.kit.storage import blob, pack_of, ref_delta, varint
+from node.storage.git.packs.packfile import MalformedPack
+from node.storage.git.receive.small_pack import SmallPack
+from tests.support.values.git import blob, pack_of, ref_delta, varint
 
 SOURCE = blob(b"0123456789")
 

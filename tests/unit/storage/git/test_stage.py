@@ -10,20 +10,20 @@ from typing import Any
 import pytest
 
 from node.ports.errors import Busy, DiskRefused, NoAnswer, PackRefused
-from node.protocol.change import PackRef
-from node.protocol.ids import Digest, NodeId
 from node.protocol.messages import INLINE_PACK_BYTES_MAX, InlinePack
-from node.protocol.names import RepositoryName
+from node.protocol.model.change import PackRef
+from node.protocol.model.ids import Digest, NodeId
+from node.protocol.model.names import RepositoryName
 from node.replica.materialise import place
-from node.storage.git import stage as stage_module
-from node.storage.git.leftovers import staged
-from node.storage.git.packfile import describe_small
+from node.storage.git.packs import stage as stage_module
+from node.storage.git.packs.packfile import describe_small
+from node.storage.git.packs.stage import SmallPacks
 from node.storage.git.process import GitLimits
-from node.storage.git.stage import SmallPacks
+from node.storage.git.repair.leftovers import staged
 from node.storage.git.store import DiskObjects
-from tests.fakes.journal import MemoryJournal
-from tests.kit.runtime import until
-from tests.kit.storage import MAIN, NAME, chunked, created, history, moved, pack_of, receive
+from tests.support.fakes.journal import MemoryJournal
+from tests.support.in_process.runtime import until
+from tests.support.values.git import MAIN, NAME, chunked, created, history, moved, pack_of, receive
 
 
 @pytest.fixture

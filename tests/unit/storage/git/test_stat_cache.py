@@ -12,7 +12,7 @@ from node.ports.object_checker import INDEX_OVER_PACKS, Suspicion
 from node.storage.git.process import GitLimits
 from node.storage.git.stat_cache import FOREIGN, StatCache
 from node.storage.git.store import DiskObjects
-from tests.kit.storage import filled, git, moved
+from tests.support.values.git import filled, git, moved
 
 NONE = Suspicion(False)
 

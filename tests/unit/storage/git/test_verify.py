@@ -8,11 +8,11 @@ import pytest
 
 from node.ports.errors import PackRefused
 from node.ports.object_checker import Finding
-from node.protocol.change import PackRef
-from node.protocol.register import Register
+from node.protocol.model.change import PackRef
+from node.protocol.model.register import Register
 from node.storage.git.process import GitLimits
 from node.storage.git.store import DiskObjects
-from tests.kit.storage import filled, git, refs_by_git, refs_of
+from tests.support.values.git import filled, git, refs_by_git, refs_of
 
 
 async def spend(count: int) -> None:
@@ -151,7 +151,7 @@ def pack_here(objects: DiskObjects, value: Register) -> tuple[Path, Path]:
 def ref_of(path: Path, index: Path) -> PackRef:
     from hashlib import sha256
 
-    from node.protocol.ids import Digest
+    from node.protocol.model.ids import Digest
 
     sums = [Digest(sha256(each.read_bytes()).hexdigest()) for each in (path, index)]
     return PackRef(path.stem, sums[0], path.stat().st_size, sums[1], index.stat().st_size)
@@ -222,7 +222,7 @@ async def test_what_was_not_synced_yet_is_synced_before_it_is_rescued(
     folder = objects.path(value.name)
     files = {path.relative_to(folder) for path in folder.rglob("*.pack")} | {Path("HEAD"), Path("objects/pack"), Path()}
     synced: list[Path] = []
-    monkeypatch.setattr("node.storage.git.rescue.fsync", lambda path: synced.append(Path(path)))
+    monkeypatch.setattr("node.storage.git.repair.rescue.fsync", lambda path: synced.append(Path(path)))
     place = Path(await objects.cleanup.rescue(value, "node-3-7"))
     assert {folder / name for name in files} <= set(synced[: synced.index(place.parent)]), "before it gets its new name"
 

@@ -8,8 +8,8 @@ from unittest.mock import Mock
 import pytest
 
 from node.protocol.levels import FINAL
-from node.storage.journal import startup_check
 from node.storage.journal.journal import SqliteJournal
+from node.storage.journal.startup import file_check as startup_check
 
 
 @pytest.mark.parametrize("fails", ["while running", "while closing"])

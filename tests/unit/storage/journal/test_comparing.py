@@ -11,15 +11,15 @@ import pytest
 
 from node.ports.anti_entropy import Bookmark
 from node.ports.errors import DamagedPart, JournalDamaged, StorageError
-from node.protocol.hash_tree import HashTree, Leaf
-from node.protocol.ids import Digest, Position, RepoId
 from node.protocol.messages import Summary
-from node.storage.journal import verify
-from node.storage.journal.clean_shutdown import is_sealed, seal
+from node.protocol.model.ids import Digest, Position, RepoId
+from node.protocol.recovery.hash_tree import HashTree, Leaf
+from node.storage.journal.integrity import verify
 from node.storage.journal.journal import SqliteJournal
 from node.storage.journal.schema import FILE_NAME, FOLDER_NAME
-from tests.kit.insides import damage
-from tests.kit.journal_values import ME, MEMBERS, commit, create, point, update
+from node.storage.journal.startup.clean_shutdown import is_sealed, seal
+from tests.support.in_process.insides import damage
+from tests.support.values.journal import ME, MEMBERS, commit, create, point, update
 
 CREATIONS = [create(f"t-{number}", repository=RepoId(f"o/r{number}")) for number in range(60)]
 FIRST = CREATIONS[0]

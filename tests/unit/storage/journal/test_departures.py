@@ -4,16 +4,16 @@ from dataclasses import replace
 
 import pytest
 
-from node.protocol.acceptor import SnapshotOp, WriteVerdict
-from node.protocol.change import Change, ChangeKind, Label
-from node.protocol.handover import Handover
-from node.protocol.hash_tree import HashTree, Leaf
-from node.protocol.ids import ORIGIN
+from node.protocol.consensus.acceptor import SnapshotOp, WriteVerdict
 from node.protocol.messages import Moved
-from node.protocol.register import Register
+from node.protocol.model.change import Change, ChangeKind, Label
+from node.protocol.model.handover import Handover
+from node.protocol.model.ids import ORIGIN
+from node.protocol.model.register import Register
+from node.protocol.recovery.hash_tree import HashTree, Leaf
 from node.storage.journal.journal import SqliteJournal
-from tests.fakes.journal import MemoryJournal
-from tests.kit.journal_values import (
+from tests.support.fakes.journal import MemoryJournal
+from tests.support.values.journal import (
     ME,
     MEMBERS,
     REPO,

@@ -16,16 +16,16 @@ import pytest
 
 from node.ports.errors import DataDirectoryInUse, DiskRefused, JournalRefused, StorageError
 from node.ports.journal import TransactionRecord
-from node.protocol.acceptor import WriteVerdict
-from node.protocol.epochs import MemberState
-from node.protocol.ids import NodeId, RepoId, TxnId
-from node.protocol.outcome import OutcomeKind
+from node.protocol.consensus.acceptor import WriteVerdict
+from node.protocol.consensus.outcome import OutcomeKind
+from node.protocol.model.ids import NodeId, RepoId, TxnId
+from node.protocol.recovery.epochs import MemberState
 from node.storage.journal import schema as journal_schema
-from node.storage.journal import startup_check as journal_whole
 from node.storage.journal.journal import SqliteJournal
-from node.storage.journal.rows import row_sum
-from tests.kit.insides import connection, copy_back_next, damage, look, within, writer
-from tests.kit.journal_values import (
+from node.storage.journal.startup import file_check as journal_whole
+from node.storage.journal.tables.rows import row_sum
+from tests.support.in_process.insides import connection, copy_back_next, damage, look, within, writer
+from tests.support.values.journal import (
     ME,
     MEMBERS,
     REPO,
@@ -443,9 +443,9 @@ def alter(data_dir: Path, sql: str) -> None:
 WRITER = """
 import asyncio, sys
 from pathlib import Path
-from node.protocol.ids import RepoId
+from node.protocol.model.ids import RepoId
 from node.storage.journal.journal import SqliteJournal
-from tests.kit.journal_values import ME, MEMBERS, ballot, commit, create, point, promise, update
+from tests.support.values.journal import ME, MEMBERS, ballot, commit, create, point, promise, update
 
 async def write(journal, number):
     name = RepoId(f"o/r{number}")

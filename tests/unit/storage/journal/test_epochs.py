@@ -6,15 +6,15 @@ from pathlib import Path
 
 import pytest
 
-from node.protocol.acceptor import Accepted, RejoinOp
-from node.protocol.epochs import JournalEpoch, MemberState
-from node.protocol.ids import NodeId
+from node.protocol.consensus.acceptor import Accepted, RejoinOp
+from node.protocol.consensus.set_aside import Cause, SetAside
 from node.protocol.messages import Enrolment
-from node.protocol.set_aside import Cause, SetAside
+from node.protocol.model.ids import NodeId
+from node.protocol.recovery.epochs import JournalEpoch, MemberState
 from node.storage.journal.codec import epoch_from_text, epoch_to_text
 from node.storage.journal.journal import SqliteJournal
-from tests.fakes.journal import MemoryJournal
-from tests.kit.journal_values import ME, MEMBERS, REPO, accept, ballot, commit, create, pack, point, promise, update
+from tests.support.fakes.journal import MemoryJournal
+from tests.support.values.journal import ME, MEMBERS, REPO, accept, ballot, commit, create, pack, point, promise, update
 
 B = NodeId("node-2")
 Open = Callable[[], Awaitable[SqliteJournal | MemoryJournal]]

@@ -8,14 +8,14 @@ from typing import Any
 import pytest
 
 from node.ports.errors import DamagedPart
-from node.protocol.change import Change
+from node.protocol.consensus.set_aside import Cause, SetAside
 from node.protocol.messages import HistoryEntry
-from node.protocol.register import Register
-from node.protocol.set_aside import Cause, SetAside
+from node.protocol.model.change import Change
+from node.protocol.model.register import Register
+from node.storage.journal.integrity.repair import REPAIRED
 from node.storage.journal.journal import SqliteJournal
-from node.storage.journal.repair import REPAIRED
-from tests.kit.insides import damage, look
-from tests.kit.journal_values import ME, MEMBERS, REPO, certificate, commit, create, pack, point, update
+from tests.support.in_process.insides import damage, look
+from tests.support.values.journal import ME, MEMBERS, REPO, certificate, commit, create, pack, point, update
 
 TWO_DIGESTS = SetAside(Cause.HISTORY, "version 2 has two digests")
 
@@ -207,7 +207,7 @@ async def test_value_is_not_repaired_from_a_history_that_grew_meanwhile(journal:
 
 
 async def test_long_histories_are_checked_in_pieces(journal: SqliteJournal, monkeypatch: pytest.MonkeyPatch) -> None:
-    from node.storage.journal import verify as journal_verify
+    from node.storage.journal.integrity import verify as journal_verify
 
     monkeypatch.setattr(journal_verify, "HISTORY_STEP", 1)
     await damage(journal, "UPDATE history SET digest = '0' WHERE version = 3")

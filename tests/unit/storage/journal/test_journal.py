@@ -10,18 +10,18 @@ import pytest
 
 from node.ports.errors import StorageError
 from node.ports.journal import Loaded, TransactionRecord
-from node.protocol.acceptor import AcceptorRecord, Op, WriteVerdict
-from node.protocol.certificate import Certificate
-from node.protocol.change import Change, ChangeKind
-from node.protocol.ids import NO_BALLOT, ORIGIN, Position, RefName, RepoId, TxnId
-from node.protocol.lfs import LargeFile, LfsUpdate
+from node.protocol.consensus.acceptor import AcceptorRecord, Op, WriteVerdict
+from node.protocol.consensus.outcome import OutcomeKind, VoterReport
+from node.protocol.consensus.set_aside import Cause, SetAside, harder
 from node.protocol.messages import InlinePack, Summary
-from node.protocol.outcome import OutcomeKind, VoterReport
-from node.protocol.register import Register
-from node.protocol.set_aside import Cause, SetAside, harder
+from node.protocol.model.certificate import Certificate
+from node.protocol.model.change import Change, ChangeKind
+from node.protocol.model.ids import NO_BALLOT, ORIGIN, Position, RefName, RepoId, TxnId
+from node.protocol.model.lfs import LargeFile, LfsUpdate
+from node.protocol.model.register import Register
 from node.storage.journal.journal import SqliteJournal
-from tests.fakes.journal import MemoryJournal
-from tests.kit.journal_values import (
+from tests.support.fakes.journal import MemoryJournal
+from tests.support.values.journal import (
     MAIN,
     ME,
     MEMBERS,

@@ -6,8 +6,8 @@ import subprocess
 import sys
 from contextlib import closing
 
-from node.protocol.epochs import MemberState
 from node.protocol.levels import FINAL, INITIAL, Levels
+from node.protocol.recovery.epochs import MemberState
 from node.storage.journal import levels
 from node.storage.journal.journal import SqliteJournal
 

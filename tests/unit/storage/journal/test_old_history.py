@@ -12,17 +12,17 @@ from typing import Any
 import pytest
 
 from node.ports.errors import DamagedPart, HistorySkipped, JournalDamaged
-from node.protocol.acceptor import SnapshotOp, WriteVerdict
-from node.protocol.change import Change
+from node.protocol.consensus.acceptor import SnapshotOp, WriteVerdict
 from node.protocol.messages import HistoryEntry
-from node.protocol.register import Register
-from node.service.overview import CHANGES_MAX
-from node.storage.journal import blocks, compaction
-from node.storage.journal.compaction import NEWEST_PLAIN
+from node.protocol.model.change import Change
+from node.protocol.model.register import Register
+from node.service.cluster.overview import CHANGES_MAX
 from node.storage.journal.journal import SqliteJournal
-from tests.kit.insides import damage, look, within
-from tests.kit.journal_values import ME, MEMBERS, REPO, certificate, commit, create, point, update
-from tests.kit.old_history import LATE_MS, compress, flip, small_blocks, spans
+from node.storage.journal.tables import blocks, compaction
+from node.storage.journal.tables.compaction import NEWEST_PLAIN
+from tests.support.in_process.insides import damage, look, within
+from tests.support.values.journal import ME, MEMBERS, REPO, certificate, commit, create, point, update
+from tests.support.values.old_history import LATE_MS, compress, flip, small_blocks, spans
 
 
 def chain(count: int) -> list[Change]:

@@ -11,18 +11,19 @@ from pathlib import Path
 import pytest
 
 from node.ports.errors import DiskRefused, StorageError
-from node.protocol.epochs import MemberState
-from node.protocol.set_aside import Cause, SetAside
-from node.storage.journal import reopen, wal_guard
+from node.protocol.consensus.set_aside import Cause, SetAside
+from node.protocol.recovery.epochs import MemberState
+from node.storage.journal.integrity import wal_guard
+from node.storage.journal.integrity.path_guard import PathGuard
 from node.storage.journal.journal import SqliteJournal
-from node.storage.journal.path_guard import PathGuard
 from node.storage.journal.schema import FILE_NAME, FOLDER_NAME
-from node.storage.journal.startup_check import stamp_of
-from tests.crash.subject import Subject
-from tests.crash.values import MAIN, NAME, A, packed
-from tests.kit.insides import alone, copy_back_next, within, writer
-from tests.kit.journal_values import ME, REPO, ballot, promise
-from tests.kit.storage import git
+from node.storage.journal.startup import reopen
+from node.storage.journal.startup.file_check import stamp_of
+from tests.longruns.crash.subject import Subject
+from tests.longruns.crash.values import MAIN, NAME, A, packed
+from tests.support.in_process.insides import alone, copy_back_next, within, writer
+from tests.support.values.git import git
+from tests.support.values.journal import ME, REPO, ballot, promise
 
 DATABASE = Path(FOLDER_NAME) / FILE_NAME
 

@@ -10,15 +10,29 @@ import pytest
 from hypothesis import HealthCheck, example, given, settings
 from hypothesis import strategies as st
 
-from node.protocol.acceptor import AcceptOp, AcceptorRecord, CommitOp, Op, PromiseOp
-from node.protocol.change import Change, ChangeKind, Label, RefUpdate, Request
-from node.protocol.handover import Handover
-from node.protocol.ids import ORIGIN, ZERO_OID, NodeId, RefName, RepoId, TxnId
-from node.protocol.register import Register
+from node.protocol.consensus.acceptor import AcceptOp, AcceptorRecord, CommitOp, Op, PromiseOp
+from node.protocol.model.change import Change, ChangeKind, Label, RefUpdate, Request
+from node.protocol.model.handover import Handover
+from node.protocol.model.ids import ORIGIN, ZERO_OID, NodeId, RefName, RepoId, TxnId
+from node.protocol.model.register import Register
 from node.storage.journal.journal import SqliteJournal
-from tests.fakes.journal import MemoryJournal
-from tests.kit import journal_values as values
-from tests.kit.journal_values import ME, MEMBERS, OTHERS, ballot, create, delete, join, mark, oid, pack, point, sweep, update
+from tests.support.fakes.journal import MemoryJournal
+from tests.support.values import journal as values
+from tests.support.values.journal import (
+    ME,
+    MEMBERS,
+    OTHERS,
+    ballot,
+    create,
+    delete,
+    join,
+    mark,
+    oid,
+    pack,
+    point,
+    sweep,
+    update,
+)
 
 Journal = SqliteJournal | MemoryJournal
 Check = Callable[[Journal], Awaitable[None]]

@@ -10,15 +10,15 @@ from threading import Event
 import pytest
 
 from node.ports.errors import DiskRefused, JournalDamaged, StorageError
-from node.protocol.epochs import MemberState
-from node.protocol.ids import RepoId
+from node.protocol.model.ids import RepoId
+from node.protocol.recovery.epochs import MemberState
 from node.storage.journal import group_commit
-from node.storage.journal import rebuild as journal_rebuild
-from node.storage.journal.clean_shutdown import is_sealed
+from node.storage.journal.integrity import rebuild as journal_rebuild
 from node.storage.journal.journal import SqliteJournal
 from node.storage.journal.schema import FILE_NAME, FOLDER_NAME
-from tests.kit.insides import alone, damage, within, writer
-from tests.kit.journal_values import ME, MEMBERS, REPO, ballot, commit, create, promise
+from node.storage.journal.startup.clean_shutdown import is_sealed
+from tests.support.in_process.insides import alone, damage, within, writer
+from tests.support.values.journal import ME, MEMBERS, REPO, ballot, commit, create, promise
 
 FIRST = create()
 

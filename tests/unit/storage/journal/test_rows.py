@@ -10,14 +10,14 @@ import pytest
 
 from node.ports.errors import DamagedPart, JournalDamaged
 from node.ports.journal import TransactionRecord
-from node.protocol.acceptor import WriteVerdict
-from node.protocol.epochs import MemberState
-from node.protocol.ids import RepoId, TxnId
+from node.protocol.consensus.acceptor import WriteVerdict
+from node.protocol.model.ids import RepoId, TxnId
+from node.protocol.recovery.epochs import MemberState
 from node.storage.journal.journal import SqliteJournal
-from node.storage.journal.rows import RegisterRow, row_sum
 from node.storage.journal.schema import FILE_NAME, FOLDER_NAME
-from tests.kit.insides import damage, within
-from tests.kit.journal_values import (
+from node.storage.journal.tables.rows import RegisterRow, row_sum
+from tests.support.in_process.insides import damage, within
+from tests.support.values.journal import (
     ME,
     MEMBERS,
     REPO,

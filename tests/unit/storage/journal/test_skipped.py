@@ -8,12 +8,12 @@ import pytest
 
 from node.ports.errors import HistorySkipped
 from node.ports.journal import Journal
-from node.protocol.acceptor import SnapshotOp, WriteVerdict
+from node.protocol.consensus.acceptor import SnapshotOp, WriteVerdict
 from node.protocol.messages import HistoryEntry
-from node.protocol.register import Register
+from node.protocol.model.register import Register
 from node.storage.journal.journal import SqliteJournal
-from tests.fakes.journal import MemoryJournal
-from tests.kit.journal_values import ME, MEMBERS, REPO, accept, ballot, certificate, commit, create, pack, point, update
+from tests.support.fakes.journal import MemoryJournal
+from tests.support.values.journal import ME, MEMBERS, REPO, accept, ballot, certificate, commit, create, pack, point, update
 
 CHANGES = [create()]
 for number in range(2, 10):

@@ -10,13 +10,13 @@ from typing import Any
 import pytest
 
 from node.ports.errors import StorageError
-from node.protocol.acceptor import WriteVerdict
-from node.protocol.epochs import MemberState
-from node.protocol.ids import RepoId
+from node.protocol.consensus.acceptor import WriteVerdict
+from node.protocol.model.ids import RepoId
+from node.protocol.recovery.epochs import MemberState
 from node.storage.journal import schema as journal_schema
-from node.storage.journal import startup_check as journal_whole
 from node.storage.journal.journal import SqliteJournal
-from tests.kit.journal_values import ME, MEMBERS, REPO, ballot, promise
+from node.storage.journal.startup import file_check as journal_whole
+from tests.support.values.journal import ME, MEMBERS, REPO, ballot, promise
 
 FILE = Path(journal_schema.FOLDER_NAME) / journal_schema.FILE_NAME
 LOG = FILE.with_name(f"{FILE.name}-wal")

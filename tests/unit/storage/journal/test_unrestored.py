@@ -2,11 +2,11 @@
 
 from contextlib import asynccontextmanager
 
-from node.protocol.epochs import MemberState
-from node.protocol.ids import Position, digest_of
 from node.protocol.levels import FINAL
 from node.protocol.messages import Moved
-from node.protocol.quorum import VoterSet
+from node.protocol.model.ids import Position, digest_of
+from node.protocol.model.quorum import VoterSet
+from node.protocol.recovery.epochs import MemberState
 from node.storage.journal.journal import SqliteJournal
 from tests.unit.storage.journal.test_levels import sql
 

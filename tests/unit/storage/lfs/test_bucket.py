@@ -14,14 +14,14 @@ from api.app import create_app
 from api.git.smart_http import SmartHttp
 from node.access.rules import Credential
 from node.ports.errors import BucketFailed, FileRefused, ReadUnavailable
-from node.protocol.names import RepositoryName
-from node.protocol.outcome import OutcomeKind
+from node.protocol.consensus.outcome import OutcomeKind
+from node.protocol.model.names import RepositoryName
 from node.service.lfs import in_bucket
 from node.storage.lfs import bucket as s3
-from tests.kit.asgi import ask
-from tests.kit.lfs import download, file_of, upload
-from tests.kit.runtime import NAME, A, B, C, Cluster, stream, until
-from tests.kit.s3 import Bucket, bucket
+from tests.support.asgi import ask
+from tests.support.fakes.s3 import Bucket, bucket
+from tests.support.in_process.runtime import NAME, A, B, C, Cluster, stream, until
+from tests.support.values.lfs import download, file_of, upload
 
 LOGO = os.urandom(3_000_000)
 

@@ -10,8 +10,8 @@ import pytest
 from node.ports.errors import DiskFailed, FileRefused
 from node.storage.lfs import incoming
 from node.storage.lfs.disk import DiskFiles
-from tests.kit.lfs import file_of
-from tests.kit.runtime import chunks_of
+from tests.support.in_process.runtime import chunks_of
+from tests.support.values.lfs import file_of
 
 LOGO = os.urandom(600_000)
 FILE = file_of(LOGO)

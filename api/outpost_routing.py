@@ -1,0 +1,32 @@
+"""Which requests an outpost may serve. ``node/peers/outpost_view.py`` decides when it does."""
+
+from starlette.types import Scope
+
+from api.freshness import CONSISTENCY_HEADER, MIN_VERSION_HEADER
+from node.catalog.repositories import Resolved
+from node.ports.service import AccessControl
+from node.protocol.model.names import RepositoryName
+
+_NATIVE = frozenset(f"/repos/{{owner}}/{{repo}}/{part}" for part in ("refs", "commits", "search", "conflicts"))
+_GITHUB = "/api/v3/repos/{owner}/{repo}/"
+_CONSISTENCY, _MIN_VERSION = CONSISTENCY_HEADER.lower().encode(), MIN_VERSION_HEADER.lower().encode()
+
+
+def has_outpost_route(path: str) -> bool:
+    """Whether an outpost may serve this REST route: refs and contents, but not settings, history, locks or forks."""
+    return path in _NATIVE or (path.startswith(_GITHUB) and path != f"{_GITHUB}forks")
+
+
+def nearest(access: AccessControl, name: RepositoryName, scope: Scope) -> RepositoryName:
+    """Returns the repository to use. A request for a linearizable or bounded read, or for a minimum version, uses the home."""
+    if not (isinstance(name, Resolved) and name.has_outposts):
+        return name
+    for header, value in scope["headers"]:
+        if header == _MIN_VERSION or (header == _CONSISTENCY and value.strip().lower() != b"local"):
+            return name
+    return access.nearest(name)
+
+
+def region_of(name: RepositoryName) -> str:
+    """Returns the region of the outpost that serves a request, or an empty string for the home repository."""
+    return name.outpost.region if isinstance(name, Resolved) and name.outpost else ""

@@ -1,0 +1,1 @@
+"""The routes for operators: health, nodes, repair, recovery, backups and upgrades."""

@@ -1,0 +1,162 @@
+"""Health checks: ``/health`` for people, ``/livez`` for supervisors, and ``/readyz`` for load balancers.
+
+``/livez`` shows only that the event loop is running. ``/readyz`` shows whether this node serves reads (``role=read``), or can
+reach a write quorum (``role=write``). ``/health`` always returns 200, with a report for the caller to interpret.
+Other nodes are contacted only to check access rights, as for any request.
+"""
+
+from datetime import UTC, datetime
+from typing import Annotated, Literal
+
+from fastapi import APIRouter, Depends, Query, Request, Response
+
+from api.authorization import by, sees_all
+from api.git.problems import GIT_KINDS
+from api.problems import KINDS, problem
+from api.rest.answers import answer
+from api.rest.openapi import COMMON_PROBLEMS, documented
+from api.rest.parameters import only
+from api.rest.schemas.nodes import Alive, Broker, Health, Peer, Ready
+from api.rest.schemas.problems import ProblemKind
+from node.common.platform.machine import Sampler
+from node.common.platform.system import VERSION
+from node.ports.service import NodeState, Service
+
+Role = Annotated[Literal["read", "write"], Query(description="read: this node serves; write: a quorum is reachable as well.")]
+
+
+class HealthRoutes:
+    """Holds the route handlers, and the ``router`` that the application includes."""
+
+    def __init__(self, service: Service, sampler: Sampler) -> None:
+        self._service = service
+        self._sampler = sampler
+        self.router = APIRouter(tags=["health"])
+        nothing = [Depends(only())]
+        add = self.router.add_api_route
+        add(
+            "/health",
+            self.health,
+            methods=["GET"],
+            operation_id="health",
+            dependencies=nothing,
+            responses=documented({200: Health}, COMMON_PROBLEMS),
+        )
+        add(
+            "/livez",
+            self.livez,
+            methods=["GET"],
+            operation_id="livez",
+            dependencies=nothing,
+            responses=documented({200: Alive}, COMMON_PROBLEMS),
+        )
+        add(
+            "/readyz",
+            self.readyz,
+            methods=["GET"],
+            operation_id="readyz",
+            dependencies=[Depends(only("role"))],
+            responses=documented({200: Ready}, ("not-ready", "access-unknown", *COMMON_PROBLEMS)),
+        )
+        add(
+            "/problems/{slug}",
+            self.explain,
+            methods=["GET"],
+            operation_id="explainProblem",
+            dependencies=nothing,
+            responses=documented({200: ProblemKind}, ("no-such-path", *COMMON_PROBLEMS)),
+        )
+
+    async def health(self, request: Request) -> Response:
+        """This node's view of itself, its peers and its broker."""
+        state, sample = self._service.state(), self._sampler.last
+        pulse = Health(status=status_of(state), ready=state.ready, write_ready=state.write_ready, timestamp=datetime.now(UTC))
+        if not await sees_all(self._service.access, by(request)):
+            return answer(pulse, given_only=True)
+        peers = [
+            Peer(node_id=peer.node, url=peer.url, state=peer.state, reason=peer.reason, last_seen_s=peer.last_seen_s)
+            for peer in state.peers
+        ]
+        shown = Health(
+            node_id=state.node,
+            **pulse.model_dump(exclude_unset=True),
+            cpu_percent=sample.cpu_percent,
+            memory_percent=sample.memory_percent,
+            peer_count=len(peers),
+            peers=peers,
+            broker=Broker(
+                name=state.transport,
+                state="up" if state.transport_up else "down",
+                detail=state.transport_detail,
+                fallback=list(state.on_fallback),
+            ),
+            cluster=state.cluster,
+            cluster_id=state.cluster_id,
+            other_clusters=dict(state.other_clusters),
+            incarnation=state.incarnation,
+            quorum=state.quorum,
+            voters=list(state.voters),
+            problem=state.problem,
+            standing=state.standing,
+            standing_reason=state.standing_reason,
+            standing_since=datetime.fromtimestamp(state.standing_since_ms / 1000, UTC) if state.standing_since_ms else None,
+            waits_for=state.waits_for,
+            last_repair=state.last_repair,
+            maintenance=state.maintenance,
+            encrypted=sample.encrypted,
+            pre_receive=sample.pre_receive,
+            version=VERSION,
+            level=state.levels.active,
+            prepared_level=state.levels.prepared,
+            supported_level=state.levels.supported,
+            hook_key=state.hook_key,
+            hook_targets=list(state.hook_targets),
+            open_to_network=state.open_to_network,
+            ssh=state.ssh,
+            history_whole=state.history_whole,
+            clock_skew_s=state.clock_skew_s,
+            repositories=state.repositories,
+            without_quorum=state.without_quorum,
+            region=state.region,
+            read_replicas=state.read_replicas,
+            behind_s=state.behind_s,
+            lfs_missing=state.lfs_missing,
+            lfs_store=state.lfs_store,
+            lfs_store_problem=state.lfs_store_problem,
+        )
+        return answer(shown)
+
+    async def livez(self) -> Response:
+        """The process answers."""
+        return answer(Alive())
+
+    async def readyz(self, request: Request, role: Role = "read") -> Response:
+        """Whether this node serves reads, or (``role=write``) whether a write quorum is reachable as well."""
+        state, access = self._service.state(), self._service.access
+        if state.stopping:
+            kind, reason = "not-ready", "the node is stopping"
+        elif not state.ready or (role == "write" and not state.write_ready):
+            kind, reason = "not-ready", "no write quorum is reachable" if state.ready else "the node is starting"
+        elif state.unrestored:
+            kind, reason = "not-ready", "the node is restoring its repositories"
+        elif access.known or await access.ask():
+            return answer(Ready(role=role))
+        else:
+            kind, reason = "access-unknown", "this node cannot ask the others for access rights"
+        if state.problem and await sees_all(access, by(request)):  # the problem may name a private repository
+            reason = state.problem
+        raise problem(kind, f"{reason[:1].upper()}{reason[1:]}. Try again, or ask another node.", role=role)
+
+    async def explain(self, slug: Annotated[str, "one of the problem types"]) -> Response:
+        """What a problem type means."""
+        kind = KINDS.get(slug) or GIT_KINDS.get(slug)
+        if kind is None:
+            raise problem("no-such-path")
+        return answer(ProblemKind(type=kind.type, status=kind.status, title=kind.title, advice=kind.advice))
+
+
+def status_of(state: NodeState) -> Literal["ok", "degraded", "starting"]:
+    if not state.ready and not state.failed:
+        return "degraded" if state.standing in ("rejoining", "stopped") else "starting"
+    whole = state.write_ready and state.transport_up and all(peer.state == "alive" for peer in state.peers)
+    return "ok" if whole and not state.problem else "degraded"

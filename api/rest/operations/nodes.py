@@ -1,0 +1,227 @@
+"""``/-/nodes``: the node list. Admins may read it. Only operators may change it, as a new node's key grants operator rights."""
+
+from base64 import b64encode
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from typing import Annotated, Any, Literal, TypeVar
+
+import msgspec
+from fastapi import APIRouter, Depends, Path, Request, Response
+from pydantic import BaseModel
+
+from api.problems import problem
+from api.rest.answers import answer
+from api.rest.bodies import check_media_type, decode_json, read_body
+from api.rest.openapi import BODY_PROBLEMS, COMMON_PROBLEMS, body_of, documented
+from api.rest.parameters import only
+from api.rest.schemas.common import at
+from api.rest.schemas.members import ListedNode, ListedNodes, NodeInvitation, NodeWelcome
+from node.access.records import RecordRefused
+from node.catalog.node_edits import NodeAbsent, NodeChangeRefused
+from node.catalog.nodes import NodeRecord
+from node.config import Config
+from node.crypto.invitations import JoinRequest
+from node.crypto.keys import KeyRefused
+from node.ports.nodes import NodeReport, NodeUpdate, PlacementUpdate
+from node.ports.service import Service
+from node.protocol.model.names import check_node_id
+
+PATH = "/-/nodes"
+BODY_BYTES_MAX = 2048
+
+Body = TypeVar("Body")
+NodeBody = TypeVar("NodeBody", bound="InviteNode | UpdateNode")
+NodeName = Annotated[str, Path(description="The node's id.", examples=["node-4"])]
+
+
+class InviteNode(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
+    """A new node. Copies are spread over zones, and in proportion to weight. A third region needs new_region."""
+
+    node_id: str
+    url: str
+    zone: str = ""
+    weight: float = 1.0
+    region: str = ""
+    new_region: bool = False
+
+
+class AddNode(InviteNode, kw_only=True):
+    """A new node that is already running."""
+
+    public_key: str
+
+
+class UpdateNode(msgspec.Struct, forbid_unknown_fields=True):
+    """Omitted values are kept. A new key retires the node's other keys."""
+
+    url: str | None = None
+    public_key: str | None = None
+    zone: str | None = None
+    weight: float | None = None
+    draining: bool | None = None
+    region: str | None = None
+    new_region: bool = False
+
+
+class SetPlacement(msgspec.Struct, forbid_unknown_fields=True):
+    """Omitted values are kept. The name of another region moves the home there; until there is one, a name renames it."""
+
+    replicas: int | Literal["all"] | None = None
+    read_replicas: int | None = None
+    home: str | None = None
+
+
+_NEW = {"node_id": "node-4", "url": "https://git4.example.org", "zone": "b"}
+_KEY = "11qYAYKxCrfVS/7TyWQHOg7hcvPapiMlrwIaaPcHURo="
+_EXAMPLES: dict[type, dict[str, Any]] = {
+    InviteNode: _NEW,
+    AddNode: {**_NEW, "public_key": _KEY},
+    UpdateNode: {"draining": True},
+    SetPlacement: {"replicas": 3},
+    JoinRequest: {"node_id": "node-4", "public_key": _KEY, "supported_level": 2, "at_ms": 1795395723000, "signature": "c2ln"},
+}
+
+
+class NodeRoutes:
+    """Holds the route handlers, and the ``router`` that the application includes."""
+
+    def __init__(self, service: Service, config: Config) -> None:
+        self._service = service
+        self._config = config
+        self.router = APIRouter(tags=["nodes"], dependencies=[Depends(only())])
+        self._route("GET", PATH, "listNodes", self.show, {200: ListedNodes})
+        self._route("POST", PATH, "addNode", self.add, {202: ListedNodes}, AddNode)
+        self._route("PATCH", PATH, "setPlacement", self.set_placement, {200: ListedNodes}, SetPlacement)
+        self._route("PATCH", f"{PATH}/{{node}}", "updateNode", self.update, {200: ListedNodes}, UpdateNode)
+        self._route("DELETE", f"{PATH}/{{node}}", "removeNode", self.remove, {200: ListedNodes})
+        self._route("POST", "/-/invitations", "inviteNode", self.invite, {201: NodeInvitation}, InviteNode)
+        self._route("POST", "/-/join", "joinCluster", self.join, {200: NodeWelcome}, JoinRequest)
+
+    def _route(
+        self,
+        method: str,
+        path: str,
+        operation: str,
+        handler: Callable[..., Any],
+        models: dict[int, type[BaseModel]],
+        body: type | None = None,
+    ) -> None:
+        slugs, extra = [*COMMON_PROBLEMS], None
+        if method != "GET":
+            slugs += ["node-absent", "node-change-refused", "bad-name", "read-unavailable"]
+        if body is not None:
+            slugs += BODY_PROBLEMS
+            extra = body_of(msgspec.json.schema(body)["$defs"][body.__name__] | {"example": _EXAMPLES[body]})
+        self.router.add_api_route(
+            path,
+            handler,
+            methods=[method],
+            operation_id=operation,
+            status_code=min(models),
+            openapi_extra=extra,
+            responses=documented(models, slugs),
+        )
+
+    async def show(self) -> Response:
+        """Ask every member for its state and the progress of its moves."""
+        return await self._listed()
+
+    async def add(self, request: Request) -> Response:
+        """Add a node that runs with an empty data directory and existing_cluster = true. It becomes active once the other
+        nodes reach it. Safe to repeat."""
+        body = await self._node_body(request, AddNode)
+        record = NodeRecord(body.url, (body.public_key,), zone=body.zone, weight=body.weight, region=body.region)
+        with _refusals():
+            await self._service.nodes.add(request.state.who.name, check_node_id(body.node_id), record)
+        return await self._listed(202)
+
+    async def invite(self, request: Request) -> Response:
+        """Make an invitation for gitquorum node join. It replaces an earlier one for that name."""
+        body = await self._node_body(request, InviteNode)
+        record = NodeRecord(body.url, zone=body.zone, weight=body.weight, region=body.region)
+        with _refusals():
+            text, expires_at_s = await self._service.nodes.invite(request.state.who.name, check_node_id(body.node_id), record)
+        return answer(NodeInvitation(node_id=body.node_id, invitation=text, expires_at=at(1000 * expires_at_s)), 201)
+
+    async def join(self, request: Request) -> Response:
+        """Redeem an invitation, as gitquorum node join does. The request's signature takes the place of a token."""
+        body = await self._body(request, JoinRequest)
+        with _refusals():
+            return answer(NodeWelcome(sealed=b64encode(await self._service.nodes.join(body)).decode()))
+
+    async def update(self, request: Request, node: NodeName) -> Response:
+        """Change a node, or start or stop draining it. It must answer at a new address, and with a new key."""
+        body = await self._node_body(request, UpdateNode)
+        update = NodeUpdate(body.url, body.public_key, body.zone, body.weight, body.draining, body.region)
+        with _refusals():
+            await self._service.nodes.update(request.state.who.name, check_node_id(node), update)
+        return await self._listed()
+
+    async def remove(self, request: Request, node: NodeName) -> Response:
+        """Remove a node that votes on no repository, and retire its keys. Also revokes an invitation."""
+        with _refusals():
+            await self._service.nodes.remove(request.state.who.name, check_node_id(node))
+        return await self._listed()
+
+    async def set_placement(self, request: Request) -> Response:
+        """Set how many nodes vote on each repository, how many keep a copy in each other region, and the home region."""
+        update = PlacementUpdate(**msgspec.structs.asdict(await self._body(request, SetPlacement)))
+        with _refusals():
+            await self._service.nodes.set_placement(request.state.who.name, update)
+        return await self._listed()
+
+    async def _body(self, request: Request, shape: type[Body]) -> Body:
+        check_media_type(request)
+        return decode_json(await read_body(request, bytes_max=BODY_BYTES_MAX, timeout_s=self._config.body_timeout_s), shape)
+
+    async def _node_body(self, request: Request, shape: type[NodeBody]) -> NodeBody:
+        body = await self._body(request, shape)
+        if not body.new_region:
+            with _refusals():
+                self._service.nodes.check_region(body.region or "")
+        return body
+
+    async def _listed(self, status: int = 200) -> Response:
+        report = await self._service.nodes.survey()
+        listed = ListedNodes(
+            version=report.version,
+            replicas=report.replicas or "all",
+            read_replicas=report.read_replicas,
+            home=report.home,
+            nodes=[_node(each, report.home) for each in report.nodes],
+            invited=list(report.invited),
+            under_replicated=report.under_replicated,
+            settled=report.settled,
+        )
+        return answer(listed, status)
+
+
+@contextmanager
+def _refusals() -> Iterator[None]:
+    try:
+        yield
+    except NodeChangeRefused as error:
+        raise problem("node-absent" if isinstance(error, NodeAbsent) else "node-change-refused", str(error)) from error
+    except (RecordRefused, KeyRefused) as error:
+        raise problem("invalid-request", str(error)) from error
+
+
+def _node(report: NodeReport, home: str) -> ListedNode:
+    record = report.record
+    return ListedNode(
+        node_id=report.node,
+        url=record.url,
+        public_keys=list(record.public_keys),
+        state=record.state,
+        region=record.region or home,
+        zone=record.zone,
+        weight=record.weight,
+        reachable=report.reachable,
+        free_bytes=report.free_bytes,
+        repositories=report.repositories,
+        read_replicas=report.read_replicas,
+        behind_s=report.behind_s,
+        incoming=report.incoming,
+        outgoing=report.outgoing,
+        problem=report.problem,
+    )

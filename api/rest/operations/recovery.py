@@ -1,0 +1,120 @@
+"""``POST /-/recover``: an operator recovers a repository from the copy on the node that takes the request.
+
+``GET /-/stranded`` lists the repositories that need it, and ``GET /-/stored/{id}`` shows one repository in any state. These two
+serve the command line, and are not part of the public API.
+"""
+
+from dataclasses import asdict
+from typing import Literal
+
+import msgspec
+from fastapi import APIRouter, Depends, Request, Response
+from pydantic import BaseModel, Field
+
+from api.problems import problem
+from api.rest.answers import answer
+from api.rest.bodies import check_media_type, decode_json, read_body
+from api.rest.openapi import BODY_PROBLEMS, COMMON_PROBLEMS, body_of, documented
+from api.rest.parameters import Name, only
+from api.rest.schemas.common import example
+from node.catalog.repositories import State
+from node.config import Config
+from node.ports.recovery import RecoveryRefused
+from node.ports.service import Service
+from node.protocol.model.ids import NodeId
+from node.protocol.model.names import RepositoryName
+
+BODY_BYTES_MAX = 1024
+
+
+class Recover(msgspec.Struct, forbid_unknown_fields=True):
+    """Without accept_loss, nothing is changed. With by_id, repo_id is an ID in any state, and not a name."""
+
+    repo_id: str
+    accept_loss: bool = False
+    by_id: bool = False
+
+
+class Recovered(BaseModel):
+    """What a recovery keeps and gives up."""
+
+    model_config = example(
+        {
+            "state": "planned",
+            "old_id": "alice/project",
+            "new_id": "alice/project-5f1c09ab77e2",
+            "version": 42,
+            "refs": 3,
+            "lost_voters": ["node-1", "node-2"],
+            "refs_in_doubt": [],
+            "missing_files": 0,
+            "old_state": "live",
+            "reference": "alice/project",
+            "kept_in": "alice/project",
+            "old_copies": ["node-3"],
+            "unusable_copies": [],
+        }
+    )
+    state: Literal["planned", "copying", "done"]
+    old_id: str
+    new_id: str | None = Field(description="Null if no repository continues under a new ID.")
+    version: int = Field(description="Of this node's copy. Later changes are lost.")
+    refs: int
+    lost_voters: list[str]
+    refs_in_doubt: list[str] = Field(description="Up to 20 refs of a push that is left out, but may have been acknowledged.")
+    missing_files: int = Field(description="Large files that this node lacks.")
+    old_state: State = Field(description="The state of the old ID before this request. If abandoned, nothing was left to do.")
+    reference: str = Field(description="How messages name the repository.")
+    kept_in: str = Field(description="The name of the repository that has the kept refs. Empty if nothing is kept.")
+    old_copies: list[str] = Field(description="The answering nodes on whose disks the files of the old ID stay.")
+    unusable_copies: list[str] = Field(description="The nodes with a newer copy that is set aside.")
+
+
+class RecoveryRoutes:
+    """The recovery routes. The application includes ``router``."""
+
+    def __init__(self, service: Service, config: Config) -> None:
+        self._service = service
+        self._config = config
+        self.router = APIRouter(tags=["nodes"])
+        problems = (*COMMON_PROBLEMS, *BODY_PROBLEMS, "bad-name", "repository-absent", "recovery-refused", "read-unavailable")
+        self.router.add_api_route(
+            "/-/recover",
+            self.recover,
+            methods=["POST"],
+            operation_id="recoverRepository",
+            dependencies=[Depends(only())],
+            openapi_extra=body_of(msgspec.json.schema(Recover)["$defs"]["Recover"] | {"example": {"repo_id": "alice/project"}}),
+            responses=documented({200: Recovered}, problems),
+        )
+        for path, endpoint, parameters in (
+            ("/-/stranded", self.stranded, ("after", "voter")),
+            ("/-/stored/{owner}/{repo}", self.stored, ()),
+        ):
+            self.router.add_api_route(path, endpoint, dependencies=[Depends(only(*parameters))], include_in_schema=False)
+
+    async def stranded(self, after: str = "", voter: str = "") -> Response:
+        """A page of the repositories that have no majority, and of those that ``voter`` votes on."""
+        return _json(await self._service.recovery.stranded(after, voter=NodeId(voter) or None))
+
+    async def stored(self, name: Name) -> Response:
+        """The voters and copies of the repository with this ID."""
+        return _json(await self._service.recovery.stored(name.key))
+
+    async def recover(self, request: Request) -> Response:
+        """Continue a repository from this node's copy, after a majority of its voters is lost for good. Repeat the request
+        while the state is copying."""
+        check_media_type(request)
+        body = decode_json(await read_body(request, bytes_max=BODY_BYTES_MAX, timeout_s=self._config.body_timeout_s), Recover)
+        name = RepositoryName.parse(body.repo_id)
+        try:
+            report = await self._service.recovery.recover(
+                request.state.who.name, name, accept_loss=body.accept_loss, by_id=body.by_id
+            )
+        except RecoveryRefused as error:
+            raise problem("recovery-refused", str(error)) from error
+        return answer(Recovered(**asdict(report)))
+
+
+def _json(value: object) -> Response:
+    return Response(msgspec.json.encode(value), headers={"Cache-Control": "no-store"}, media_type="application/json")

@@ -1,0 +1,66 @@
+"""``/rejoin``, used by ``gitquorum rejoin``: lets an operator decide for a node that cannot rejoin by itself.
+
+In an open cluster, the path exists only for requests from the node's own machine. It is not public, so the OpenAPI document
+omits it.
+"""
+
+import json
+from collections.abc import Mapping
+from ipaddress import ip_address
+from typing import Annotated, Any
+
+import msgspec
+from fastapi import APIRouter, Request, Response
+
+from api.problems import problem
+from api.rest.bodies import check_media_type, decode_json, read_body
+from node.config import Config
+from node.ports.errors import RejoinRefused
+from node.ports.maintenance import Rejoins
+from node.protocol.model.ids import NodeId
+
+
+class _RejoinBody(msgspec.Struct, forbid_unknown_fields=True):
+    """The request body: the members to rejoin from, and whether this is a dry run."""
+
+    sources: Annotated[list[str], msgspec.Meta(max_length=64)]
+    accept_loss: bool
+    dry_run: bool = True
+
+
+class RejoinRoutes:
+    """Holds the route handlers, and the ``router`` that the application includes."""
+
+    def __init__(self, rejoins: Rejoins, config: Config) -> None:
+        self._rejoins = rejoins
+        self._config = config
+        self.router = APIRouter(include_in_schema=False)
+        self.router.add_api_route("/rejoin", self.begin, methods=["POST"])
+
+    async def begin(self, request: Request) -> Response:
+        """Returns the plan, with status 202 if the rejoin has started, or 409 and the reason if it is not allowed."""
+        if self._config.access == "open" and (request.client is None or not _loopback(request.client.host)):
+            raise problem("no-such-path")
+        check_media_type(request)
+        body = await read_body(request, bytes_max=self._config.json_bytes_max, timeout_s=self._config.body_timeout_s)
+        wanted = decode_json(body, _RejoinBody)
+        sources = frozenset(NodeId(source) for source in wanted.sources)
+        try:
+            plan = self._rejoins.plan(sources, accept_loss=wanted.accept_loss)
+            if not wanted.dry_run:
+                await self._rejoins.take(sources)
+        except RejoinRefused as error:
+            return _json({"problem": str(error)}, 409)
+        return _json({"plan": plan, "begun": not wanted.dry_run}, 200 if wanted.dry_run else 202)
+
+
+def _loopback(host: str) -> bool:
+    try:
+        return ip_address(host).is_loopback
+    except ValueError:
+        return False
+
+
+def _json(body: Mapping[str, Any], status: int) -> Response:
+    content = json.dumps(body).encode()
+    return Response(content, status_code=status, headers={"Cache-Control": "no-store"}, media_type="application/json")

@@ -1,0 +1,127 @@
+"""``/snapshots``: exports everything that a cluster stores, with proofs, for ``gitquorum backup`` and ``gitquorum restore``.
+
+The responses are internal protocol values, so the OpenAPI document omits these routes. Only cluster admins may call them.
+Repositories are given by id. ``/-/copies`` maps ids to names, and shows this node's own copies to ``gitquorum dataloss``.
+With ``X-Gitquorum-Consistency: local``, a repository's routes also answer from this node's own copy, for ``repo recover``.
+"""
+
+import asyncio
+from collections.abc import AsyncIterator, Iterable
+from typing import Annotated
+
+import msgspec
+from fastapi import APIRouter, Depends, Request, Response
+
+from api.freshness import CONSISTENCY_HEADER
+from api.problems import problem
+from api.rest.parameters import HistoryLimit, Name, Since, only
+from api.streams import ByteStream
+from node.ports.large_files import as_far_as_it_goes
+from node.ports.routing import require_local
+from node.ports.service import Consistency, Service
+from node.protocol.model.ids import Digest, NodeId
+from node.protocol.recovery.snapshot import Snapshot
+
+NO_STORE = {"Cache-Control": "no-store"}
+LINES = "application/x-ndjson"
+
+
+async def _route(request: Request, name: Name) -> bool:
+    """Whether the request is for this node's own copy. If not, it goes to a voter."""
+    if not (local := request.headers.get(CONSISTENCY_HEADER) == Consistency.LOCAL.value):
+        await require_local(name.key)
+    return local
+
+
+Local = Annotated[bool, Depends(_route)]
+
+
+class SnapshotRoutes:
+    """Holds the route handlers, and the ``router`` that the application includes."""
+
+    def __init__(self, service: Service) -> None:
+        self._service = service
+        self.router = APIRouter(include_in_schema=False)
+        one = "/snapshots/{owner}/{repo}"
+        for path, endpoint, parameters in (
+            ("/-/copies", self.copies, ("after", "name", "fresh")),
+            ("/-/copies/{owner}/{repo}", self.stored_refs, ()),
+            ("/snapshots", self.signers, ()),
+            ("/snapshots/{member}", self.known, ("since",)),
+            (one, self.snapshot, ("unless",)),
+            (f"{one}/changes", self.changes, ("since", "limit")),
+            (f"{one}/packs/{{pack}}", self.pack, ()),
+            (f"{one}/files/{{sha256}}", self.file, ()),
+        ):
+            self.router.add_api_route(path, endpoint, methods=["GET"], dependencies=[Depends(only(*parameters))])
+
+    async def signers(self) -> Response:
+        """The members with their public keys, and the highest cluster level of what this node may serve."""
+        return _json({**msgspec.to_builtins(self._service.snapshots.signers), "level": self._service.state().levels.sending})
+
+    async def copies(self, after: str = "", name: str = "", fresh: bool = False) -> Response:
+        """A page of the list of repositories, with what this node stores of each."""
+        if (page := await self._service.snapshots.copies(after, name=name, fresh=fresh)) is None:
+            raise problem("no-such-path", "This cluster has no list of repositories: every node stores all of them.")
+        return _json(page)
+
+    async def stored_refs(self, name: Name) -> Response:
+        """The refs of this node's own copy."""
+        refs = (await self._service.snapshots.stored(name.key)).refs
+        return await asyncio.to_thread(lambda: _json({ref: value.oid for ref, value in refs.items()}))
+
+    async def known(self, member: str, since: Since = 0) -> Response:
+        """Returns a page of all repository ids or, if the cluster has no list of them, of those that this member knows."""
+        if member not in self._service.snapshots.signers.keys:
+            raise problem("no-such-path")
+        return _json(await self._service.snapshots.known(NodeId(member), since))
+
+    async def snapshot(self, name: Name, local: Local, unless: str = "") -> Response:
+        """Streams the current state, one page per line; 204 if its digest equals ``unless``. The name is case-insensitive."""
+        snapshots = self._service.snapshots
+        register = await snapshots.present(name.key, local=local)
+        if register.position.digest == unless:
+            return Response(status_code=204, headers=NO_STORE)
+        return _stream(_pages(await snapshots.proof(register)), LINES)
+
+    async def changes(self, name: Name, local: Local, since: Since = 0, limit: HistoryLimit = 16) -> Response:
+        """Streams complete changes from this node's history, one per line."""
+        entries = await self._service.history(name, since, limit, earlier=True)
+        return _stream(_lines(entry.change for entry in entries), LINES)
+
+    async def pack(self, name: Name, local: Local, pack: str) -> Response:
+        """Streams a pack, followed by its index."""
+        chunks = await self._service.snapshots.pack(name.key, pack)
+        if chunks is None:
+            raise problem("no-such-path", "The repository has no such pack any more: take a newer snapshot.")
+        return _stream(chunks, "application/octet-stream")
+
+    async def file(self, name: Name, local: Local, sha256: str) -> Response:
+        """Streams a large file. On failure the body is truncated, which the client detects by its size."""
+        listed = (await self._service.snapshots.present(name.key, local=local)).files.get(Digest(sha256))
+        if listed is None:
+            raise problem("no-such-path", "The repository has no such file any more: take a newer snapshot.")
+        return _stream(as_far_as_it_goes(self._service.files.download(listed.file, 0)), "application/octet-stream")
+
+
+async def _pages(snapshot: Snapshot) -> AsyncIterator[bytes]:
+    number, more = 0, True
+    while more:
+        page = await asyncio.to_thread(snapshot.page, number)
+        yield msgspec.json.encode(page) + b"\n"
+        number, more = number + 1, page.more
+
+
+async def _lines(values: Iterable[object]) -> AsyncIterator[bytes]:
+    for value in values:
+        yield await asyncio.to_thread(msgspec.json.encode, value) + b"\n"
+
+
+def _json(value: object) -> Response:
+    return Response(msgspec.json.encode(value), headers=NO_STORE, media_type="application/json")
+
+
+def _stream(chunks: AsyncIterator[bytes], content_type: str) -> Response:
+    response = ByteStream(chunks, 200, content_type)
+    response.headers.update(NO_STORE)
+    return response

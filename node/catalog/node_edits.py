@@ -1,0 +1,193 @@
+"""The changes to the list of nodes, as pure functions. Each returns the new list, or raises and says what to do."""
+
+import re
+from collections.abc import Mapping
+from typing import TypeVar
+
+from msgspec.structs import replace
+
+from node.access.records import RecordRefused
+from node.catalog.nodes import Invitation, NodeList, NodeRecord, NodeStanding
+from node.protocol.model.ids import NodeId
+
+MEMBERS_MAX = 64
+"""Every pair of nodes exchanges heartbeats."""
+WEIGHT_MIN, WEIGHT_MAX = 0.01, 100.0
+ZONE_PATTERN = r"^[A-Za-z0-9._-]{0,63}$"
+REGION_PATTERN = r"^[a-z][a-z0-9-]{0,31}$"
+"""It has to fit into ref names and repository ids."""
+ACTIVE_MIN = 3
+"""A drain leaves this many active nodes if ``replicas`` is ``all``."""
+
+Value = TypeVar("Value")
+
+
+class NodeChangeRefused(Exception):
+    """The change does not fit the state of the cluster. Nothing was changed."""
+
+
+class NodeAbsent(NodeChangeRefused):
+    """No member has this name."""
+
+
+def member(nodes: NodeList, node: NodeId) -> NodeRecord:
+    record = nodes.nodes.get(node)
+    if record is None or record.state == "removed":
+        raise NodeAbsent(f"{node} is not a member of this cluster; see: gitquorum node list")
+    return record
+
+
+def add(nodes: NodeList, node: NodeId, record: NodeRecord) -> NodeList:
+    """Repeating it with the same address and key changes nothing."""
+    known = nodes.nodes.get(node)
+    if known is not None and (known.url, known.public_keys) == (record.url, record.public_keys):
+        return nodes
+    _check_new(nodes, node, record)
+    return _with(nodes, node, replace(record, state="joining"))
+
+
+def invite(nodes: NodeList, node: NodeId, invitation: Invitation, now_s: int) -> NodeList:
+    """Replaces an earlier invitation for that name, and drops the expired ones."""
+    _check_new(nodes, node, invitation.record)
+    valid = {name: each for name, each in nodes.invitations.items() if each.expires_at_s >= now_s}
+    return replace(nodes, invitations={**valid, node: invitation})
+
+
+def activate(nodes: NodeList, node: NodeId) -> NodeList:
+    """Marks a joining or gone node as active, after it has been reached."""
+    if node not in nodes.having("joining", "gone"):
+        return nodes
+    return replace(_in_state(nodes, node, "active"), invitations=_without(nodes.invitations, node))
+
+
+def mark_gone(nodes: NodeList, node: NodeId) -> NodeList:
+    """Marks a node as gone, if other nodes of its region can take its copies. Only one node per region can be gone at a time,
+    so that a failed network switch does not fill the remaining disks."""
+    region = nodes.region_of(node)
+    active, needed = nodes.within(region, "active"), nodes.replicas if region == nodes.home else max(1, nodes.read_replicas)
+    if node not in active or nodes.within(region, "gone") or needed is None or len(active) <= needed:
+        return nodes
+    return _in_state(nodes, node, "gone")
+
+
+def drain(nodes: NodeList, node: NodeId) -> NodeList:
+    if member(nodes, node).state == "joining":
+        raise NodeChangeRefused(f"{node} is still joining and stores nothing; to cancel that: gitquorum node remove {node}")
+    _check_home_can_spare(nodes, node, f"draining {node}")
+    return _in_state(nodes, node, "draining")
+
+
+def _check_home_can_spare(nodes: NodeList, node: NodeId, change: str) -> None:
+    """Checks that the home region keeps enough nodes. Other regions may become empty: their repositories then move home."""
+    active, needed = nodes.within(nodes.home, "active"), nodes.replicas or ACTIVE_MIN
+    if node in active and len(active) <= needed:
+        raise NodeChangeRefused(
+            f"{change} would leave too few active nodes ({len(active) - 1}) for {needed} replicas: add a node first, or lower "
+            "the number with: gitquorum node replicas N"
+        )
+
+
+def stop_draining(nodes: NodeList, node: NodeId) -> NodeList:
+    if (state := member(nodes, node).state) not in ("active", "draining"):
+        raise NodeChangeRefused(f"{node} is {state}, not draining; it becomes active when the other nodes reach it")
+    return _in_state(nodes, node, "active")
+
+
+def remove(nodes: NodeList, node: NodeId) -> NodeList:
+    """The caller has checked that it votes on nothing. A node that never became active leaves no record."""
+    if node in nodes.invitations or node in nodes.having("joining"):
+        return replace(nodes, nodes=_without(nodes.nodes, node), invitations=_without(nodes.invitations, node))
+    if node in nodes.having("removed"):
+        return nodes
+    record = member(nodes, node)
+    if record.state == "active":
+        raise NodeChangeRefused(f"{node} is active; first run: gitquorum node drain {node} --watch")
+    return _with(nodes, node, NodeRecord("", (), (*record.retired_keys, *record.public_keys), "removed"))
+
+
+def update(nodes: NodeList, node: NodeId, record: NodeRecord) -> NodeList:
+    """Replaces a node's record, but keeps its state."""
+    _check(nodes, node, record)
+    if record.region not in ("", nodes.home):
+        _check_home_can_spare(nodes, node, f"taking {node} out of the home region ({nodes.home})")
+    return _with(nodes, node, replace(record, state=member(nodes, node).state))
+
+
+def set_replicas(nodes: NodeList, replicas: int | None) -> NodeList:
+    """More replicas than nodes are allowed: each node then has a copy until the cluster grows."""
+    if replicas is not None and not 1 <= replicas <= MEMBERS_MAX:
+        raise RecordRefused(f"the number of replicas is between 1 and {MEMBERS_MAX}, or all")
+    return replace(nodes, replicas=replicas)
+
+
+def set_read_replicas(nodes: NodeList, count: int) -> NodeList:
+    if not 0 <= count <= MEMBERS_MAX:
+        raise RecordRefused(f"the number of read replicas is between 0 and {MEMBERS_MAX}")
+    return replace(nodes, read_replicas=count)
+
+
+def set_home(nodes: NodeList, region: str) -> NodeList:
+    """Makes another region the home region. If there is no other region, a new name renames the home region."""
+    _check_region(region)
+    if region == nodes.home:
+        return nodes
+    check_known(nodes, region, "")
+    members = nodes.within(nodes.home, "joining", "active", "draining", "gone")
+    moves = any(record.region == region for record in nodes.nodes.values())
+    active, needed = len(nodes.within(region, "active")), nodes.replicas or ACTIVE_MIN
+    if moves and active < needed:
+        raise NodeChangeRefused(f"{region} has too few active nodes ({active}) for {needed} replicas: add a node there first")
+    labeled = {node: replace(nodes.nodes[node], region=nodes.home if moves else "") for node in members}
+    return replace(nodes, nodes={**nodes.nodes, **labeled}, home=region)
+
+
+def check_known(nodes: NodeList, region: str, advice: str) -> None:
+    """Refuses an unknown region name in a cluster with several regions, because it is probably mistyped."""
+    records = (*nodes.nodes.values(), *(each.record for each in nodes.invitations.values()))
+    known = {record.region or nodes.home for record in records}
+    if region and len(known) > 1 and region not in known:
+        raise RecordRefused(f"there is no region {region[:40]!r}; this cluster has: {', '.join(sorted(known))}{advice}")
+
+
+def _check_region(region: str) -> None:
+    if not re.fullmatch(REGION_PATTERN, region):
+        raise RecordRefused("a region's name has up to 32 lower-case letters, digits or '-', and begins with a letter")
+
+
+def _check_new(nodes: NodeList, node: NodeId, record: NodeRecord) -> None:
+    if node in nodes.having("removed"):
+        raise NodeChangeRefused(f"{node} was removed, and history still refers to it: choose another name")
+    if node in nodes.nodes:
+        raise NodeChangeRefused(f"the name {node} is in use: choose another")
+    if len(nodes.nodes) - len(nodes.having("removed")) >= MEMBERS_MAX:
+        raise NodeChangeRefused(f"a cluster has at most {MEMBERS_MAX} nodes")
+    _check(nodes, node, record)
+
+
+def _check(nodes: NodeList, node: NodeId, record: NodeRecord) -> None:
+    if not re.fullmatch(ZONE_PATTERN, record.zone):
+        raise RecordRefused("a zone's name has up to 63 letters, digits, '.', '_' or '-'")
+    if record.region:
+        _check_region(record.region)
+    if not WEIGHT_MIN <= record.weight <= WEIGHT_MAX:
+        raise RecordRefused(f"a weight is between {WEIGHT_MIN:g} and {WEIGHT_MAX:g}")
+    keys = set(record.public_keys)
+    if keys.intersection(record.retired_keys):
+        raise NodeChangeRefused("this key is retired; make a new one with: gitquorum node-key FILE")
+    for name, other in _without(nodes.nodes, node).items():
+        if other.url == record.url:
+            raise NodeChangeRefused(f"{record.url} is the address of {name}")
+        if keys.intersection((*other.public_keys, *other.retired_keys)):
+            raise NodeChangeRefused(f"this key belongs to {name}; make a new one with: gitquorum node-key FILE")
+
+
+def _in_state(nodes: NodeList, node: NodeId, state: NodeStanding) -> NodeList:
+    return _with(nodes, node, replace(nodes.nodes[node], state=state))
+
+
+def _with(nodes: NodeList, node: NodeId, record: NodeRecord) -> NodeList:
+    return replace(nodes, nodes={**nodes.nodes, node: record})
+
+
+def _without(values: Mapping[NodeId, Value], node: NodeId) -> dict[NodeId, Value]:
+    return {name: value for name, value in values.items() if name != node}

@@ -1,0 +1,113 @@
+"""The list of nodes: one record in ``gitquorum/access``, so that every change is checked against the whole list."""
+
+from collections.abc import Mapping
+from typing import Literal
+
+import msgspec
+
+from node.access.records import RecordRefused
+from node.protocol.model.ids import NodeId
+from node.protocol.model.names import check_node_id
+
+NODES_KEY = "nodes"
+LIST_BYTES_MAX = 60 * 1024
+"""Enough for about 300 nodes, including removed ones. The list has to fit into a heartbeat."""
+
+UNNAMED_HOME = "home"
+
+NodeStanding = Literal["joining", "active", "draining", "gone", "removed"]
+"""Repositories are placed on active nodes only. A removed node stays listed, because old certificates need its keys."""
+
+
+class NodeRecord(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
+    """One node."""
+
+    url: str
+    public_keys: tuple[str, ...] = ()
+    retired_keys: tuple[str, ...] = ()
+    state: NodeStanding = "active"
+    zone: str = ""
+    weight: float = 1.0
+    region: str = ""
+    """The node's region. Empty means the cluster's home region."""
+    former_urls: tuple[str, ...] = ()
+    """Addresses that an operator has replaced. A ``members`` setting that still has one of them is overridden."""
+
+    def address(self, configured: str | None) -> str:
+        return self.url if configured is None or configured in self.former_urls else configured
+
+
+class Invitation(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """Permission for one machine to join, once."""
+
+    record: NodeRecord
+    """The future node's record. It has no key, because the machine generates its own."""
+    public_key: str
+    """The private half is in the text that ``node add`` prints."""
+    expires_at_s: int
+
+
+class NodeList(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
+    """The nodes of a cluster, and how many of them store each repository."""
+
+    version: int
+    """Counts the changes. 0: there is no list yet, and this value stands for the ``members`` setting."""
+    nodes: Mapping[NodeId, NodeRecord]
+    founders: tuple[NodeId, ...]
+    """The first voters of ``gitquorum/access``, and of every repository that is older than the list."""
+    replicas: int | None = None
+    """The number of voters per repository. ``None`` means all active nodes."""
+    invitations: Mapping[NodeId, Invitation] = {}
+    home: str = UNNAMED_HOME
+    """The region that votes on ``gitquorum/access``, and on every repository that names no other."""
+    read_replicas: int = 1
+    """How many nodes of each other region keep a copy of a repository."""
+
+    def __post_init__(self) -> None:
+        for node in (*self.nodes, *self.invitations):
+            check_node_id(node)
+        if not self.founders or not self.nodes.keys() >= set(self.founders):
+            raise ValueError("the founders are not listed")
+
+    @property
+    def grown(self) -> bool:
+        return len(self.nodes) > len(self.founders)
+
+    def supersedes(self, other: "NodeList") -> bool:
+        """Whether this is a later list of the same cluster (I5).
+
+        The higher version wins, unless it lacks a member: a founder that was rolled back may have raised its version since.
+        """
+        return not other.has_admitted_more(self) and (self.version > other.version or self.has_admitted_more(other))
+
+    def has_admitted_more(self, other: "NodeList") -> bool:
+        """Whether it has a node that the other list lacks. Only a node that is still joining can leave a list."""
+        return not self.admitted <= other.nodes.keys()
+
+    @property
+    def admitted(self) -> frozenset[NodeId]:
+        return frozenset(node for node, record in self.nodes.items() if record.state != "joining")
+
+    def having(self, *states: NodeStanding) -> tuple[NodeId, ...]:
+        """The nodes in these states, sorted."""
+        return tuple(sorted(node for node, record in self.nodes.items() if record.state in states))
+
+    def region_of(self, node: NodeId) -> str:
+        record = self.nodes.get(node)
+        return (record and record.region) or self.home
+
+    def within(self, region: str, *states: NodeStanding) -> tuple[NodeId, ...]:
+        """Like ``having``, in one region."""
+        return tuple(node for node in self.having(*states) if self.region_of(node) == region)
+
+
+def encode_nodes(nodes: NodeList) -> bytes:
+    return msgspec.json.encode(nodes, order="deterministic")
+
+
+def decode_nodes(blob: bytes) -> NodeList:
+    """Raises ``RecordRefused``."""
+    try:
+        return msgspec.json.decode(blob, type=NodeList)
+    except (msgspec.DecodeError, UnicodeError) as error:
+        raise RecordRefused(f"the list of nodes: {error}") from error

@@ -1,0 +1,51 @@
+"""Changes of a repository's outposts in the list of repositories, as pure functions like those of ``naming.py``.
+
+    starting ──▶ active ──▶ removing ──▶ erased, or abandoned if an operator accepts the loss
+
+The settings are in home's listing. The outpost has a listing of its own, which gives it an id and voters but no name.
+"""
+
+from hashlib import sha256
+
+from msgspec.structs import replace
+
+from node.access.snapshot import Snapshot
+from node.catalog import repository_edits as naming
+from node.catalog.repositories import Listing, Lists, Outpost, Transition
+from node.catalog.repository_edits import SEGMENT_MAX, Tags
+from node.protocol.model.ids import RepoId
+
+
+def id_for(home: RepoId, region: str, seed: str) -> RepoId:
+    owner, _, name = home.partition("/")
+    tail = f"-{region}-{sha256(seed.encode()).hexdigest()[:8]}"
+    return RepoId(f"{owner}/{name[: SEGMENT_MAX - len(tail)]}{tail}")
+
+
+def added(lists: Lists, home: RepoId, outpost: Outpost, listing: Listing) -> Tags:
+    own = replace(listing, name=outpost.id, state="outpost", home=outpost.region, outpost_of=home)
+    return changed(lists, home, outpost) | naming.listed(lists, outpost.id, own)
+
+
+def changed(lists: Lists, home: RepoId, outpost: Outpost) -> Tags:
+    return _with(lists, home, outpost.region, outpost)
+
+
+def erased(access: Snapshot, home: RepoId, outpost: Outpost, step: Transition) -> Tags:
+    """Starts erasing an outpost. ``transitions.py`` then deletes it like any other repository (N6)."""
+    return _with(access.lists, home, outpost.region) | naming.deleted(access, outpost.id, step)
+
+
+def abandoned(lists: Lists, home: RepoId, outpost: Outpost) -> Tags:
+    """Abandons an outpost, which needs none of its voters. If they return, its folders stay on their disks."""
+    own = lists.get(outpost.id)
+    assert own is not None, "both listings are written together"
+    return _with(lists, home, outpost.region) | naming.listed(lists, outpost.id, replace(own, state="abandoned"))
+
+
+def _with(lists: Lists, home: RepoId, region: str, *outpost: Outpost) -> Tags:
+    listing = lists.get(home)
+    assert listing is not None, "the caller has checked its state"
+    others = (each for each in listing.outposts if each.region != region)
+    outposts = tuple(sorted((*others, *outpost), key=lambda each: each.region))
+    return {} if outposts == listing.outposts else naming.listed(lists, home, replace(listing, outposts=outposts))

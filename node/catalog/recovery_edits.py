@@ -1,0 +1,81 @@
+"""What a recovery changes in the list of repositories, as pure functions like those of ``naming.py``.
+
+A recovery abandons an ID. If a copy is left, the data continues under a new ID, the *successor*, which takes over the name, the
+former names, the state and the outposts in the same write. ``recovery/recoverer.py`` describes the steps before that write.
+"""
+
+import re
+from collections.abc import Iterable
+from hashlib import sha256
+
+import msgspec
+from msgspec.structs import replace
+
+from node.access.records import tag_of
+from node.catalog import outpost_edits as outposts
+from node.catalog.repositories import Entry, Listing, Lists, entry_tag
+from node.catalog.repository_edits import SEGMENT_MAX, Tags, listed
+from node.protocol.model.ids import RepoId
+
+SUFFIX_DIGITS = 12
+
+
+def successor_prefix(repository: str) -> str:
+    owner, _, name = repository.partition("/")
+    return f"{owner}/{name[: SEGMENT_MAX - SUFFIX_DIGITS - 1]}-"
+
+
+def successor_id(repository: str, seed: str) -> RepoId:
+    return RepoId(successor_prefix(repository) + sha256(seed.encode()).hexdigest()[:SUFFIX_DIGITS])
+
+
+def may_succeed(later: str, earlier: str) -> bool:
+    """Whether ``later`` has the form that one or more recoveries give to the ID ``earlier``."""
+    suffix = f"-[0-9a-f]{{{SUFFIX_DIGITS}}}"
+    shortened = "(-[0-9a-f]*)?" if len(later.partition("/")[2]) == SEGMENT_MAX else ""
+    return bool(re.fullmatch(f"{re.escape(successor_prefix(earlier)[:-1])}({suffix})*{shortened}{suffix}", later))
+
+
+def former_names(lists: Lists, repository: RepoId) -> list[str]:
+    """The names that lead to this ID. This reads the whole list."""
+    return [key for key, entry in lists.entries.items() if (entry.leads_to or key) == repository]
+
+
+def abandoned(lists: Lists, repositories: Iterable[RepoId]) -> Tags:
+    """An outpost is also taken out of its home's listing."""
+    tags: Tags = {}
+    for repository in repositories:
+        now = lists.updated(tags)
+        if outpost := now.outpost(repository):
+            tags |= outposts.abandoned(now, now.home_id(repository), outpost)
+        else:
+            given_up = replace(_listing(now, repository), state="abandoned", pending=False, settings=None, outposts=())
+            tags |= listed(now, repository, given_up)
+    return tags
+
+
+def succeeded(lists: Lists, old_id: RepoId, new_id: RepoId, names: Iterable[str]) -> Tags:
+    """Abandons ``old_id`` in favor of ``new_id``. Settings and hooks go by name, so they stay as they are."""
+    before, new = _listing(lists, old_id), _listing(lists, new_id)
+    tags = abandoned(lists, [old_id])
+    tags |= listed(lists.updated(tags), new_id, replace(before, nodes=new.nodes, placed_by=new.placed_by, pending=False))
+    for each in before.outposts:
+        tags |= listed(lists, each.id, replace(_listing(lists, each.id), outpost_of=new_id))
+    now = lists.updated(tags)
+    for name in (name for name in names if now.id_of(name) == old_id):
+        entry: Entry = now.entries[name]
+        tags[entry_tag(name)] = msgspec.json.encode(replace(entry, leads_to=new_id, revision=entry.revision + 1))
+    return tags
+
+
+def detached(lists: Lists, outpost: RepoId, new_id: RepoId, name: str) -> Tags:
+    """Abandons an outpost, and makes its successor a private repository with this unused name."""
+    tags = abandoned(lists, [outpost])
+    own = replace(_listing(lists, new_id), name=name, state="live", follows="")
+    return tags | listed(lists.updated(tags), new_id, own) | {tag_of(name.lower()): None}
+
+
+def _listing(lists: Lists, repository: RepoId) -> Listing:
+    listing = lists.get(repository)
+    assert listing is not None, "entries are never removed (N1)"
+    return listing

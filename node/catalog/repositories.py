@@ -1,0 +1,288 @@
+"""The list of repositories and the cluster's own records, as stored in ``gitquorum/access``.
+
+A repository's id never changes. It is its first name in lower case, with a random suffix if another repository has that id. Ids
+and names share one set of tags, so one compare-and-set decides who gets a name. A repository that was never renamed has one
+entry, and all such entries with the same first voters share one blob.
+
+Cluster records are opaque here. The list of nodes is one of them.
+"""
+
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from functools import cache
+from typing import Literal
+
+import msgspec
+from msgspec.structs import replace
+
+from node.access.records import KEYS_TAG, REGISTER, RepositoryRecord
+from node.protocol.model.ids import NodeId, RefName, RepoId
+from node.protocol.model.names import RepositoryName
+from node.protocol.model.outpost_refs import Policy
+from node.protocol.model.quorum import VoterSet
+from node.protocol.model.register import Register
+from node.protocol.model.table import Table
+
+ENTRY_PREFIX, CLUSTER_PREFIX = LIST_PREFIXES = "refs/tags/list/", "refs/tags/cluster/"
+
+ENABLED = "lists/enabled"
+"""A cluster record with the ids of the founding members. Once it exists, every creation writes its entry first (N1)."""
+COMPLETE = "lists/complete"
+"""A cluster record. Once it exists, an id without an entry is not a repository."""
+TRASH_DAYS = "trash-days"
+
+ENABLED_TAG, COMPLETE_TAG = RefName(CLUSTER_PREFIX + ENABLED), RefName(CLUSTER_PREFIX + COMPLETE)
+
+State = Literal["live", "trash", "outpost", "erasing", "erased", "abandoned", "recovering"]
+"""See ``recovery/recoverer.py`` for the last two states. An abandoned id is neither moved nor restored."""
+Action = Literal["renamed", "trashed", "undeleted", "erased"]
+
+
+class _Strict(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
+    pass
+
+
+class Transition(_Strict, frozen=True):
+    """A change of a repository's name or state."""
+
+    action: Action
+    previous: str
+    """The name before the transition."""
+    by: str
+    at_ms: int
+    version: int
+    """The list version that the transition was computed from. A label with a higher version in the repository covers it."""
+    key: str | None = None
+    """The client's ``Idempotency-Key``."""
+
+
+class Event(msgspec.Struct, frozen=True):
+    """The text of a label, for webhooks and history."""
+
+    action: Action
+    name: str
+    previous: str
+
+    @property
+    def text(self) -> str:
+        return msgspec.json.encode(self).decode()
+
+    def __str__(self) -> str:
+        if self.action == "renamed":
+            return f"renamed from {self.previous} to {self.name}"
+        return {"trashed": "moved to the trash", "undeleted": f"undeleted as {self.name}", "erased": "erasure started"}[
+            self.action
+        ]
+
+    @staticmethod
+    def of(text: str) -> "Event":
+        return msgspec.json.decode(text, type=Event)
+
+
+Writes = Literal["cut-off", "always"]
+
+
+class Outpost(_Strict, frozen=True):
+    """A repository without a name that takes a region's pushes for another one, its home."""
+
+    region: str
+    id: RepoId
+    writes: Writes = "cut-off"
+    policy: Policy = "keep-both"
+    state: Literal["starting", "active", "removing"] = "starting"
+    """Clients use the outpost only while it is active: from when it has received home's refs until removal begins (H11)."""
+
+
+class Listing(_Strict, frozen=True):
+    """One repository. It is never removed from the list (N1)."""
+
+    nodes: tuple[NodeId, ...]
+    """Its first voters."""
+    name: str = ""
+    """The name as its owner spells it. It is not stored if it equals the id."""
+    state: State = "live"
+    placed_by: str = ""
+    """The id that decides its placement, if not its own."""
+    home: str = ""
+    """The region that votes on it, if not the cluster's home region."""
+    follows: str = ""
+    """The id that its first name previously resolved to."""
+    last: Transition | None = None
+    pending: bool = False
+    """Whether the label for ``last`` may be missing. Until it is written, the previous name stays reserved (N5)."""
+    settings: RepositoryRecord | None = None
+    """The repository's settings, kept here while it is in the trash."""
+    until_ms: int = 0
+    """When it is erased, if it is in the trash."""
+    outposts: tuple[Outpost, ...] = ()
+    outpost_of: str = ""
+    """The id of its home, if it is or was an outpost."""
+
+    def outpost_in(self, region: str) -> Outpost | None:
+        return next((each for each in self.outposts if each.region == region), None)
+
+    @property
+    def voters(self) -> VoterSet:
+        return VoterSet(self.nodes)
+
+    @property
+    def key(self) -> RepoId:
+        """Its name in lower case."""
+        return RepoId(self.name.lower())
+
+
+class Entry(_Strict, frozen=True):
+    """The list entry for one ``owner/name``, which can be both an id and a name."""
+
+    listing: Listing | None = None
+    leads_to: str = ""
+    """The id that this name resolves to, if it differs from the name."""
+    revision: int = 0
+    """Rises with each write, so that a compare-and-set never mistakes a later value for an earlier one."""
+
+
+@dataclass(frozen=True, slots=True)
+class Resolved(RepositoryName):
+    """A resolved name: the repository's current name, with its id as ``key``."""
+
+    id: RepoId
+    asked: RepositoryName
+    """The name that the client gave. Errors mention only this name, because the current one may be private."""
+    unconfirmed: bool = False
+    """Whether the name may since have moved to another repository, and no majority was reachable to confirm it."""
+    has_outposts: bool = False
+    outpost: Outpost | None = None
+    """The outpost that serves this request. ``id`` is then its id."""
+
+    def __post_init__(self) -> None:
+        object.__setattr__(self, "key", self.id)
+
+
+@dataclass(frozen=True, slots=True)
+class Lists:
+    """The repository entries and the cluster records at one version."""
+
+    entries: Table[str, Entry] = field(default_factory=Table)
+    cluster: Mapping[str, bytes] = field(default_factory=dict)
+    enabled: bool = False
+    complete: bool = False
+
+    def updated(self, blobs: Mapping[RefName, bytes | None]) -> "Lists":
+        """Returns a copy with the changed tags applied; ``None`` deletes. Raises ``ValueError`` for an unreadable entry."""
+        decode = cache(_ENTRY.decode)
+        entries: dict[str, Entry | None] = {}
+        records: dict[str, bytes | None] = {**self.cluster}
+        for tag, blob in blobs.items():
+            if key := key_of(tag):
+                try:
+                    entries[key] = None if blob is None else decode(blob)
+                except msgspec.DecodeError as error:
+                    raise ValueError(f"{tag}: {error}") from error
+            else:
+                records[tag.removeprefix(CLUSTER_PREFIX)] = blob
+        cluster = {key: blob for key, blob in records.items() if blob is not None}
+        return Lists(self.entries.changed(entries), cluster, ENABLED in cluster, COMPLETE in cluster)
+
+    @property
+    def founders(self) -> VoterSet:
+        """The founding members. Available only if ``enabled``."""
+        return VoterSet.of(msgspec.json.decode(self.cluster[ENABLED]))
+
+    @property
+    def trash_days(self) -> int:
+        return int(self.cluster.get(TRASH_DAYS, 0))
+
+    def get(self, repository: str) -> Listing | None:
+        """Returns the listing with this id."""
+        listing: Listing | None = self.entries.get(repository, NO_ENTRY).listing
+        return listing if listing is None or listing.name else replace(listing, name=repository)
+
+    def id_of(self, name: str) -> RepoId:
+        """Returns the id that a current or former name resolves to. Any other name resolves to itself."""
+        key = name.lower()
+        return RepoId(self.entries.get(key, NO_ENTRY).leads_to or key)
+
+    def name_of(self, repository: str, default: str = "") -> str:
+        """The present name of an id, or its last one."""
+        listing = self.entries.get(repository, NO_ENTRY).listing if self.enabled else None
+        return (listing.name or repository) if listing else (default or repository)
+
+    def shown(self, register: Register) -> str:
+        """Returns the display name. ``Register.name`` is the name of the folder."""
+        return self.name_of(self.home_id(register.repository), register.name)
+
+    def home_id(self, repository: str) -> RepoId:
+        """Returns the id of an outpost's home. Any other id is returned unchanged."""
+        listing = self.entries.get(repository, NO_ENTRY).listing if self.enabled else None
+        return RepoId((listing and listing.outpost_of) or repository)
+
+    def outpost(self, repository: str) -> Outpost | None:
+        """The settings of the outpost with this id, until it is removed."""
+        home = self.get(self.home_id(repository))
+        return next((each for each in home.outposts if each.id == repository), None) if home else None
+
+    def named(self, register: Register) -> RepositoryName:
+        """Returns what ``resolve`` would return for the repository's current name."""
+        name = RepositoryName.parse(self.shown(register))
+        return Resolved(name.owner, name.name, register.repository, name) if self.enabled else name
+
+    def holder(self, name: str) -> RepoId | None:
+        """The live repository whose present name this is."""
+        listing = self.get(repository := self.id_of(name))
+        return repository if listing and listing.state == "live" and listing.key == name.lower() else None
+
+    def is_live(self, repository: str) -> bool:
+        """Whether clients may use this id."""
+        listing = self.entries.get(repository, NO_ENTRY).listing
+        return listing.state == "live" if listing else not self.complete or repository == REGISTER.key
+
+    def subject(self, repository: str) -> RepoId:
+        """Returns the name whose rights apply to an id (N4). If deleted, only its owner's apply: the name may be reused."""
+        listing = self.entries.get(repository, NO_ENTRY).listing
+        if listing and listing.outpost_of:
+            return self.subject(listing.outpost_of)
+        name = RepoId((listing and listing.name.lower()) or repository)
+        return name if listing is None or listing.state == "live" else RepoId(f"{name.partition('/')[0]}/")
+
+    def resolve(self, name: RepositoryName) -> RepositoryName:
+        """Resolves a name at this version only. Requests use ``Access.resolve``, which fetches a newer version if needed."""
+        if not self.enabled:
+            return name
+        asked = asked_of(name)
+        listing = self.get(repository := self.id_of(asked.key))
+        present = RepositoryName.parse(listing.name) if listing and listing.state == "live" else asked
+        return Resolved(present.owner, present.name, repository, asked, has_outposts=bool(listing and listing.outposts))
+
+
+NO_ENTRY = Entry()
+_ENTRY = msgspec.json.Decoder(Entry)
+
+
+def asked_of(name: RepositoryName) -> RepositoryName:
+    """The name as the client gave it."""
+    return name.asked if isinstance(name, Resolved) else name
+
+
+def folder_of(name: RepositoryName) -> str:
+    """The ``Register.name`` of a new repository: its id, spelled like its name if they are the same."""
+    return str(name) if str(name).lower() == name.key else name.key
+
+
+def is_right(tag: str) -> bool:
+    """Whether a tag of ``gitquorum/access`` is an account, a group, a hook or a repository's settings."""
+    return tag != KEYS_TAG and not tag.startswith(LIST_PREFIXES)
+
+
+def entry_tag(key: str) -> RefName:
+    """Returns the tag of an entry. Dots are escaped, because no part of a ref may begin with one and no ref end in one."""
+    escaped = key.replace("/.", "/%2E")
+    return RefName(ENTRY_PREFIX + (escaped[:-1] + "%2E" if escaped.endswith(".") else escaped))
+
+
+def key_of(tag: str) -> RepoId | None:
+    """The id or name that a tag describes; ``None`` for all other tags."""
+    return RepoId(tag.removeprefix(ENTRY_PREFIX).replace("%2E", ".")) if tag.startswith(ENTRY_PREFIX) else None
+
+
+def cluster_tag(key: str) -> RefName:
+    return RefName(CLUSTER_PREFIX + key)

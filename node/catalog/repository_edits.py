@@ -1,0 +1,169 @@
+"""Changes of the list of repositories, as pure functions from one snapshot to the tags that must be written together.
+
+    live ──trashed──▶ trash ──erased──▶ erasing ──▶ erased
+      ▲ ◀─undeleted───┘                    ▲
+      └──────────────erased────────────────┘
+
+A name, its settings and the hooks that refer to it move in one write (N4). Each transition leaves the listing ``pending`` until
+its label is written and ``finished`` is applied (N5).
+"""
+
+import dataclasses
+
+import msgspec
+from msgspec.structs import replace
+
+from node.access.hooks import OPERATOR
+from node.access.records import KEYS_TAG, RecordRefused, RepositoryRecord, encode, tag_of
+from node.access.rules import rights
+from node.access.snapshot import Snapshot
+from node.catalog.repositories import NO_ENTRY, Entry, Listing, Lists, Transition, entry_tag
+from node.protocol.model.ids import RefName, RepoId
+from node.protocol.model.names import RepositoryName
+
+Tags = dict[RefName, bytes | None]
+"""The new contents of tags. ``None`` deletes a tag."""
+
+SEGMENT_MAX = 64
+DAY_MS = 86_400_000
+
+
+class NameTaken(RecordRefused):
+    """Another repository has this name."""
+
+    def __init__(self, name: RepositoryName) -> None:
+        super().__init__(f"the name {name} is in use: choose another one")
+
+
+class Unfinished(Exception):
+    """The last transition of this repository must be finished first."""
+
+    def __init__(self, repository: RepoId) -> None:
+        self.repository = repository
+
+
+def created(access: Snapshot, name: RepositoryName, listing: Listing, suffix: str, *, reuse: bool = True) -> Tags:
+    """Lists a new repository (N1), which inherits no settings. With ``reuse`` it continues the id, voters and versions of an
+    erased repository of the same name. Raises ``NameTaken`` and ``Unfinished``."""
+    lists, repository = access.lists, name.key
+    _check_free(lists, name)
+    reuse &= lists.home_id(name.key) == name.key
+    if reuse and (erased := lists.get(lists.id_of(name.key))) and (erased.state, erased.key) == ("erased", name.key):
+        repository, listing = lists.id_of(name.key), replace(erased, state="live", last=None, home=listing.home)
+    elif name.key in lists.entries:
+        repository = RepoId(f"{name.owner}/{name.name[: SEGMENT_MAX - len(suffix) - 1]}-{suffix}".lower())
+        if repository in lists.entries:
+            raise NameTaken(name)
+        listing = replace(listing, follows=lists.id_of(name.key))
+    return listed(lists, repository, replace(listing, name=str(name))) | {tag_of(name.key): None}
+
+
+def renamed(access: Snapshot, repository: RepoId, name: RepositoryName, step: Transition, *, keep_access: bool) -> Tags:
+    """Raises ``NameTaken`` and ``Unfinished``."""
+    before = _settled(access.lists, repository)
+    if before.name == str(name):
+        return {}
+    tags = listed(access.lists, repository, replace(before, name=str(name), last=step, pending=True))
+    if before.key == name.key:
+        return tags
+    _check_free(access.lists, name)
+    settings = _carried(_settings(access, before), before, name, keep_access=keep_access)
+    after = dataclasses.replace(access, records={**access.records, name.key: settings or RepositoryRecord()})
+    for hook_name, hook in access.hooks.items():
+        # A hook reveals the new name to its creator, who may have no right to know it.
+        if before.key in hook.repos and (hook.by == OPERATOR or any(rights(after, hook.by, name.key))):
+            repos = dict.fromkeys(name.key if each == before.key else each for each in hook.repos)
+            tags[tag_of(hook_name)] = encode(replace(hook, repos=tuple(repos)))
+    return tags | {tag_of(before.key): None, tag_of(name.key): None if settings is None else encode(settings)}
+
+
+def deleted(access: Snapshot, repository: RepoId, step: Transition) -> Tags:
+    """Trashes a repository, which removes its outposts, or erases it (N6). Raises ``Unfinished`` and ``RecordRefused``."""
+    before = _settled(access.lists, repository)
+    if before.outposts and step.action == "erased":  # their pushes must reach home first (H11)
+        regions = ", ".join(each.region for each in before.outposts)
+        undelete = "undelete it, and " * (before.state == "trash")
+        raise RecordRefused(f"its outposts ({regions}) may have pushes that are not home: {undelete}remove them first")
+    before = replace(before, outposts=tuple(replace(each, state="removing") for each in before.outposts))
+    if step.action == "trashed":
+        until_ms = step.at_ms + access.lists.trash_days * DAY_MS
+        after = replace(before, state="trash", settings=_settings(access, before), until_ms=until_ms)
+    else:
+        after = replace(before, state="erasing", settings=None)
+    tags = listed(access.lists, repository, replace(after, last=step, pending=True))
+    return tags | {tag_of(before.key): None} if before.state == "live" else tags
+
+
+def undeleted(access: Snapshot, repository: RepoId, name: RepositoryName, step: Transition) -> Tags:
+    """Restores a repository from the trash, except keys and tokens now held elsewhere. Raises ``NameTaken``, ``Unfinished``."""
+    before = _settled(access.lists, repository)
+    _check_free(access.lists, name)
+    after = replace(before, name=str(name), state="live", settings=None, until_ms=0, last=step, pending=True)
+    tags = listed(access.lists, repository, after) | {tag_of(name.key): None}
+    if settings := _carried(before.settings, before, name, keep_access=False):
+        keys = {label: key for label, key in settings.keys.items() if key.fingerprint not in access.keys}
+        tokens = {label: token for label, token in settings.tokens.items() if token.sha256 not in access.tokens}
+        tags[tag_of(name.key)] = encode(replace(settings, keys=keys, tokens=tokens))
+        if keys:
+            tags[KEYS_TAG] = f"{repository} {step.version}".encode()  # serializes key additions (S3)
+    return tags
+
+
+def finished(lists: Lists, repository: RepoId, step: Transition) -> Tags:
+    """Completes ``step`` after its label, and after the deletion if it erases. Returns no tags if another node did so first."""
+    listing = lists.get(repository)
+    if listing is None or not listing.pending or listing.last != step:
+        return {}
+    return listed(
+        lists, repository, replace(listing, pending=False, state="erased" if step.action == "erased" else listing.state)
+    )
+
+
+def listed(lists: Lists, repository: RepoId, listing: Listing) -> Tags:
+    """Stores a listing. If the repository is live, its name resolves to it."""
+    stored = replace(listing, name="") if listing.name == repository else listing
+    entries = {repository: replace(_next(lists, repository), listing=stored)}
+    if listing.state == "live":
+        named = entries.get(listing.key) or _next(lists, listing.key)
+        entries[listing.key] = replace(named, leads_to="" if listing.key == repository else repository)
+    return {entry_tag(key): msgspec.json.encode(entry) for key, entry in entries.items()}
+
+
+def touched(lists: Lists, name: str) -> Tags:
+    """Rewrites the entry along with a change of settings, so that this conflicts with a concurrent rename or deletion (N4)."""
+    repository = lists.holder(name)
+    return {entry_tag(repository): msgspec.json.encode(_next(lists, repository))} if repository else {}
+
+
+def _next(lists: Lists, key: str) -> Entry:
+    return replace(lists.entries[key], revision=lists.entries[key].revision + 1) if key in lists.entries else NO_ENTRY
+
+
+def _settled(lists: Lists, repository: RepoId) -> Listing:
+    listing = lists.get(repository)
+    assert listing is not None, "the caller has checked its state"
+    if listing.pending:
+        raise Unfinished(repository)
+    return listing
+
+
+def _check_free(lists: Lists, name: RepositoryName) -> None:
+    if lists.holder(name.key):
+        raise NameTaken(name)
+    if lists.get(former := lists.id_of(name.key)):
+        _settled(lists, former)
+
+
+def _settings(access: Snapshot, listing: Listing) -> RepositoryRecord | None:
+    if tag_of(listing.key) in access.unreadable:
+        raise RecordRefused(f"the record of {listing.name} cannot be read: repair it, or remove it")
+    return access.named(listing.key) if listing.key in access.records else None
+
+
+def _carried(
+    settings: RepositoryRecord | None, before: Listing, name: RepositoryName, *, keep_access: bool
+) -> RepositoryRecord | None:
+    """Returns the settings to keep under the new name. Access granted by the previous owner does not pass to a new owner."""
+    if settings is None or keep_access or before.key.partition("/")[0] == name.owner_id:
+        return settings
+    return replace(settings, grants={}, tokens={}, keys={}, jobs={})

@@ -1,0 +1,63 @@
+"""``gitquorum quota set | show | list``."""
+
+import re
+from collections.abc import Sequence
+from decimal import Decimal
+
+from rich.table import Table
+
+from node.command.access.records import Record, change, owner_name, records, repository_key
+from node.command.client import get, refuse
+from node.command.output import CommandError, Exit, Output, table
+from node.common.text.sizes import size_text
+
+_SIZE = re.compile(r"(\d{1,16}(?:\.\d{1,3})?) ?(?:([kmgt])(i?)b|b)?", re.ASCII)
+
+
+def set_(url: str, name: str, size: str, output: Output) -> Record:
+    key, limit = _key(name), _bytes_of(size)
+    change(url, {key: {"quota_bytes": limit}}, f"the quota of {name} is unchanged", look=f"gitquorum quota show {name}")
+    shown = show(url, name, output)
+    if limit is not None and shown["used_bytes"] > limit:
+        output.warning(f"{name} is over its quota: it keeps its data, and accepts no more")
+    return shown
+
+
+def show(url: str, name: str, output: Output) -> Record:
+    found = _usage(url, _key(name))
+    output.result(found, _table([found]))
+    return found
+
+
+def show_list(url: str, output: Output) -> list[Record]:
+    found = [_usage(url, name) for name, record in records(url).items() if "quota_bytes" in record]
+    output.result(found, _table(found) if found else "nothing that you administer has a quota")
+    return found
+
+
+def _key(name: str) -> str:
+    return repository_key(name) if "/" in name else owner_name(name)
+
+
+def _bytes_of(size: str) -> int | None:
+    if size == "none":
+        return None
+    if not (found := _SIZE.fullmatch(size.lower())):
+        raise CommandError(f"{size!r} is not a size: write 500MiB, 10GB or none", Exit.USAGE)
+    number, prefix, binary = found.groups()
+    return int(Decimal(number) * (1024 if binary else 1000) ** ("kmgt".index(prefix) + 1 if prefix else 0))
+
+
+def _usage(url: str, key: str) -> Record:
+    answer = get(url, f"/repos/{key}/quota" if "/" in key else f"/-/quotas/{key}")
+    if not answer.ok:
+        raise refuse(answer, f"the usage of {key} cannot be shown")
+    return dict(answer.body)
+
+
+def _table(found: Sequence[Record]) -> Table:
+    rows = [
+        (each["name"], size_text(each["used_bytes"]), "none" if each["quota_bytes"] is None else size_text(each["quota_bytes"]))
+        for each in found
+    ]
+    return table(("name", "used", "quota"), rows)

@@ -1,0 +1,122 @@
+"""Which nodes of a cluster work, and what cannot go on without the others.
+
+``doctor`` builds its advice on this, and a waiting command uses it to see that it waits in vain.
+"""
+
+from collections.abc import Mapping
+from contextlib import suppress
+from functools import cached_property
+from typing import Any
+
+from node.access.records import REGISTER
+from node.command.client import NodeSilent
+from node.command.cluster import nodes
+from node.command.cluster.status import node_statuses
+from node.command.cluster.stored import stranded
+from node.command.local.home import Home, NodePlace
+from node.command.output import CommandError
+from node.ports.recovery import Stored
+from node.protocol.model.quorum import majority
+
+
+class Availability:
+    """Built from the ``node_status`` of each node. It asks one working node for the rest, when that is needed."""
+
+    def __init__(self, statuses: Mapping[NodePlace, Mapping[str, Any]]) -> None:
+        self.places = {node.id: node for node in statuses}
+        self._statuses = {node.id: state for node, state in statuses.items()}
+        self._health = {name: state["health"] or {} for name, state in self._statuses.items()}
+        self.working = sorted(self._standing("member"), key=lambda name: not self._health[name].get("write_ready"))
+        """The members that answer, beginning with those that can write."""
+
+    @classmethod
+    def of(cls, home: Home) -> "Availability":
+        return cls(dict(zip(home.load().nodes, node_statuses(home), strict=True)))
+
+    def _standing(self, *standings: str) -> list[str]:
+        return [name for name, health in self._health.items() if health.get("standing") in standings]
+
+    @cached_property
+    def listed(self) -> nodes.Listed | None:
+        """The list of nodes, if a working node shows it."""
+        for name in self.working[:2]:
+            with suppress(CommandError):
+                return nodes.survey(self.places[name].url)
+        return None
+
+    @cached_property
+    def members(self) -> dict[str, Mapping[str, Any]]:
+        return {each["node_id"]: each for each in (self.listed or {}).get("nodes", ())}
+
+    def having(self, *states: str) -> list[str]:
+        return [name for name, each in self.members.items() if each["state"] in states]
+
+    @property
+    def silent(self) -> list[str]:
+        """The members that answer neither this command nor their peers."""
+        return [
+            name
+            for name, each in self.members.items()
+            if not (each["reachable"] or self._statuses.get(name, {}).get("running"))
+        ]
+
+    @property
+    def rejoining(self) -> list[str]:
+        """The members that run, but have lost their data."""
+        return [name for name in self._standing("new", "rejoining") if name in self.having("active", "draining", "gone")]
+
+    @property
+    def unlisted(self) -> list[str]:
+        """The new nodes that wait to be added."""
+        return [name for name in self._standing("new") if name not in self.members]
+
+    @property
+    def restoring(self) -> list[str]:
+        """The members that have rejoined, and have yet to restore some repositories."""
+        return [name for name in self.working if self._health[name].get("waits_for")]
+
+    @property
+    def lacking_history(self) -> list[str]:
+        return [name for name in self.working if self._health[name].get("history_whole") is False]
+
+    @cached_property
+    def stranded(self) -> list[Stored]:
+        """The repositories that have too few working voters. A voter that has only missed a heartbeat still counts."""
+        found: list[Stored] = []
+        if self.working:
+            with suppress(CommandError, NodeSilent):  # releases before 0.4.0 do not list them
+                found = stranded(self.places[self.working[0]].url)
+        return [each for each in found if len(self.intact(each)) < majority(len(each.voters))]
+
+    def intact(self, repository: Stored) -> list[str]:
+        """Its voters that answer, and have not lost it. A survivor with an old copy may name a voter that was removed."""
+        missing = {*self.silent, *self.rejoining, *repository.unrestored}
+        return [node for node in repository.voters if node in self.members and node not in missing]
+
+    @property
+    def has_majority(self) -> bool:
+        """Whether the list of nodes can be changed."""
+        if not (self.listed and self.listed["version"]):
+            return not self.silent
+        return all(each.id != REGISTER.key for each in self.stranded)
+
+    def cannot_rejoin(self, node: str) -> str:
+        """Why this node cannot finish rejoining unless other nodes return or an operator accepts a loss; or empty."""
+        if (health := self._health[node]).get("standing") == "stopped":
+            return str(health["standing_reason"])
+        if not self.working and health.get("standing") in ("new", "rejoining"):
+            down = [name for name, state in self._statuses.items() if not state["running"]]
+            return f"no member with data answers; not running: {', '.join(down)}" if down else ""
+        if node in self.rejoining:
+            grantors, absent = self.having("active", "draining"), {*self.silent, *self.rejoining}
+            if len(present := [name for name in grantors if name not in absent]) < (needed := majority(len(grantors))):
+                return f"it needs {needed} other members with their data, and only has {', '.join(present) or 'none'}"
+            waited_for = [each for each in self.stranded if each.id == REGISTER.key]
+        else:
+            waited_for = self.stranded if node in self.restoring else []
+        return f"too few voters of {some([each.reference for each in waited_for])} have their data" if waited_for else ""
+
+
+def some(names: list[str], shown: int = 3) -> str:
+    """The first few of them, for a message."""
+    return ", ".join(names[:shown]) + (f" and {len(names) - shown:,} more" if len(names) > shown else "")

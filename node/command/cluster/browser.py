@@ -1,0 +1,42 @@
+"""``gitquorum open``: opens the web UI, signed in as operator for an hour. This needs no majority and no account."""
+
+import os
+import sys
+import webbrowser
+from html import escape
+from urllib.parse import quote
+
+from node.command.client import get
+from node.command.credential_store import CredentialStore
+from node.command.local.home import Home, write_private_text
+from node.command.output import CommandError, Exit, Output
+from node.protocol.model.names import NameRefused, RepositoryName
+
+
+def open_page(home: Home, url: str, repository: str, output: Output) -> None:
+    """Prints the address in any case. Raises ``CommandError``, ``NodeSilent``."""
+    try:
+        path = f"/{RepositoryName.parse(repository)}" if repository else "/"
+    except NameRefused as error:
+        raise CommandError(str(error), Exit.USAGE) from error
+    get(url, "/livez", timeout_s=5.0)
+    word = CredentialStore(home).page_word(url)
+    address = f"{url}/-/sign-in?next={quote(path)}#{word}" if word else url + path
+    if word:
+        output.progress("this address signs you in as operator; it works for a minute")
+    output.result({"url": address}, address)
+    if not output.as_json and _has_a_screen():
+        webbrowser.open(_leading_to(home, address) if word else address)
+
+
+def _has_a_screen() -> bool:
+    return sys.stdout.isatty() and (
+        sys.platform == "darwin" or any(map(os.environ.get, ("DISPLAY", "WAYLAND_DISPLAY", "BROWSER")))
+    )
+
+
+def _leading_to(home: Home, address: str) -> str:
+    """Writes a private file that redirects to ``address``. On the browser's command line, other users could see the secret."""
+    file = home.folder / "open.html"
+    write_private_text(file, f'<!doctype html><meta http-equiv="refresh" content="0; url={escape(address)}">\n')
+    return file.as_uri()

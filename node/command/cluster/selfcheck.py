@@ -1,0 +1,119 @@
+"""Checks with stock git that the cluster works: pushes one commit to one node, clones from another, compares.
+
+The repository ``gitquorum/selfcheck`` is kept; each run adds one commit to it. Git runs without the user's configuration,
+credentials and proxies, so that a failure is the cluster's. It gets this command's secret in its environment, because every
+user of the machine can see a command line.
+"""
+
+import os
+import subprocess
+import tempfile
+import time
+from collections.abc import Mapping
+from datetime import UTC, datetime
+from pathlib import Path
+from typing import Any
+
+from node.command.client import NodeSilent, authorization, get, refuse, request
+from node.command.local.git_credentials import environment
+from node.command.local.home import Home, NodePlace
+from node.command.local.up import why_not_ready
+from node.command.output import CommandError, Exit, Output
+from node.command.remote import trust
+from node.command.repo.repositories import clone_url
+
+REPOSITORY = "gitquorum/selfcheck"
+GIT_TIMEOUT_S = 30.0
+
+
+def selfcheck(home: Home, output: Output) -> dict[str, Any]:
+    """Creates the repository if needed, pushes, clones from another node and compares. Returns the results.
+
+    Raises:
+        CommandError: with the step that failed and git's last lines of output.
+    """
+    ready = [node for node in home.load().nodes if why_not_ready(node) is None]
+    if not ready:
+        raise CommandError("no node is ready to write; see: gitquorum status", Exit.UNAVAILABLE)
+    through, other = ready[0], ready[-1]
+    account = get(through.url, "/whoami").body.get("account")
+    repository = f"{account}/gitquorum-selfcheck" if account else REPOSITORY  # only an operator may write to REPOSITORY
+    _ensure_repository(through, repository)
+    with tempfile.TemporaryDirectory(prefix="gitquorum-selfcheck-") as folder:
+        seen = _push_and_clone(Path(folder), repository, through, other)
+    output.progress(f"pushed {seen['oid'][:12]} to {through.id} in {seen['push_ms']:.0f} ms:")
+    for line in seen["remote"]:
+        output.progress(f"  remote: {line}")
+    output.progress(f"cloned from {other.id}: same commit, git fsck --strict passed")
+    return {"ok": True, "repository": repository, "pushed_to": through.id, "cloned_from": other.id, **seen}
+
+
+def _ensure_repository(node: NodePlace, repository: str) -> None:
+    try:
+        answer = request(node.url, "POST", "/repos", body={"repo_id": repository})
+    except NodeSilent as error:
+        raise CommandError(str(error), Exit.UNAVAILABLE) from error
+    if answer.status == 202:
+        raise CommandError(f"whether {repository} was created is not known yet; try again", Exit.UNKNOWN)
+    if not answer.ok and answer.status != 409:
+        raise refuse(answer, f"{repository} was not created")
+
+
+def _push_and_clone(folder: Path, repository: str, through: NodePlace, other: NodePlace) -> dict[str, Any]:
+    work = folder / "work"
+    run_git(folder, "clone", "--quiet", clone_url(through.url, repository), str(work), node=through.url)
+    now = datetime.now(UTC).isoformat(timespec="microseconds")
+    (work / "selfcheck.txt").write_text(f"{now} through {through.id}\n")
+    run_git(work, "add", "selfcheck.txt")
+    run_git(work, "commit", "--quiet", "--message", f"self-check {now}")
+    oid = run_git(work, "rev-parse", "HEAD").stdout.strip()
+    began = time.monotonic()
+    pushed = run_git(work, "push", "origin", "HEAD:refs/heads/main", node=through.url)
+    push_ms = (time.monotonic() - began) * 1000
+    copied = clone_url(other.url, repository)
+    run_git(folder, "clone", "--quiet", "--branch", "main", copied, str(folder / "copy"), node=other.url)
+    got = run_git(folder / "copy", "rev-parse", "HEAD").stdout.strip()
+    if got != oid:
+        raise CommandError(f"pushed {oid} to {through.id}, but {other.id} served {got}: please report this")
+    run_git(folder / "copy", "fsck", "--strict", "--full", "--no-progress")
+    remote = [line.removeprefix("remote:").strip() for line in pushed.stderr.splitlines() if line.startswith("remote:")]
+    return {"oid": oid, "push_ms": round(push_ms, 1), "remote": [line for line in remote if line]}
+
+
+def git_environment(home: Path) -> dict[str, str]:
+    """An environment for git without any user configuration."""
+    kept = {name: value for name, value in os.environ.items() if not name.startswith("GIT_")}
+    for name in ("http_proxy", "https_proxy", "all_proxy", "HTTP_PROXY", "HTTPS_PROXY", "ALL_PROXY"):
+        kept.pop(name, None)
+    who = {f"GIT_{role}_{what}": value for role in ("AUTHOR", "COMMITTER") for what, value in _IDENTITY.items()}
+    return kept | who | {"HOME": str(home), "GIT_CONFIG_NOSYSTEM": "1", "GIT_TERMINAL_PROMPT": "0", "LC_ALL": "C"}
+
+
+_IDENTITY = {"NAME": "gitquorum", "EMAIL": "selfcheck@gitquorum.invalid"}
+
+
+def run_git(
+    folder: Path, *arguments: str, node: str = "", headers: Mapping[str, str] | None = None
+) -> subprocess.CompletedProcess[str]:
+    """Runs git. ``node`` is the URL of the node that git connects to, and ``headers`` are sent to it."""
+    sent = {**authorization(node), **(headers or {})} if node else {}
+    given = [("http.extraHeader", f"{name}: {value}") for name, value in sent.items()] + trust.git_settings(node)
+    try:
+        done = subprocess.run(
+            ["git", "-c", "init.defaultBranch=main", "-c", "gc.auto=0", *arguments],
+            cwd=folder,
+            env={**git_environment(folder), **environment(given, {})},
+            stdin=subprocess.DEVNULL,
+            capture_output=True,
+            text=True,
+            timeout=GIT_TIMEOUT_S,
+            check=False,
+        )
+    except FileNotFoundError as error:
+        raise CommandError("git is not installed; run: apt-get install git") from error
+    except subprocess.TimeoutExpired as error:
+        raise CommandError(f"git {arguments[0]} did not finish within {GIT_TIMEOUT_S:.0f} s") from error
+    if done.returncode != 0:
+        lines = [line for line in (done.stderr or done.stdout).strip().splitlines() if line.strip()]
+        raise CommandError(f"git {arguments[0]} failed: {' | '.join(lines[-3:]) or 'no reason given'}")
+    return done

@@ -1,0 +1,209 @@
+"""The cluster's current state: every node's process and health, the broker, every repository's version on every node.
+
+Nodes are asked in parallel, each with its own time limit, so one that hangs delays the answer only by that limit. The first
+node that answers lists the repositories, and asks the others for them (``GET …/replicas``). All reads are ``local``: the state
+of a cluster must be visible even without a majority.
+"""
+
+from typing import Any
+
+from rich.console import Group
+from rich.text import Text
+
+from broker.topology import OPERATOR
+from node.command.client import NodeSilent, at_once, get
+from node.command.cluster.upgrade import summarize
+from node.command.local import brokers, link, processes
+from node.command.local.home import Cluster, Home, NodePlace
+from node.command.output import CommandError, Exit, Output, table
+from node.command.remote.cluster import RemoteHome
+from node.command.repo import outposts
+from node.command.repo.repositories import counted, list_repos
+
+ASK_TIMEOUT_S = 3.0
+REPOSITORIES_MAX = 50
+
+
+def status(home: Home, output: Output, *, repositories_max: int = REPOSITORIES_MAX) -> dict[str, Any]:
+    """Prints and returns the state. A cluster that is down is a state, not an error."""
+    cluster = home.load()
+    nodes = node_statuses(home)
+    remote = isinstance(home, RemoteHome)
+    broker = broker_status(home, cluster) | (_reported_broker(nodes) if remote else {})
+    serving = sorted((node for node in nodes if node["serving"]), key=lambda node: not node["ready"])
+    repositories, more = _repositories([node["url"] for node in serving], repositories_max)
+    versions = summarize(node["health"] for node in nodes)
+    state = {
+        "cluster": cluster.name,
+        "directory": None if remote else str(home.folder),
+        "ready": all(node["ready"] for node in nodes),
+        "level": versions.level if versions else None,
+        "nodes": nodes,
+        "broker": broker,
+        "repositories": repositories,
+        "more_repositories": more,
+        "outposts": outposts.survey([node for node in nodes if node["serving"]], repositories_max),
+    }
+    if shown := link.status(home, cluster):
+        state["link"] = shown
+    output.result(state, None if output.as_json else _human(state))
+    return state
+
+
+def node_statuses(home: Home) -> list[dict[str, Any]]:
+    """A remote user may have no route to some members. ``seen_by`` then names a node that does reach them."""
+    nodes = at_once(node_status, home.load().nodes)
+    if isinstance(home, RemoteHome):
+        links = [(node["id"], peer) for node in nodes for peer in (node["health"] or {}).get("peers", ())]
+        seen_by = {peer["node_id"]: name for name, peer in links if peer["state"] == "alive"}
+        for node in nodes:
+            if not node["serving"] and (name := seen_by.get(node["id"])):
+                node.update(running=True, seen_by=name, reason=f"{name} reaches it, but from here {node['reason']}")
+    return nodes
+
+
+def node_status(node: NodePlace) -> dict[str, Any]:
+    """The node's process, its readiness, and its own health report."""
+    process = processes.running(node)
+    state: dict[str, Any] = {
+        "id": node.id,
+        "url": node.url,
+        "pid": process.pid if process else None,
+        "running": process is not None,
+        "serving": False,
+        "ready": False,
+        "reason": None,
+        "health": None,
+    }
+    if process is None and not node.address:
+        return {**state, "reason": f"not running; start it with: gitquorum start {node.id}"}
+    try:
+        ready = get(node.url, "/readyz?role=write", ASK_TIMEOUT_S)
+        health = get(node.url, "/health", ASK_TIMEOUT_S)
+    except NodeSilent as error:
+        return {**state, "running": state["running"] or error.tls_failed, "reason": str(error)}
+    return {
+        **state,
+        "running": True,
+        "serving": True,
+        "ready": ready.ok,
+        "reason": (health.body.get("problem") or None) if ready.ok else ready.reason,
+        "health": health.body or None,
+    }
+
+
+def broker_status(home: Home, cluster: Cluster) -> dict[str, Any]:
+    """The broker as seen by this command. Each node's health has the node's view."""
+    choice = cluster.broker
+    running = brokers.broker_of(home, cluster).running() if choice.kind != "direct" else None
+    return {
+        "kind": choice.kind,
+        "title": choice.title,
+        "running": running,
+        "amqp_port": choice.amqp_port or None,
+        "management_url": choice.management_url,
+        "management_user": OPERATOR if choice.management_url else None,
+        "passwords": str(home.passwords) if choice.management_url else None,
+    }
+
+
+def _reported_broker(nodes: list[dict[str, Any]]) -> dict[str, Any]:
+    views = [view for node in nodes if (view := (node["health"] or {}).get("broker"))]
+    if not views:
+        return {"kind": "unknown", "title": "shown only to cluster admins"}
+    if views[0]["name"] == "direct":
+        return {}
+    return {"kind": "url", "title": f"RabbitMQ ({views[0]['detail']})", "running": any(view["state"] == "up" for view in views)}
+
+
+def _repositories(urls: list[str], count_max: int) -> tuple[list[dict[str, Any]], bool]:
+    """(each repository with its version on every node, whether there are more). Lists may differ while a node catches up."""
+    if not urls:
+        return [], False
+    try:
+        found, more = list_repos(urls[0], count_max)
+        asked = at_once(lambda repo: get(urls[0], f"/repos/{repo['repo_id']}/replicas", local=True), found)
+    except NodeSilent:
+        return [], True
+    except CommandError as error:
+        if error.code is not Exit.UNAVAILABLE:
+            raise
+        return [], True  # the node's own row says why, for example that it is rejoining
+    return [
+        {**repo, "replicas": answer.body.get("replicas", []) if answer.ok else []}
+        for repo, answer in zip(found, asked, strict=True)
+    ], more
+
+
+def _human(state: dict[str, Any]) -> Group:
+    nodes = [
+        (node["id"], node["url"], node["pid"], "ready" if node["ready"] else _word(node), node["reason"])
+        for node in state["nodes"]
+    ]
+    parts: list[Any] = [table(("node", "url", "pid", "state", "reason"), nodes), ""]
+    if lacking := [node["id"] for node in state["nodes"] if node["ready"] and _lacks_history(node)]:
+        parts += [f"not all past changes are downloaded yet on {', '.join(lacking)}: do not remove another disk until then", ""]
+    if regions := _regions(state["nodes"]):
+        parts += [*regions, ""]
+    if state["outposts"]:
+        parts += [outposts.table_of(state["outposts"]), ""]
+    repairs = [f"{node['id']}: {said}" for node in state["nodes"] if (said := (node["health"] or {}).get("last_repair"))]
+    if repairs:
+        parts += ["damage found on disk and repaired:", *repairs, ""]
+    if done := [f"{node['id']}: {said}" for node in state["nodes"] if (said := (node["health"] or {}).get("maintenance"))]:
+        parts += ["maintenance since each node started:", *done, ""]
+    if versions := summarize(node["health"] for node in state["nodes"]):
+        parts.append(Text(f"{versions.detail}: {versions.fix}" if versions.fix else versions.detail))
+    broker = state["broker"]
+    down = "" if broker["running"] in (None, True) else "  NOT RUNNING"
+    lost = [node["id"] for node in state["nodes"] if ((node["health"] or {}).get("broker") or {}).get("state") == "down"]
+    if lost and not down:
+        down = f"  NOT WORKING for {', '.join(lost)}"
+    parts.append(f"broker: {broker['title']}{down}")
+    if "link" in state:
+        parts.append(link.summary(state["link"]))
+    if broker["management_url"]:
+        parts.append(f"management: {broker['management_url']}  user {OPERATOR}, password in {broker['passwords']}")
+    if state["repositories"]:
+        listed = [replica["node_id"] for repo in state["repositories"] for replica in repo["replicas"]]
+        names = [node["id"] for node in state["nodes"]] if state["cluster"] else sorted(set(listed))
+        parts += ["", table(("repository", *names), [_replica_row(repo, names) for repo in state["repositories"]])]
+    if state["more_repositories"]:
+        parts.append("… and more: gitquorum repo list")
+    return Group(*parts)
+
+
+def _regions(nodes: list[dict[str, Any]]) -> list[str]:
+    """One line for each region, if there are several."""
+    regions: dict[str, list[dict[str, Any]]] = {}
+    for health in (node["health"] for node in nodes if (node["health"] or {}).get("region")):
+        regions.setdefault(health["region"], []).append(health)
+    lines = []
+    for region, members in regions.items():
+        line = f"region {region}: {', '.join(each['node_id'] for each in members)}"
+        if count := sum(each["read_replicas"] for each in members):
+            behind_s = max(each["behind_s"] for each in members)
+            line += f"; {counted(count, 'read replica')}, " + (f"{behind_s:,.0f} s behind" if behind_s else "current")
+        lines.append(line)
+    return lines
+
+
+def _lacks_history(node: dict[str, Any]) -> bool:
+    return (node["health"] or {}).get("history_whole") is False
+
+
+def _word(node: dict[str, Any]) -> str:
+    if node["serving"]:
+        return "not ready to write"
+    return "silent" if node["running"] else "down"
+
+
+def _replica_row(repo: dict[str, Any], names: list[str]) -> list[str]:
+    by_node = {replica["node_id"]: replica for replica in repo["replicas"]}
+    cells = [str(repo["repo_id"])]
+    for name in names:
+        replica = by_node.get(name)
+        version = replica.get("version") if replica else None
+        state = replica.get("state", "") if replica else "" if by_node else "?"
+        cells.append(f"v{version} {state}" if version is not None else str(state))
+    return cells

@@ -1,0 +1,39 @@
+"""Reads ``/-/stored`` and ``/-/stranded``: repositories by ID, in any state.
+
+The functions raise ``CommandError`` and ``NodeSilent``.
+"""
+
+from urllib.parse import urlencode
+
+import msgspec
+
+from node.command.client import get, refuse
+from node.command.output import CommandError, Exit
+from node.command.repo.repositories import repository_name
+from node.ports.recovery import Stored, StoredPage
+
+TIMEOUT_S = 120.0
+"""A page may wait for several nodes that have just stopped answering."""
+
+
+def stored(url: str, repository: str) -> Stored:
+    answer = get(url, f"/-/stored/{repository_name(repository).key}", TIMEOUT_S)
+    if answer.status == 404 and answer.body.get("type", "").endswith("/repository-absent"):
+        raise CommandError(f"no repository has the ID {repository}; if that is a name, leave out --id", Exit.NOT_FOUND)
+    if not answer.ok:
+        raise refuse(answer, f"--id {repository}")
+    return msgspec.convert(answer.body, Stored)
+
+
+def stranded(url: str, voter: str = "") -> list[Stored]:
+    """All repositories that have no majority, and those that ``voter`` votes on, in the order in which to recover them."""
+    found: list[Stored] = []
+    after: str | None = ""
+    while after is not None:
+        answer = get(url, f"/-/stranded?{urlencode({'after': after, 'voter': voter})}", TIMEOUT_S)
+        if not answer.ok:
+            raise refuse(answer, "the repositories without a majority cannot be listed")
+        page = msgspec.convert(answer.body, StoredPage)
+        found += page.repositories
+        after = page.next
+    return sorted(found, key=lambda each: (each.state == "recovering", each.state == "outpost"))

@@ -1,0 +1,76 @@
+"""``gitquorum tx show``: the outcome of a push, each node's vote, where its time went, and which node settled it."""
+
+import re
+from typing import Any
+from urllib.parse import parse_qsl, quote, urlencode
+
+from rich.console import Group
+from rich.table import Table
+from rich.text import Text
+
+from node.command.client import get, refuse
+from node.command.output import CommandError, Exit, Output, facts, table
+from node.common import timeline
+from node.protocol.model.names import BadIdentifier, check_txn_id
+
+_TABLES = ("votes", "phases_ms", "rejections")
+
+
+def show(url: str, txn: str, output: Output, repo: str | None = None, base: int | None = None) -> dict[str, Any]:
+    """Shows ``GET /transactions/{id}`` from any node, which queries the others. ``txn`` may be the URL returned with an
+    ``unknown``. Only its id, repository and base are used: the node that it names may be gone, and gets no token."""
+    if "/transactions/" in txn:
+        txn, repo, base = _parts(txn, repo, base)
+    try:
+        check_txn_id(txn)
+    except BadIdentifier as error:
+        raise CommandError(f"{txn!r}: {error}", Exit.USAGE) from error
+    if (repo is None) != (base is None):
+        raise CommandError("give both --repo and --base, as in the URL returned with the outcome, or neither", Exit.USAGE)
+    query = "" if repo is None else "?" + urlencode({"repo": repo, "base": base}, safe="/")
+    answer = get(url, f"/transactions/{quote(txn, safe='')}{query}")
+    if not answer.ok:
+        raise refuse(answer, f"transaction {txn}")
+    body: dict[str, Any] = answer.body
+    output.result(body, None if output.as_json else _human(body))
+    return body
+
+
+def command_for(address: str) -> str:
+    """Returns the command that queries this transaction URL."""
+    txn, repo, base = _parts(address, None, None)
+    return f"gitquorum tx show {txn}" + (f" --repo {repo} --base {base}" if repo else "")
+
+
+def _parts(address: str, repo: str | None, base: int | None) -> tuple[str, str | None, int | None]:
+    path, _, query = address.partition("?")
+    named = dict(parse_qsl(query))
+    if "repo" in named and base is None and not re.fullmatch("[0-9]{1,16}", named.get("base", "")):
+        raise CommandError("the URL has no base; put it in quotes, or the shell cuts it at the &", Exit.USAGE)
+    return path.rpartition("/")[2], repo or named.get("repo"), int(named["base"]) if base is None and "repo" in named else base
+
+
+def _human(body: dict[str, Any]) -> Group:
+    parts: list[Any] = [facts({name: value for name, value in body.items() if name not in _TABLES})]
+    votes = body.get("votes")
+    if isinstance(votes, list) and votes:
+        parts += ["", table(("voter", "vote", "reason"), [(v.get("node_id"), v.get("vote"), v.get("reason")) for v in votes])]
+    rejections = body.get("rejections")
+    if isinstance(rejections, list) and rejections:
+        parts += ["", table(("ref", "reason"), [(each.get("ref"), each.get("reason")) for each in rejections])]
+    if body.get("phases_ms"):
+        parts += ["", _picture(body)]
+        if sentences := timeline.causes(body):
+            parts += ["", *map(Text, sentences)]
+    return Group(*parts)
+
+
+def _picture(body: dict[str, Any]) -> Table:
+    made = Table(box=None, pad_edge=False, header_style="bold")
+    made.add_column("phase", no_wrap=True)
+    made.add_column("time", justify="right", no_wrap=True)
+    made.add_column(no_wrap=True, min_width=timeline.BAR_WIDTH)
+    made.add_column(overflow="fold")
+    for row in timeline.picture(body):
+        made.add_row(*row)
+    return made

@@ -1,0 +1,1 @@
+"""Writes the keys and files for Compose, Helm and systemd."""

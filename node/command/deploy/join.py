@@ -1,0 +1,127 @@
+"""``gitquorum node join``: redeems an invitation, and makes the folder of a node, as ``init --url`` does for the first ones.
+
+The private key is written first and ``node.toml`` last, so an interrupted run can be repeated with the same invitation.
+A folder that is complete is left as it is, and counts as done until its node has started.
+"""
+
+import json
+import os
+import secrets
+import ssl
+import time
+from base64 import b64decode
+from http.client import HTTPConnection, HTTPException, HTTPSConnection
+from pathlib import Path
+from typing import Any
+from urllib.parse import urlsplit
+
+import msgspec
+
+from broker.topology import definitions_of_new
+from node.command.client import answer_of, refuse, silence
+from node.command.deploy.machines import PROGRAM, UNIT, UNIT_FILE, listen_host, make_node_folder, start_commands
+from node.command.local import authority, processes
+from node.command.local.home import NodePlace, write_private_text
+from node.command.local.init import settings_toml
+from node.command.output import CommandError, Exit, Output
+from node.common.text.files import read_toml
+from node.crypto.invitations import InvitationText, JoinRequest
+from node.crypto.keys import KeyRefused, public_text, read_private, write_private
+from node.membership.welcome import OWN_USER
+from node.protocol.levels import HIGHEST
+
+TIMEOUT_S = 30.0
+
+
+def join(text: str, folder: Path, output: Output, *, serve: bool = False) -> None:
+    """Sets up the node's folder. With ``serve``, this process then becomes the node. Raises ``CommandError``."""
+    try:
+        invitation = InvitationText.parse(text)
+    except KeyRefused as error:
+        raise CommandError(str(error), Exit.USAGE) from error
+    make_node_folder(folder, output)
+    place = NodePlace(invitation.node_id, 0, folder)
+    if (place.data / ".journal").exists() or (place.config.exists() and not _made_by_join(place, invitation)):
+        raise CommandError(f"{folder} already holds a node; name another folder with --folder")
+    if not place.key.exists():
+        write_private(place.key)
+    try:
+        key = read_private(place.key)
+        request = invitation.request(public_text(key), HIGHEST, time.time_ns() // 1_000_000)
+        with output.waiting(f"joining through {invitation.inviter_url} …"):
+            welcome = invitation.open(request, _post(invitation.inviter_url, request), key)
+    except KeyRefused as error:
+        raise CommandError(str(error)) from error
+    url: str = next(each["url"] for each in welcome.settings["members"] if each["id"] == place.id)
+    if not place.config.exists():
+        for name, content in welcome.files.items():
+            write_private_text(folder / Path(name).name, content)
+        _configure(place, url, welcome.settings, output)
+    start = "\n  ".join(["start it as root with:", *start_commands(folder)])
+    output.result(
+        {"node_id": place.id, "url": url, "config": str(place.config)}, None if serve else f"{place.id} is set up; {start}"
+    )
+    if serve:
+        command = processes.node_command(place)
+        os.execv(command[0], command)
+
+
+def _made_by_join(place: NodePlace, invitation: InvitationText) -> bool:
+    """Whether the configuration is that of this node in the inviter's cluster."""
+    try:
+        settings = read_toml(place.config)
+        keys = {key for member in settings["members"] for key in member["public_keys"]}
+        return place.key.exists() and settings["node_id"] == place.id and not keys.isdisjoint(invitation.inviter_keys)
+    except (OSError, ValueError, KeyError, TypeError):
+        return False
+
+
+def _configure(place: NodePlace, url: str, shared: dict[str, Any], output: Output) -> None:
+    folder = place.folder
+    parts = urlsplit(url)
+    own = {"node_id": place.id, "host": listen_host(url), "port": parts.port or (443 if parts.scheme == "https" else 80)}
+    settings = own | {"data_dir": place.data.name, "private_key": place.key.name} | shared | {"existing_cluster": True}
+    if sum(urlsplit(each["url"]).hostname == parts.hostname for each in shared["members"]) > 1:
+        for name in settings.keys() & {"ssh_port", "metrics_port"}:
+            del settings[name]
+            output.warning(f"{name} is not set, because another node runs on this host")
+    if "tls_certificate" in settings and not (folder / authority.CERTIFICATE).exists():
+        if (folder / authority.CA_KEY).exists():
+            authority.issue(folder, [parts.hostname or "", *shared.get("host_names", ())])
+        else:
+            output.warning(f"before you start the node, add its TLS certificate and key to {folder}, as cert.pem and tls.pem")
+    if "pre_receive" in shared and not Path(shared["pre_receive"]).exists():
+        output.warning(f"before you start the node, copy {shared['pre_receive']} from another one")
+    if OWN_USER in shared.get("amqp_url", ""):
+        password, members = secrets.token_urlsafe(24), [each["id"] for each in shared["members"]]
+        settings["amqp_url"] = shared["amqp_url"].replace(OWN_USER, f"{place.id}:{password}")
+        write_private_text(folder / "broker-user.json", json.dumps(definitions_of_new(place.id, password, members), indent=2))
+        output.warning(
+            f"messages go over HTTP until you run, on the broker: rabbitmqctl import_definitions {folder}/broker-user.json"
+        )
+    write_private_text(folder / UNIT_FILE, UNIT.format(url=url, place=folder, program=PROGRAM))
+    write_private_text(place.config, settings_toml(settings, "gitquorum node join"))
+
+
+def _post(url: str, request: JoinRequest) -> bytes:
+    """Sends the request without checking the certificate: it holds no secret, and the answer is signed and encrypted."""
+    parts = urlsplit(url)
+    connection = HTTPConnection(parts.hostname or "", parts.port or 80, timeout=TIMEOUT_S)
+    if parts.scheme == "https":
+        tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+        tls.check_hostname, tls.verify_mode = False, ssl.CERT_NONE
+        connection = HTTPSConnection(parts.hostname or "", parts.port or 443, timeout=TIMEOUT_S, context=tls)
+    try:
+        connection.request("POST", f"{parts.path}/-/join", msgspec.json.encode(request), {"Content-Type": "application/json"})
+        answer = answer_of(connection.getresponse())
+        if not answer.ok:
+            raise refuse(answer, "cannot join")
+        return b64decode(answer.body["sealed"])
+    except (OSError, HTTPException) as error:
+        raise CommandError(
+            f"{silence(url, error, sent=True)}; it is safe to run this command again", Exit.UNAVAILABLE
+        ) from error
+    except (KeyError, TypeError, ValueError) as error:
+        raise CommandError(f"no gitquorum node answers at {url}", Exit.UNAVAILABLE) from error
+    finally:
+        connection.close()

@@ -1,0 +1,1 @@
+"""Commands that verify, repair and recover data."""

@@ -1,0 +1,330 @@
+"""``gitquorum dataloss``: shows what would be lost if the cluster continued from the nodes that answer. Changes nothing.
+
+The command asks the nodes that answer. For the others it reads a copy of their journal, if their disk is on this machine. The
+cluster would continue each repository from the highest committed version on an answering node. Everything that a silent node's
+disk has beyond that version, or instead of it, is listed ref by ref.
+
+A change that such a disk has accepted, but does not know to be committed, may have been acknowledged by a coordinator that is
+gone. It is listed as undecided. Nothing is known of a node whose disk is elsewhere, and little of one whose journal is
+incomplete (it is rejoining, new, or a part is missing). Pushes that only such nodes had cannot be listed; the command says
+whether there may be any. That depends on the voters of each repository.
+
+Positions are read first, page by page. Refs are read only where something would be lost, so memory does not grow with the rest.
+"""
+
+import sqlite3
+import sys
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, field, replace
+from typing import Any
+from urllib.parse import quote
+
+from rich.console import Group
+
+from node.access.records import REGISTER
+from node.catalog.references import reference
+from node.command.client import NodeSilent, at_once, get
+from node.command.local.home import Home, NodePlace
+from node.command.output import CommandError, Output, table
+from node.command.recovery.copies import copies
+from node.command.recovery.journals import copied
+from node.command.repo.repositories import list_repos
+from node.ports.errors import StorageError
+from node.ports.snapshots import Copy
+from node.protocol.model.change import LFS, MAINTENANCE, Change, ChangeKind
+from node.protocol.model.ids import NodeId, RepoId
+from node.protocol.model.quorum import VoterSet, majority
+from node.protocol.recovery.epochs import MemberState
+from node.storage.journal.integrity.verify import keys
+from node.storage.journal.reads import load
+from node.storage.journal.tables import unrestored
+from node.storage.journal.tables.epochs import read_member_record
+
+PAGE = 1000
+SHOWN_MAX = 20
+
+
+@dataclass(slots=True)
+class Holding:
+    """What one node stores of one repository."""
+
+    version: int
+    digest: str
+    refs: dict[str, str] | None = None
+    """``None`` until they are needed."""
+    in_doubt: bool = False
+    accepted: tuple[tuple[str, str | None], ...] = ()
+    """Each ref that the change in doubt moves, and its new value. A creation or deletion moves ``repository``."""
+    spelled: str = ""
+    """The name with its original case, used to query a node. If empty, the node is queried by ID."""
+    voters: VoterSet | None = None
+    next_voters: VoterSet | None = None
+    """The new voters of a handover that is in doubt."""
+
+
+@dataclass(slots=True)
+class Source:
+    """A node, and the source of its data: ``answers``, ``disk`` or ``nothing``."""
+
+    id: str
+    how: str
+    problem: str = ""
+    holds: dict[str, Holding] = field(default_factory=dict)
+    forgot: str = ""
+    """Why its journal lacks something that it once wrote; or empty."""
+    listed: dict[str, Copy] = field(default_factory=dict)
+    """The list of repositories by id, if the node answers and the cluster has one."""
+    unrestored: set[str] = field(default_factory=set)
+    """Repositories for which the node may have lost state (P6)."""
+
+
+def dataloss(home: Home, output: Output) -> dict[str, Any]:
+    """Prints the report, then raises ``CommandError`` (FAILED) if something would or may be lost."""
+    nodes = home.load().nodes
+    sources = at_once(_source, nodes)
+    listed = max(sources, key=_list_version).listed
+    erased = {each.id for each in listed.values() if each.state in ("erasing", "erased") and not _at_risk(each.id, sources)}
+    accepted = {each.id for each in listed.values() if each.state == "abandoned"}  # by ``repo recover --accept-loss``
+    names = sorted({name for source in sources for name in source.holds}.union(listed) - erased - accepted)
+    _add_refs(nodes, sources, names)
+    known = [source for source in sources if source.how != "nothing" and not source.forgot]
+    repositories = [
+        _repository(name, sources)
+        | {
+            "repo_id": listed[name].name.lower() if name in listed else name,
+            "id": name,
+            "reference": reference(name, listed[name].name.lower(), listed[name].state) if name in listed else name,
+            "certain": _certain(name, sources, known),
+        }
+        for name in names
+    ]
+    # Without the list, a repository may exist only on the nodes that are not known.
+    sizes = (len(held.voters.nodes) for source in sources for held in source.holds.values() if held.voters)
+    all_seen = bool(listed) or len(nodes) - len(known) < majority(min(sizes, default=len(nodes)))
+    certain = all_seen and all(repository["certain"] for repository in repositories)
+    result = {
+        "nodes": [
+            {"id": s.id, "source": s.how, "problem": s.problem, "repositories": len(s.holds)} for s in map(_told, sources)
+        ],
+        "certain": certain,
+        "lost": any(repository["lost"] for repository in repositories),
+        "undecided": any(repository["undecided"] for repository in repositories),
+        "repositories": repositories,
+    }
+    output.result(result, None if output.as_json else _human(result))
+    if result["lost"] or result["undecided"] or not certain:
+        raise CommandError(_verdict(result, sources))
+    return result
+
+
+def _list_version(source: Source) -> int:
+    return source.listed[REGISTER.key].position.version if source.listed else -1
+
+
+def _certain(name: str, sources: list[Source], known: list[Source]) -> bool:
+    """Whether every majority of its newest voters has a node whose data is known."""
+    held = [source.holds[name] for source in sources if name in source.holds]
+    sets = [*(source.listed[name].voters for source in sources if name in source.listed), *(each.voters for each in held)]
+    newest = max(filter(None, sets), key=lambda voters: voters.number, default=VoterSet.of(NodeId(s.id) for s in sources))
+    possible = [newest, *(each.next_voters for each in held if each.next_voters and each.voters == newest)]
+    witnesses = {source.id for source in known if name not in source.unrestored}
+    return all(len(witnesses.intersection(voters.nodes)) >= voters.blocking for voters in possible)
+
+
+def _source(node: NodePlace) -> Source:
+    try:
+        if (listed := copies(node.url)) is None:
+            return Source(node.id, "answers", holds=_asked(node))
+        return Source(
+            node.id,
+            "answers",
+            holds={
+                each.id: Holding(each.position.version, each.position.digest)
+                for each in listed
+                if each.position.version and not each.unrestored
+            },
+            listed={each.id: each for each in listed},
+            unrestored={each.id for each in listed if each.unrestored},
+        )
+    except (NodeSilent, CommandError) as error:
+        said = str(error)
+    try:
+        holds, forgot = _read(node)
+        return Source(node.id, "disk", said, holds, forgot)
+    except (OSError, StorageError, sqlite3.Error) as error:
+        return Source(node.id, "nothing", f"{said}; its disk: {error}")
+
+
+def _asked(node: NodePlace) -> dict[str, Holding]:
+    """The node's own positions, in a cluster without a list of repositories."""
+    listed, _ = list_repos(node.url, sys.maxsize)
+    return {repo["repo_id"].lower(): Holding(repo["version"], repo["digest"], spelled=repo["repo_id"]) for repo in listed}
+
+
+def _add_refs(nodes: Sequence[NodePlace], sources: list[Source], names: list[str]) -> None:
+    """Loads the refs that ``_repository`` compares. Raises ``CommandError`` if a node can no longer be read as before."""
+    compared = [name for name in names if _at_risk(name, sources)]
+    for node, source in zip(nodes, sources, strict=True):
+        wanted = [held.spelled or name for name in compared if (held := source.holds.get(name)) and held.refs is None]
+        read = _stored_refs if source.listed else _asked_refs if source.how == "answers" else _read_refs
+        try:
+            for name, refs in read(node, wanted) if wanted else ():
+                source.holds[name.lower()].refs = refs
+        except (NodeSilent, OSError, StorageError, sqlite3.Error) as error:
+            raise CommandError(f"{node.id} has changed while it was read: {error}; run the command again") from error
+
+
+def _stored_refs(node: NodePlace, ids: list[str]) -> Iterator[tuple[str, dict[str, str]]]:
+    for each in ids:
+        if not (answer := get(node.url, f"/-/copies/{each}")).ok:
+            raise CommandError(f"{each} on {node.id}: {answer.reason}")
+        yield each, answer.body
+
+
+def _asked_refs(node: NodePlace, names: list[str]) -> Iterator[tuple[str, dict[str, str]]]:
+    for name in names:
+        path: str | None = f"/repos/{quote(name)}/refs?limit={PAGE}"
+        refs: dict[str, str] = {}
+        while path is not None:
+            page = get(node.url, path, local=True)
+            if not page.ok:
+                raise CommandError(f"{name} on {node.id}: {page.reason}")
+            refs |= {ref["name"]: ref["oid"] for ref in page.body["refs"]}
+            cursor = page.body["next"]
+            path = cursor and f"/repos/{quote(name)}/refs?limit={PAGE}&cursor={quote(cursor)}"
+        yield name, refs
+
+
+def _read_refs(node: NodePlace, names: list[str]) -> Iterator[tuple[str, dict[str, str]]]:
+    with copied(node.data) as db:
+        for name in names:
+            refs = load(db, RepoId(name), VoterSet.of([NodeId(node.id)])).register.refs
+            yield name, {str(ref): str(value.oid) for ref, value in refs.items()}
+
+
+def _told(source: Source) -> Source:
+    return replace(source, problem="; ".join(filter(None, (source.problem, source.forgot))))
+
+
+def _read(node: NodePlace) -> tuple[dict[str, Holding], str]:
+    """Returns what a node's disk stores, and why that may be incomplete. Verifies every row of a copy of the journal."""
+    nobody = VoterSet.of([NodeId(node.id)])
+    holds = {}
+    with copied(node.data) as db:
+        record = read_member_record(db)
+        forgot = "" if record.state is MemberState.MEMBER else f"it has forgotten what it held: {record.reason or 'it is new'}"
+        if left := unrestored.read(db):
+            forgot = forgot or f"it has not restored {len(left):,} of its repositories"
+        after = ""
+        while page := keys(db, after, PAGE):
+            after = page[-1]
+            for name in page:
+                loaded = load(db, name, nobody)
+                position, doubt = loaded.register.position, loaded.record.in_doubt
+                if position.version or doubt is not None:
+                    moved = _moved(doubt) if doubt is not None else ()
+                    held = holds[str(name)] = Holding(position.version, position.digest, None, doubt is not None, moved)
+                    held.voters = loaded.register.voters if position.version else None
+                    held.next_voters = doubt.handover.new if doubt and doubt.handover else None
+    return holds, forgot
+
+
+def _moved(change: Change) -> tuple[tuple[str, str | None], ...]:
+    if change.kind in MAINTENANCE | LFS:
+        return ()
+    if change.kind is not ChangeKind.UPDATE:
+        return (("repository", change.name or None),)
+    updates = [update for request in change.requests for update in request.updates]
+    return tuple((str(update.ref), None if update.deletes else str(update.new)) for update in updates) or (("HEAD", None),)
+
+
+def _kept(name: str, sources: list[Source]) -> Holding | None:
+    """What the cluster would continue from."""
+    answering = [source.holds[name] for source in sources if source.how == "answers" and name in source.holds]
+    return max(answering, key=lambda holding: holding.version, default=None)
+
+
+def _is_beyond(there: Holding, kept: Holding | None) -> bool:
+    return kept is None or (there.version >= kept.version and (there.version, there.digest) != (kept.version, kept.digest))
+
+
+def _at_risk(name: str, sources: list[Source]) -> bool:
+    kept, held = _kept(name, sources), (source.holds[name] for source in sources if name in source.holds)
+    return any(there.accepted or _is_beyond(there, kept) for there in held)
+
+
+def _repository(name: str, sources: list[Source]) -> dict[str, Any]:
+    """The version to continue from, and what other nodes have that it lacks."""
+    held = {source.id: source.holds[name] for source in sources if name in source.holds}
+    kept = _kept(name, sources)
+    stays = kept.refs or {} if kept else {}
+    lost: list[dict[str, str | None]] = []
+    for node, beyond in held.items():
+        if _is_beyond(beyond, kept):
+            assert beyond.refs is not None, "see _add_refs"
+            moved = [(ref, oid) for ref, oid in sorted(beyond.refs.items()) if stays.get(ref) != oid]
+            deleted = [(ref, None) for ref in sorted(stays) if ref not in beyond.refs]
+            lost += [{"node_id": node, "ref": ref, "oid": oid, "kept": stays.get(ref)} for ref, oid in (*moved, *deleted)]
+    return {
+        "repo_id": name,
+        "version": kept.version if kept else None,
+        "digest": kept.digest if kept else None,
+        "replicas": [{"node_id": s.id, "source": s.how, **_position(held.get(s.id))} for s in sources if s.how != "nothing"],
+        "lost": lost,
+        "undecided": [
+            {"node_id": source.id, "ref": ref, "oid": oid, "kept": stays.get(ref)}
+            for source in sources
+            if source.how == "disk" and (there := held.get(source.id)) is not None
+            if kept is None or kept.version <= there.version
+            for ref, oid in there.accepted
+        ],
+    }
+
+
+def _position(holding: Holding | None) -> dict[str, Any]:
+    if holding is None:
+        return {"version": None, "digest": None, "in_doubt": False}
+    return {"version": holding.version, "digest": holding.digest, "in_doubt": holding.in_doubt}
+
+
+def _verdict(result: dict[str, Any], sources: list[Source]) -> str:
+    parts = []
+    if result["lost"]:
+        count = sum(len(repository["lost"]) for repository in result["repositories"])
+        parts.append(f"{count} refs would be lost if the cluster continued with the reachable nodes: start the others instead")
+    if result["undecided"]:
+        count = sum(len(repository["undecided"]) for repository in result["repositories"])
+        parts.append(
+            f"{count} refs were moved by changes that only an unreachable node has accepted: they may have been acknowledged"
+        )
+    if not result["certain"]:
+        blind = ", ".join(source.id for source in sources if source.how == "nothing" or source.forgot or source.unrestored)
+        parts.append(f"pushes that only {blind} held cannot be named: there may have been some")
+        unsure = [each["reference"] for each in result["repositories"] if not each["certain"]]
+        if 0 < len(unsure) < len(result["repositories"]):
+            parts.append(f"this concerns {', '.join(unsure[:SHOWN_MAX])}" + " and more: --json" * (len(unsure) > SHOWN_MAX))
+    return "; ".join(parts)
+
+
+def _human(result: dict[str, Any]) -> Group:
+    rows = [(node["id"], node["source"], node["repositories"], node["problem"]) for node in result["nodes"]]
+    parts: list[Any] = [table(("node", "source", "repositories", "reason"), rows), ""]
+    places = [
+        (repo["reference"], repo["version"], *(f"v{r['version']}" if r["version"] else "–" for r in repo["replicas"]))
+        for repo in result["repositories"]
+    ]
+    heads = [node["id"] for node in result["nodes"] if node["source"] != "nothing"]
+    parts.append(table(("repository", "kept version", *heads), places))
+    lost = [(repo["reference"], each) for repo in result["repositories"] for each in repo["lost"]]
+    if lost:
+        found = [(repo, e["node_id"], e["ref"], e["oid"] or "deleted", e["kept"] or "–") for repo, e in lost[:SHOWN_MAX]]
+        parts += ["", table(("repository", "only on", "ref", "would be lost", "would stay"), found)]
+        if len(lost) > SHOWN_MAX:
+            parts.append(f"… and {len(lost) - SHOWN_MAX} more: --json")
+    undecided = [(repo["reference"], each) for repo in result["repositories"] for each in repo["undecided"]]
+    if undecided:
+        found = [(repo, e["node_id"], e["ref"], e["oid"] or "–", e["kept"] or "–") for repo, e in undecided[:SHOWN_MAX]]
+        parts += ["", table(("repository", "accepted on", "ref", "may have been acknowledged", "would stay"), found)]
+        if len(undecided) > SHOWN_MAX:
+            parts.append(f"… and {len(undecided) - SHOWN_MAX} more: --json")
+    return Group(*parts)

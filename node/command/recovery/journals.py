@@ -1,0 +1,68 @@
+"""Reads a node's journal from a copy, so that the node can keep running and its files are not modified."""
+
+import shutil
+import sqlite3
+import tempfile
+from collections.abc import Iterator
+from contextlib import closing, contextmanager, redirect_stdout
+from io import StringIO
+from pathlib import Path
+
+from node.storage.journal.schema import FILE_NAME, FOLDER_NAME, connect_reader, open_database
+from node.storage.journal.startup import file_check as startup_check
+from node.storage.journal.startup.migration import OLD_FORMAT, stored_format
+
+COPIES_MAX = 5
+LOG_HEADER_BYTES = 32
+"""SQLite changes two header fields whenever it restarts the WAL (https://www.sqlite.org/fileformat2.html#walformat)."""
+
+
+@contextmanager
+def copied(data: Path, kept_in: Path | None = None) -> Iterator[sqlite3.Connection]:
+    """Yields a connection to a temporary copy, which needs as much space in the temporary folder as the journal itself.
+    ``kept_in`` is the folder of a journal that was moved aside.
+
+    Raises:
+        OSError, StorageError, sqlite3.Error: the journal is missing, incomplete or damaged.
+    """
+    database = (kept_in or data / FOLDER_NAME) / FILE_NAME
+    startup_check.check(data, database)
+    with tempfile.TemporaryDirectory(prefix="gitquorum-journal-") as folder:
+        copy = Path(folder, FOLDER_NAME, FILE_NAME)
+        copy.parent.mkdir()
+        _copy(database, copy.parent)
+        if stored_format(copy) == OLD_FORMAT:
+            _migrate(copy)
+        with closing(connect_reader(copy)) as db:
+            yield db
+
+
+def _migrate(copy: Path) -> None:
+    """The node has not started since the upgrade, so its journal still has the old tables."""
+    with closing(connect_reader(copy)) as db:
+        node, cluster = db.execute("SELECT node, cluster FROM identity").fetchone()
+    with redirect_stdout(StringIO()):  # the log line would end up in the command's output
+        open_database(copy.parents[1], node, cluster)[0].close()
+
+
+def _copy(database: Path, folder: Path) -> None:
+    """Copies the database, then its WAL, while the node may be running. If the WAL was restarted meanwhile, it may lack writes
+    that the copied database also lacks, so both are copied again."""
+    log = database.with_name(f"{database.name}-wal")
+    for _ in range(COPIES_MAX):
+        before = _log_header(log)
+        shutil.copy2(database, folder)
+        if log.exists():
+            shutil.copy2(log, folder)
+        if _log_header(folder / log.name) == before:
+            return
+        (folder / log.name).unlink(missing_ok=True)
+    raise OSError("its journal is being written all the time")
+
+
+def _log_header(log: Path) -> bytes:
+    try:
+        with log.open("rb") as file:
+            return file.read(LOG_HEADER_BYTES)
+    except FileNotFoundError:
+        return b""

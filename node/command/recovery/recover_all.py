@@ -1,0 +1,210 @@
+"""``gitquorum repo recover --all``: recovers every repository that has lost its majority, in any state.
+
+While ``gitquorum/access`` has a majority, they are recovered in place (``recover.py``). Otherwise no name or right can be
+written any more, so the copies are saved as a backup for a new cluster, which returning nodes cannot join.
+"""
+
+from collections.abc import Collection, Iterable, Mapping
+from contextlib import closing, suppress
+from dataclasses import dataclass, replace
+from pathlib import Path
+from typing import Any
+
+from rich.console import Group
+
+from node.access.records import REGISTER
+from node.catalog.references import reference
+from node.command.backup.backup import Run
+from node.command.backup.folder import writing
+from node.command.backup.salvage import Survivors
+from node.command.client import NodeSilent, at_once, get
+from node.command.cluster import nodes
+from node.command.cluster.stored import stranded
+from node.command.output import CommandError, Exit, Output, table
+from node.command.recovery.copies import copies
+from node.command.recovery.recover import consequences, recovered
+from node.ports.recovery import Stored
+from node.ports.snapshots import Copy
+from node.protocol.model.ids import RepoId
+from node.protocol.model.quorum import majority
+
+ANSWER_S = 3.0
+WITHOUT_LIST = "every node stores every repository: start the lost nodes empty, and use gitquorum rejoin"
+
+Member = Mapping[str, Any]
+"""A node, as ``GET /-/nodes`` shows it."""
+
+
+@dataclass(frozen=True, slots=True)
+class Best:
+    """The newest copy of one repository."""
+
+    node: str
+    copy: Copy
+
+
+def recover_all(url: str, source: str | None, into: Path | None, output: Output, *, accept_loss: bool) -> None:
+    """Recovers all repositories, or only reports without ``accept_loss``. ``source`` is a surviving node or its region."""
+    members = {each["node_id"]: each for each in nodes.survey(url)["nodes"]}
+    answering = dict(zip(members, at_once(_answers, list(members.values())), strict=True))
+    alive = {name: each["url"] for name, each in members.items() if answering[name]}
+    survivors = [members[name] for name in alive] if source is None else _region(url, source, members, alive)
+    if copies(url, name=REGISTER.key) is None:
+        raise CommandError(WITHOUT_LIST)
+    cut_off = {name for name in alive if not members[name]["reachable"]}
+    lost = [each for each in stranded(url) if not _has_majority(each, cut_off)]
+    if not lost:
+        raise CommandError("a majority of every repository's voters answers, so nothing needs recovery")
+    result: dict[str, Any] = {
+        "state": "done" if accept_loss else "planned",
+        "lost_nodes": sorted(members.keys() - alive),
+        "behind_s": max((each["behind_s"] or 0 for each in survivors), default=0),
+        "folder": None,
+    }
+    if (rights := next((each for each in lost if each.id == REGISTER.key), None)) is None:
+        if into is not None:
+            raise CommandError("the home region works, so repositories are recovered in place: leave out --into", Exit.USAGE)
+        result["repositories"], problems = _in_place(lost, url, alive, output, accept_loss=accept_loss)
+    else:
+        _check_home_is_lost(rights, members, alive, into)
+        best, result["folder"], problems = _newest(alive), str(into or "FOLDER"), []
+        if accept_loss:
+            best, problems = _save(best, alive, into, output)
+        result["repositories"] = [_saved_row(best[key]) for key in sorted(best) if best[key].copy.state == "live"]
+        result["left_out"] = [
+            f"{_reference(each)}; save it with: {_mirror(each)}"
+            for each in best.values()
+            if each.copy.state == "trash" and each.copy.position.version
+        ]
+    output.result(result | {"problems": problems}, _text(result))
+    if problems:
+        raise CommandError("\n".join(problems))
+
+
+def _region(url: str, source: str, members: Mapping[str, Member], alive: Collection[str]) -> list[Member]:
+    """The nodes of the region that ``--from`` names."""
+    region = members[name]["region"] if (name := nodes.resolve(url, source)) in members else source
+    if region not in (regions := {each["region"] for each in members.values()}):
+        raise CommandError(f"there is no node or region {source}; the regions are {', '.join(sorted(regions))}", Exit.USAGE)
+    if not any(members[name]["region"] == region for name in alive):
+        raise CommandError(f"no node of {region} answers", Exit.UNAVAILABLE)
+    return [each for each in members.values() if each["region"] == region]
+
+
+def _has_majority(repository: Stored, cut_off: Collection[str]) -> bool:
+    """Whether a majority of the voters answers, including those that only this machine can reach."""
+    counted = [node for node in repository.voters if node in repository.answering or node in cut_off]
+    return len(counted) >= majority(len(repository.voters))
+
+
+def _check_home_is_lost(rights: Stored, members: Mapping[str, Member], alive: Collection[str], into: Path | None) -> None:
+    """Refuses if a home voter still answers, unless the cluster has only one region and is saved ``into`` a folder."""
+    if not (still := ", ".join(node for node in rights.voters if node in alive)):
+        return
+    if len({each["region"] for each in members.values()}) > 1:
+        raise CommandError(
+            f"{still} of the home region still answers, and may have more than the read replicas. Rebuild the home "
+            "region from it with 'gitquorum rejoin --accept-loss', or switch it off for good and run this command again"
+        )
+    if into is None:
+        raise CommandError(
+            f"{REGISTER} has lost its majority, so nothing can be recovered in place. Start the lost nodes with empty disks "
+            f"and rebuild them from {still} with 'gitquorum rejoin --accept-loss'. If their keys are lost too, add "
+            "--into FOLDER to save the surviving copies as a backup for a new cluster"
+        )
+
+
+def _in_place(
+    lost: Iterable[Stored], url: str, urls: Mapping[str, str], output: Output, *, accept_loss: bool
+) -> tuple[list[dict[str, Any]], list[str]]:
+    """Returns a row for each recovered repository, and the errors. One failure does not stop the others."""
+    rows, problems = [], []
+    for each in lost:
+        try:
+            report = recovered(urls.get(each.source or "", url), each.id, output, accept_loss=accept_loss, by_id=True)
+        except (CommandError, NodeSilent) as error:
+            problems.append(str(error))
+            continue
+        version = report["version"] if each.state in ("live", "trash", "outpost") else 0
+        row = {"repo_id": each.name, "id": each.id, "node_id": each.source, "version": version, "state": each.state}
+        rows.append(row | {"new_id": report["new_id"], "consequences": list(consequences(report, each.source))})
+    return rows, problems
+
+
+def _saved_row(best: Best) -> dict[str, Any]:
+    copy = best.copy
+    return {"repo_id": copy.name, "id": copy.id, "node_id": best.node, "version": copy.position.version, "state": copy.state}
+
+
+def _reference(best: Best) -> str:
+    return reference(best.copy.id, best.copy.name, best.copy.state)
+
+
+def _mirror(best: Best) -> str:
+    return f"gitquorum repo mirror --id {best.copy.id} --local --node {best.node}"
+
+
+def _answers(member: Member) -> bool:
+    """Whether the surveying node or this machine can reach the member. A cut link must not look like a lost region."""
+    with suppress(NodeSilent):
+        return bool(member["reachable"] or get(member["url"], "/livez", ANSWER_S).ok)
+    return False
+
+
+def _newest(urls: Mapping[str, str]) -> dict[RepoId, Best]:
+    """Finds the newest copy of each repository. Names and states come from the newest list of repositories."""
+    found = dict(zip(urls, at_once(copies, list(urls.values())), strict=True))
+    lists = {node: {each.id: each for each in listed} for node, listed in found.items() if listed}
+    if not lists:
+        raise CommandError(WITHOUT_LIST)
+    newest = max(lists.values(), key=lambda listed: listed[REGISTER.key].position.version)
+    best = {}
+    for key, named in newest.items():
+        node = max((node for node in lists if key in lists[node]), key=lambda node: lists[node][key].position.version)
+        own = lists[node][key]
+        if named.state in ("live", "trash", "outpost"):
+            best[key] = Best(node, replace(own, name=named.name, state=named.state))
+    return best
+
+
+def _save(
+    best: Mapping[RepoId, Best], urls: Mapping[str, str], into: Path | None, output: Output
+) -> tuple[dict[RepoId, Best], list[str]]:
+    """Returns the versions that the backup has, and what it lacks."""
+    if into is None:
+        raise CommandError("the home region is lost, so the copies go into a backup: add --into FOLDER", Exit.USAGE)
+    kept = {key: urls[each.node] for key, each in best.items() if each.copy.position.version}
+    with closing(Survivors(kept)) as source, writing(into) as folder:
+        if folder.numbers():
+            raise CommandError(f"{into} has backups, which may be newer in parts: name a new or an empty folder", Exit.USAGE)
+        run = Run(source, folder, {}, output)
+        made = run.everything()
+        folder.add(made, source.level())
+    problems = [f"the backup lacks {_reference(best[key])}; save it with: {_mirror(best[key])}" for key in made.missed]
+    problems += [
+        f"large files of {_reference(best[key])} were not copied in time; push them again" for key in sorted(run.incomplete)
+    ]
+    return {
+        key: Best(each.node, replace(each.copy, position=made.repositories[key].position)) if key in made.repositories else each
+        for key, each in best.items()
+    }, problems
+
+
+def _text(result: Mapping[str, Any]) -> Group:
+    named = [(reference(each["id"], each["repo_id"], each["state"]), each) for each in result["repositories"]]
+    rows = [(name, each["version"] or "none", each["node_id"] if each["version"] else "") for name, each in named]
+    age = f"; the copies are at least {result['behind_s']:,.0f} s old" if result["behind_s"] else ""
+    lines = [f"no answer from {', '.join(result['lost_nodes'])}{age}"] if result["lost_nodes"] else []
+    lines += (f"{name}: {line}" for name, each in named for line in each.get("consequences", ()))
+    if result["folder"]:
+        lines.append("lost: every push with a higher version, the record of past pushes, and LFS locks")
+        lines += (f"not in the backup: {name}" for name in result["left_out"])
+    if result["state"] == "planned":
+        into = f" --into {result['folder']}" if result["folder"] else ""
+        lines.append(f"nothing was changed; to do it, switch the lost nodes off for good, and add --accept-loss{into}")
+    elif result["folder"]:
+        lines.append(f"next: set up a cluster with another name, and run: gitquorum restore {result['folder']}")
+        lines.append(f"then repeat any change of rights after the version of {REGISTER} above")
+    elif result["lost_nodes"]:
+        lines.append("next: drain each lost node, and remove it with: gitquorum node remove NODE")
+    return Group(table(("repository", "kept version", "from"), rows), "", *lines)

@@ -1,0 +1,58 @@
+"""``gitquorum rejoin --node N --from …``: lets a node that cannot rejoin by itself continue with the data that is left.
+
+A node rejoins by itself as soon as a majority of the others can tell it what it had promised. If that majority is lost for
+good, an operator has to decide which nodes' data counts as complete. This command does that, and it can lose acknowledged
+pushes.
+"""
+
+from typing import Any
+
+from node.command.client import refuse, request
+from node.command.cluster.availability import Availability
+from node.command.cluster.waiting import DOCTOR, wait_serving
+from node.command.local.home import Home
+from node.command.output import CommandError, Exit, Output
+
+
+def rejoin(home: Home, name: str, sources: str | None, output: Output, *, accept_loss: bool, yes: bool) -> dict[str, Any]:
+    """A dry run unless ``yes``. Otherwise it returns when the node has restored all its repositories."""
+    cluster = home.load()
+    node = cluster.node(name)
+    if sources is None:
+        raise CommandError(
+            f"{node.id} rejoins by itself once a majority of the others answers (gitquorum status names the missing ones). "
+            "To continue without them, name the nodes to learn from: --from node-1,… or --from none",
+            Exit.USAGE,
+        )
+    chosen = [] if sources == "none" else [cluster.node(each.strip()).id for each in sources.split(",") if each.strip()]
+    wanted = {"sources": chosen, "accept_loss": accept_loss, "dry_run": not yes}
+    answer = request(node.url, "POST", "/rejoin", body=wanted)
+    if answer.status == 409:
+        raise CommandError(f"{node.id}: {answer.reason}", Exit.FAILED)
+    if not answer.ok:
+        raise refuse(answer, f"{node.id} could not be told to rejoin")
+    result = {"node": node.id, "from": chosen, "begun": bool(answer.body.get("begun")), "plan": answer.body.get("plan", "")}
+    if not yes:
+        output.result(result, f"{node.id}: {result['plan']}\nnothing was changed; to do it, add --yes")
+        return result
+    try:
+        with output.waiting(f"{result['plan']}; waiting for it …"):
+            wait_serving(node, output, lambda: _obstacle(home, node.id, chosen))
+        told = f"{node.id} has rejoined"
+    except _NeedsNextStep:
+        told = f"{node.id} is a member again, but cannot restore all its repositories yet; {DOCTOR}"
+    output.result(result, told)
+    return result
+
+
+class _NeedsNextStep(Exception):
+    """The node has rejoined, but the rest needs another decision: more nodes must rejoin, or a repository has no copy left."""
+
+
+def _obstacle(home: Home, name: str, chosen: list[str]) -> str:
+    """The node waits for each of the chosen ones."""
+    cluster = Availability.of(home)
+    if name in cluster.working and (not cluster.has_majority or any(each.source is None for each in cluster.stranded)):
+        raise _NeedsNextStep
+    absent = [each for each in chosen if each in (*cluster.silent, *cluster.rejoining) or not cluster.working]
+    return f"it waits for {', '.join(absent)}, which must be running and have data" if absent else ""

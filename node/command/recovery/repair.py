@@ -1,0 +1,70 @@
+"""``gitquorum repair OWNER/REPO --node N``: shows the damage of a repository on one node, and what its repair would do.
+
+The repair may mean that the node rejoins. ``--yes`` runs it. The scrub does the same by itself; this command is for operators
+who do not want to wait for it.
+"""
+
+from contextlib import suppress
+from typing import Any
+from urllib.parse import quote
+
+from node.access.records import REGISTER
+from node.command.client import NodeAnswer, get, refuse, request
+from node.command.cluster.stored import stored
+from node.command.local.home import Home, NodePlace
+from node.command.output import CommandError, Exit, Output
+from node.command.recovery.verify import parse
+
+TIMEOUT_S = 3600.0
+
+
+def repair(home: Home, name: str, node_name: str, output: Output, *, yes: bool, by_id: bool = False) -> dict[str, Any]:
+    """Repairs a repository on one node. Without ``yes`` it only shows the damage."""
+    node = home.load().node(node_name)
+    path = f"/repair/{quote(str(parse(name)))}" + "?id" * by_id
+    holders = _holders_of_id(node.url, name) if by_id else _holders(node, name)
+    if holders and node.id not in holders and parse(name).key != REGISTER.key:
+        raise CommandError(f"{node.id} does not store {name}: use --node with one of {', '.join(holders)}", Exit.NOT_FOUND)
+    if not yes:
+        answer = get(node.url, path, TIMEOUT_S)
+        if not answer.ok:
+            raise refuse(answer, f"{name} on {node.id}")
+        found, would = answer.body["found"], answer.body["would"]
+        lines = [
+            f"{name} on {node.id}: {would}",
+            *(f"  {each}" for each in found),
+            *(["to repair it, add --yes"] if found else []),
+        ]
+        plan = "\n".join(lines) if would else f"{name} on {node.id} is not damaged"
+        output.result({**answer.body, "node": node.id, "done": False}, plan)
+        return dict(answer.body)
+    answer = request(node.url, "POST", path, timeout_s=TIMEOUT_S)
+    if not answer.ok:
+        raise refuse(answer, f"{name} on {node.id}")
+    report = answer.body
+    words = "; ".join(report["actions"]) if report["found"] else _untouched(get(node.url, path, TIMEOUT_S))
+    output.result({**report, "node": node.id, "done": True}, f"{name} on {node.id}: {words}")
+    if report["problem"]:
+        raise CommandError(f"{name} on {node.id} is not repaired: {report['problem']}", Exit.FAILED)
+    return dict(report)
+
+
+def _holders(node: NodePlace, name: str) -> list[str]:
+    """The voters, or none if they are unknown. Raises ``CommandError`` for a repository that never existed."""
+    known = get(node.url, f"/repos/{quote(str(parse(name)))}/replicas", local=True)
+    if known.status == 404:
+        with suppress(CommandError):  # it may be an ID rather than a name
+            return _holders_of_id(node.url, name)
+        raise refuse(known, f"{name} on {node.id}")
+    return [each["node_id"] for each in known.body.get("replicas", ())] if known.ok else []
+
+
+def _holders_of_id(url: str, repository: str) -> list[str]:
+    found = stored(url, repository)
+    return sorted({*found.voters, *(each.node for each in found.copies)})
+
+
+def _untouched(plan: NodeAnswer) -> str:
+    """Explains why nothing was done: the replica is intact, or set aside for a reason that a repair cannot fix."""
+    would = plan.body["would"] if plan.ok else ""
+    return f"nothing was done; {would}" if would else "not damaged, nothing was done"

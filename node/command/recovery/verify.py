@@ -1,0 +1,186 @@
+"""``gitquorum verify``: every node checks all its data, or one repository, now. Then the replicas are compared.
+
+A node repairs what it finds by itself; this command reports it. Exit code 0: nothing was found and all replicas agree; 1:
+something was found (repaired or not), or the replicas differ.
+"""
+
+import sys
+import time
+from contextlib import suppress
+from functools import partial
+from typing import Any
+from urllib.parse import quote
+
+from rich.console import Group
+
+from node.command.client import NodeSilent, at_once, first_alive, get, refuse, request
+from node.command.cluster.stored import stored
+from node.command.local.home import Home, NodePlace
+from node.command.output import CommandError, Exit, Output, table
+from node.command.repo.repositories import list_repos
+from node.protocol.model.names import BadRepositoryName, RepositoryName
+
+POLL_S = 0.2
+SHOWN_S = 5.0
+"""Pause between two lines of progress."""
+CATCH_UP_S = 10.0
+"""How long to wait for lagging replicas, for all repositories together."""
+
+
+def verify(home: Home, name: str | None, output: Output, *, by_id: bool = False) -> dict[str, Any]:
+    """Scrubs and compares the replicas. Prints the result, then raises ``CommandError`` (FAILED) if anything was found."""
+    if by_id and name is None:
+        raise CommandError("--id needs the ID of a repository", Exit.USAGE)
+    path = "/scrub" if name is None else f"/scrub/{quote(str(parse(name)))}" + "?id" * by_id
+    if by_id and name is not None:  # the scrub of an unknown ID would find nothing wrong
+        stored(first_alive((node.url for node in home.load().nodes), local=home.exists), name)
+    nodes = at_once(lambda node: _scrub(node, path, output), home.load().nodes)
+    alive = [node for node in nodes if not node["problem"]]
+    if not alive:
+        first_alive((node["url"] for node in nodes), local=home.exists)  # raises if none is reachable
+        raise CommandError("; ".join(f"{node['id']}: {node['problem']}" for node in nodes), Exit.UNAVAILABLE)
+    _check_one_cluster(alive)
+    replicas = _compare(alive[0]["url"], name, {node["id"] for node in alive}, by_id=by_id)
+    _add_references(alive[0]["url"], [report for node in nodes for report in node["reports"]])
+    found = sum(len(node["reports"]) for node in nodes)
+    silent = [node["id"] for node in nodes if node["problem"]]
+    clean = not found and not silent and not any(node["skipped"] for node in nodes) and all(r["agree"] for r in replicas)
+    result = {"clean": clean, "nodes": nodes, "repositories": replicas}
+    output.result(result, None if output.as_json else _human(result))
+    if not clean:
+        raise CommandError(_verdict(nodes, replicas))
+    return result
+
+
+def parse(name: str) -> RepositoryName:
+    try:
+        return RepositoryName.parse(name)
+    except BadRepositoryName as error:
+        raise CommandError(f"{name!r}: {error}", Exit.USAGE) from error
+
+
+def _check_one_cluster(nodes: list[dict[str, Any]]) -> None:
+    """Refuses nodes of different clusters, because each node compares its replicas only within its own cluster."""
+    for node in nodes:
+        with suppress(NodeSilent):
+            if others := get(node["url"], "/health").body.get("other_clusters"):
+                raise CommandError(f"{node['id']} and {', '.join(others)} belong to different clusters; run: gitquorum doctor")
+
+
+def _scrub(node: NodePlace, path: str, output: Output) -> dict[str, Any]:
+    """Starts a pass, waits for its end, and returns what it found."""
+    result: dict[str, Any] = {"id": node.id, "url": node.url, "problem": "", "reports": [], "repositories": 0, "skipped": 0}
+    try:
+        before = get(node.url, "/scrub")
+        begun = request(node.url, "POST", path)
+        if not begun.ok or not before.ok:
+            return {**result, "problem": (before if begun.ok else begun).reason}
+        shown_at = time.monotonic()
+        while True:
+            state = get(node.url, "/scrub").body
+            if state["run"] >= begun.body["run"] and not state["running"]:
+                break
+            if time.monotonic() - shown_at > SHOWN_S:
+                shown_at = time.monotonic()
+                output.progress(f"{node.id}: {state['repositories']} repositories, now {state['repository'] or '…'}")
+            time.sleep(POLL_S)
+    except NodeSilent as error:
+        return {**result, "problem": str(error)}
+    new = state["found"] - before.body["found"]
+    reports = state["reports"][-new:] if new > 0 else []
+    return {**result, "reports": reports, "repositories": state["repositories"], "skipped": state["skipped"]}
+
+
+def _compare(url: str, name: str | None, answering: set[str], *, by_id: bool = False) -> list[dict[str, Any]]:
+    """Every repository's position on each of its voters.
+
+    While pushes run, the replicas may never be at the same version. So each must only reach the newest one of the first answer.
+    """
+    replicas_of = _stored_replicas if by_id else _replicas
+    names = [str(parse(name))] if name is not None else [repo["repo_id"] for repo in list_repos(url, sys.maxsize)[0]]
+    found = dict(zip(names, at_once(partial(replicas_of, url), names), strict=True))
+    targets = {repo: max(each["version"] or 0 for each in replicas) for repo, replicas in found.items()}
+
+    def worth_asking_again(repo: str) -> bool:
+        """Whether to query again. A busy voter may miss one query, but one whose scrub failed is down."""
+        silent = {each["node_id"] for each in found[repo] if each["version"] is None}
+        return _consistent(found[repo]) and not reached(repo) and silent <= answering
+
+    def reached(repo: str) -> bool:
+        return all(each["version"] is not None and each["applied"] >= targets[repo] for each in found[repo])
+
+    deadline = time.monotonic() + CATCH_UP_S
+    while time.monotonic() < deadline and (behind := list(filter(worth_asking_again, names))):
+        time.sleep(POLL_S)
+        found.update(zip(behind, at_once(partial(replicas_of, url), behind), strict=True))
+    return [{"repo_id": repo, "agree": _consistent(found[repo]) and reached(repo), "replicas": found[repo]} for repo in names]
+
+
+def _replicas(url: str, repo: str) -> list[dict[str, Any]]:
+    answer = get(url, f"/repos/{quote(repo)}/replicas", local=True)
+    if answer.status == 404:
+        with suppress(CommandError):  # it may be an ID rather than a name
+            return _stored_replicas(url, repo)
+    if not answer.ok:
+        raise refuse(answer, repo)
+    return list(answer.body["replicas"])
+
+
+def _stored_replicas(url: str, repository: str) -> list[dict[str, Any]]:
+    """Like ``_replicas``, by ID and in any state."""
+    found = stored(url, repository)
+    held = {each.node: {"version": each.version, "digest": each.digest, "applied": each.applied} for each in found.copies}
+    empty, silent = {"version": 0, "digest": "", "applied": 0}, dict.fromkeys(("version", "digest", "applied"))
+    return [{"node_id": node} | held.get(node, empty if node in found.answering else silent) for node in found.voters]
+
+
+def _add_references(url: str, reports: list[dict[str, Any]]) -> None:
+    """Adds a readable name to each report, where a node knows one. Reports themselves use IDs."""
+    references = {report["repository"]: report["repository"] for report in reports}
+    for repository in filter(None, references):
+        with suppress(CommandError, NodeSilent):
+            references[repository] = stored(url, repository).reference
+    for report in reports:
+        report["reference"] = references[report["repository"]]
+
+
+def _consistent(replicas: list[dict[str, Any]]) -> bool:
+    """Whether no version has two digests."""
+    digests = {each["version"]: each["digest"] for each in replicas}
+    return all(digests[each["version"]] == each["digest"] for each in replicas)
+
+
+def _verdict(nodes: list[dict[str, Any]], replicas: list[dict[str, Any]]) -> str:
+    parts = [f"{node['id']}: {node['problem']}" for node in nodes if node["problem"]]
+    reports = [report for node in nodes for report in node["reports"]]
+    unrepaired = [report for report in reports if report["problem"]]
+    if reports:
+        parts.append(f"damage found: {len(reports)}, repaired: {len(reports) - len(unrepaired)}")
+    parts += [f"{node['id']} could not check {node['skipped']}: try again" for node in nodes if node["skipped"]]
+    for each in (each for each in replicas if not each["agree"]):
+        silent = ", ".join(replica["node_id"] for replica in each["replicas"] if replica["version"] is None)
+        unknown = silent and _consistent(each["replicas"])
+        parts.append(f"{each['repo_id']}: " + (f"not compared with {silent}" if unknown else "the replicas differ"))
+    return "; ".join(parts)
+
+
+def _human(result: dict[str, Any]) -> Group:
+    rows = [
+        (
+            node["id"],
+            node["repositories"],
+            len(node["reports"]),
+            sum(not r["problem"] for r in node["reports"]),
+            node["problem"],
+        )
+        for node in result["nodes"]
+    ]
+    parts: list[Any] = [table(("node", "checked", "damaged", "repaired", "problem"), rows)]
+    found = [
+        (node["id"], report["reference"] or "the journal's file", "; ".join(report["found"]), report["problem"] or "repaired")
+        for node in result["nodes"]
+        for report in node["reports"]
+    ]
+    if found:
+        parts += ["", table(("node", "repository", "found", "result"), found)]
+    return Group(*parts)

@@ -1,0 +1,94 @@
+"""Writes refs in as few changes as the nodes accept: 25,000 refs at once, or fewer if the nodes are slow."""
+
+import re
+import time
+from collections.abc import Iterator, Mapping
+from contextlib import suppress
+from pathlib import Path
+
+from node.command.client import NodeSilent, get
+from node.command.output import CommandError, Exit, Output
+from node.command.repo.importing.push import push
+from node.protocol.model.change import UPDATES_PER_REQUEST_MAX
+
+COMMANDS_BYTES_MAX = 3 * 1024**2
+"""Less than ``Config.push_commands_bytes_max``."""
+REF_BYTES = 100
+"""The size of a push command, excluding its ref name."""
+SPLIT_MIN = 1000
+"""A batch of up to this many refs is not split, because its size cannot be why it is slow."""
+TRIES = 5
+PAUSE_S = 1.0
+SETTLED_S = 60.0
+"""An unknown outcome is settled within this time, unless a majority is unreachable."""
+
+
+def portions(refs: Mapping[str, str], head: str | None) -> Iterator[dict[str, str]]:
+    """Splits refs into batches of one push each. Branches come last, because a clone is empty without them. ``head`` is the
+    first branch; otherwise the node would make another one the default."""
+    portion: dict[str, str] = {}
+    size = 0
+    for ref in sorted(refs, key=lambda ref: (ref.startswith("refs/heads/"), ref != head)):
+        size += len(ref.encode()) + REF_BYTES
+        if len(portion) == UPDATES_PER_REQUEST_MAX or size > COMMANDS_BYTES_MAX:
+            yield portion
+            portion, size = {}, 0
+        portion[ref] = refs[ref]
+    if portion:
+        yield portion
+
+
+def written(url: str, name: str, refs: dict[str, str], pack: Path | None, output: Output) -> Iterator[None]:
+    """Writes one batch, and yields after each change. If the nodes are too slow for so many refs, the batch is halved."""
+    for tries_left in reversed(range(TRIES)):
+        if _push(url, name, refs, pack, output):
+            yield
+            return
+        if len(refs) > SPLIT_MIN:
+            break
+        if not tries_left:
+            raise CommandError("the nodes do not reach a quorum in time; try again when they are less busy", Exit.UNAVAILABLE)
+        time.sleep(PAUSE_S)
+    output.progress(f"no quorum in time for {len(refs)} refs; trying half of them")
+    names = list(refs)
+    half = len(names) // 2
+    yield from written(url, name, {ref: refs[ref] for ref in names[:half]}, pack, output)
+    yield from written(url, name, {ref: refs[ref] for ref in names[half:]}, None, output)
+
+
+def _push(url: str, name: str, refs: Mapping[str, str], pack: Path | None, output: Output) -> bool:
+    """Returns true if the push committed, and false if it certainly aborted and wrote nothing."""
+    try:
+        _push_patiently(url, name, refs, pack, output)
+    except CommandError as error:
+        outcome = _outcome(url, str(error)) if error.code is Exit.UNKNOWN else "aborted"
+        if error.code not in (Exit.UNKNOWN, Exit.UNAVAILABLE) or not outcome:
+            raise
+        return outcome == "committed"
+    return True
+
+
+def _push_patiently(url: str, name: str, refs: Mapping[str, str], pack: Path | None, output: Output) -> None:
+    """Retries a push without a pack while a slow node is still writing the objects that an earlier push brought."""
+    give_up_at = time.monotonic() + SETTLED_S
+    while True:
+        try:
+            return push(url, name, refs, pack, output)
+        except CommandError as error:
+            if pack or "missing necessary objects" not in str(error) or time.monotonic() > give_up_at:
+                raise
+        output.progress("the node is still writing the last push; waiting")
+        time.sleep(PAUSE_S)
+
+
+def _outcome(url: str, said: str) -> str:
+    """Polls the transaction URL in an error message. Returns ``committed`` or ``aborted``, or empty after a timeout."""
+    found = re.search(r"/transactions/\S+", said)
+    give_up_at = time.monotonic() + SETTLED_S
+    while found and time.monotonic() < give_up_at:
+        with suppress(NodeSilent):
+            outcome = get(url, found[0]).body.get("outcome")
+            if outcome in ("committed", "aborted"):
+                return str(outcome)
+        time.sleep(PAUSE_S)
+    return ""

@@ -1,0 +1,75 @@
+"""Decides from ``git ls-remote`` which refs an import copies, before anything is downloaded."""
+
+from collections import Counter
+from dataclasses import dataclass, field
+
+from node.command.output import CommandError
+from node.command.repo.repositories import counted
+from node.protocol.model.names import STANDARD_NAMESPACES, NameRefused, check_ref_level, check_writable_ref
+from node.protocol.model.outpost_refs import recovered_ref
+from node.storage.git.refs import COMPONENT_BYTES_MAX, storable
+
+INTERNAL = frozenset({"pull-requests", "keep-around", "pipelines", "environments", "tmp"})
+"""Namespaces in which other hosts keep their own state. A push may write them, but an import leaves them out."""
+INVALID_SHOWN = 10
+
+
+@dataclass(slots=True)
+class Selection:
+    level: int
+    refs: set[str] = field(default_factory=set)
+    left_out: list[str] = field(default_factory=list)
+
+    def accepts(self, ref: str) -> bool:
+        """Whether to import a ref, including one that was created after the listing."""
+        return not _refusal(ref, self.level)
+
+    @property
+    def patterns(self) -> list[str]:
+        """What a bare clone must fetch besides branches and tags."""
+        return sorted({_pattern(ref) for ref in self.refs} - {"refs/heads/*", "refs/tags/*"})
+
+
+def select(listing: str, level: int, *, skip_invalid: bool) -> Selection:
+    """Selects the refs to import at the cluster's ``level``. Raises ``CommandError`` if the source cannot be imported."""
+    selection, skipped, invalid = Selection(level), Counter[tuple[str, str]](), []
+    for value, _, ref in (line.partition("\t") for line in listing.split("\n")):
+        if not ref.startswith("refs/") or ref.endswith("^{}"):
+            continue
+        reason = _refusal(ref, level)
+        if value.startswith("ref: "):
+            if not reason:
+                selection.left_out.append(f"{ref}: now an ordinary ref that no longer follows {value.removeprefix('ref: ')}")
+        elif len(value) != 40:
+            raise CommandError("the source uses SHA-256 object names, and gitquorum stores only SHA-1 repositories")
+        elif not reason:
+            selection.refs.add(ref)
+        elif ref.startswith(STANDARD_NAMESPACES):
+            invalid.append(f"{_readable(ref)}: {reason}")
+        else:
+            skipped[_readable(_pattern(ref)), reason] += 1
+    if invalid and not skip_invalid:
+        problem = f"{counted(len(invalid), 'ref name')} cannot be stored; rename in the source, or add --skip-invalid-refs"
+        raise CommandError("\n  ".join([problem, *invalid[:INVALID_SHOWN]]))
+    selection.left_out += invalid
+    selection.left_out += (f"{pattern} ({counted(count, 'ref')}): {reason}" for (pattern, reason), count in skipped.items())
+    return selection
+
+
+def _refusal(ref: str, level: int) -> str:
+    if ref.split("/")[1] in INTERNAL:
+        return "internal to the source"
+    try:
+        name = check_writable_ref(recovered_ref(ref))
+        check_ref_level(ref, level)
+    except NameRefused as error:
+        return str(error)
+    return "" if storable(name) else f"each part of a ref name is limited to {COMPONENT_BYTES_MAX} bytes"
+
+
+def _pattern(ref: str) -> str:
+    return f"refs/{ref.split('/')[1]}/*" if ref.count("/") > 1 else ref
+
+
+def _readable(ref: str) -> str:
+    return ref.encode(errors="surrogateescape").decode(errors="backslashreplace")

@@ -1,0 +1,66 @@
+"""``gitquorum repo mirror``: keeps a plain git copy of a repository. It works from any node, even an isolated one.
+
+Git sends a password only after it was asked for one, and a node without a majority cannot ask: it does not know whether the
+repository is public. So the user's credential goes with the first request. It is passed in git's environment, where ``ps`` does
+not show it.
+"""
+
+import os
+import shutil
+import subprocess
+from pathlib import Path
+from typing import Any
+
+from node.command.client import LOCAL, authorization, get, refuse
+from node.command.local.git_credentials import environment
+from node.command.output import CommandError, Output
+from node.command.remote import trust
+from node.command.repo.repositories import clone_url, path_of, repository_name
+from node.protocol.model.names import RepositoryName
+
+
+def mirror(url: str, name: str, folder: Path | None, output: Output, *, local: bool) -> dict[str, Any]:
+    """Makes the mirror, or brings it up to date. Git's progress goes to the terminal.
+
+    Raises:
+        CommandError: the folder is something else, or git failed.
+    """
+    repository = repository_name(name)
+    target = folder or Path(f"{repository.name}.git")
+    source = clone_url(url, str(repository))
+    headers = {**authorization(url), **(LOCAL if local else {})}
+    given = [("http.extraHeader", f"{header}: {value}") for header, value in headers.items()] + trust.git_settings(url)
+    if new := not target.exists():
+        _git(given, "clone", "--mirror", source, str(target))
+    else:
+        if not _is_mirror(target, repository):
+            raise CommandError(f"{target} exists and is not a mirror of {repository}: name another folder")
+        _git(given, f"--git-dir={target}", "fetch", "--prune", source, "+refs/*:refs/*")
+    if not (found := get(url, path_of(repository), local=local)).ok:
+        raise refuse(found, f"{target} may lack large files")
+    if found.body.get("large_files"):
+        if not shutil.which("git-lfs"):
+            raise CommandError(f"{target} lacks the large files of {name}: install git-lfs, and run this again")
+        _git([*given, ("lfs.url", f"{source}/info/lfs")], f"--git-dir={target}", "lfs", "fetch", "--all", "origin")
+    result = {"repo_id": str(repository), "folder": str(target), "new": new}
+    output.result(result, f"{'mirrored' if new else 'updated'} {name}: {target}")
+    return result
+
+
+def _is_mirror(folder: Path, repository: RepositoryName) -> bool:
+    """Whether the folder mirrors this repository, from any node. Fetching into another one would prune its refs."""
+    asked = ["git", f"--git-dir={folder}", "config", "remote.origin.url"]
+    said = subprocess.run(asked, capture_output=True, text=True, check=False).stdout.strip()
+    return said.lower().endswith(f"/{repository.key}.git")
+
+
+def _git(given: list[tuple[str, str]], *arguments: str) -> None:
+    kept = {name: value for name, value in os.environ.items() if name not in ("GIT_DIR", "GIT_WORK_TREE", "GIT_INDEX_FILE")}
+    try:
+        done = subprocess.run(
+            ["git", *arguments], env={**kept, **environment(given, kept)}, stdout=subprocess.DEVNULL, check=False
+        )
+    except FileNotFoundError as error:
+        raise CommandError("git is not installed; run: apt-get install git") from error
+    if done.returncode:
+        raise CommandError("git failed, for the reason above")

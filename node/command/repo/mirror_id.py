@@ -1,0 +1,65 @@
+"""``gitquorum repo mirror --id``: saves a repository in any state as a new bare repository.
+
+Git can fetch only live repositories, by name. So this reads a verified snapshot, as a backup does, and needs a cluster admin.
+"""
+
+import shutil
+import tempfile
+from contextlib import closing
+from pathlib import Path
+
+from node.command.backup.folder import Damaged, Folder, file_of, writing
+from node.command.backup.objects import objects_of
+from node.command.backup.source import Source
+from node.command.output import CommandError, Exit, Output
+from node.command.repo.repositories import counted, repository_name
+from node.protocol.model.outpost_refs import visible
+from node.protocol.model.register import Register
+
+
+def mirror_id(url: str, repository: str, folder: Path | None, output: Output, *, local: bool) -> None:
+    """Raises ``CommandError``; after the result, if a large file is missing."""
+    name = repository_name(repository)
+    target = folder or Path(f"{name.name}.git")
+    if target.exists():
+        raise CommandError(f"{target} exists, and --id updates no mirror: name a new folder", Exit.USAGE)
+    with closing(Source(url, local=local)) as source, tempfile.TemporaryDirectory() as path, writing(Path(path)) as files:
+        if (found := source.snapshot(name.key)) is None:
+            where = "this node has no copy of" if local else "there is no"
+            raise CommandError(f"{where} {repository}; see: gitquorum repo where --id {repository}", Exit.NOT_FOUND)
+        register = found[0]
+        output.progress(f"saving version {register.position.version} of {repository}")
+        _save_objects(source, register, files, target)
+        lacking = _save_large_files(source, register, files, target)
+    output.result({"id": name.key, "folder": str(target), "new": True}, f"mirrored --id {repository}: {target}")
+    if lacking:
+        raise CommandError(f"{target} lacks {counted(lacking, 'large file')} that no node has sent")
+
+
+def _save_objects(source: Source, register: Register, files: Folder, target: Path) -> None:
+    for pack in register.needs(0).packs:
+        if not source.copy(register.repository, pack, files):
+            raise CommandError(f"{pack.name} was replaced meanwhile, or is damaged: try again, or use another --node")
+    try:
+        with objects_of(files, register) as objects:
+            objects.git(
+                "update-ref", "--stdin", lines=(f"create {ref} {register.refs[ref].oid}" for ref in visible(register.refs))
+            )
+            objects.git("symbolic-ref", "HEAD", register.head)
+            objects.git("clone", "--quiet", "--mirror", "--no-local", ".", str(target.absolute()))
+            objects.git(f"--git-dir={target.absolute()}", "config", "--remove-section", "remote.origin")
+    except Damaged as error:
+        raise CommandError(f"the download is damaged: {error}") from error
+
+
+def _save_large_files(source: Source, register: Register, files: Folder, target: Path) -> int:
+    """Puts them where git-lfs keeps them. Returns how many are missing."""
+    lacking = 0
+    for sha256, listed in register.files.items():
+        if not source.copy_file(register.repository, listed.file, files):
+            lacking += 1
+            continue
+        destination = target / "lfs" / "objects" / sha256[:2] / sha256[2:4] / sha256
+        destination.parent.mkdir(parents=True, exist_ok=True)
+        shutil.move(files.path / file_of(sha256, "lfs"), destination)
+    return lacking

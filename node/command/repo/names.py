@@ -1,0 +1,92 @@
+"""``gitquorum repo rename | trash | undelete | purge``."""
+
+from collections.abc import Callable
+from typing import Any
+
+from node.command.client import get, refuse
+from node.command.output import CommandError, Exit, Output, table
+from node.command.repo.repositories import clone_url, counted, path_of, repository_name
+from node.command.writes import settled, write
+
+TRASH = "/-/trash"
+LOOK = "gitquorum repo trash"
+SHOWN_MAX = 10
+WRITE_S = 60.0
+"""The first such write in a cluster lists all its repositories."""
+
+
+def rename(url: str, name: str, new: str, output: Output, *, keep_access: bool) -> None:
+    old, wanted = repository_name(name), repository_name(new)
+    asked = {"to": new, "keep_access": keep_access}
+    answer = write(url, "POST", f"{path_of(old)}/rename", asked, look=f"gitquorum repo show {new}", timeout_s=WRITE_S)
+    body = settled(answer, f"{name} was not renamed")
+    lines = [f"renamed {name} to {new}", f"update clones with: git remote set-url origin {clone_url(url, new)}"]
+    if old.owner_id != wanted.owner_id and not keep_access:
+        lines.insert(1, "any grants, tokens, deploy keys and CI jobs were removed, because the owner has changed")
+    output.result(body, "\n".join(lines) if body["changed"] else f"it is named {new} already")
+
+
+def show_trash(url: str, output: Output) -> None:
+    trash = _trash(url)
+    rows = [
+        (each["repo_id"], each["id"], _minute(each["deleted_at"]), each["deleted_by"], _minute(each["expires_at"]))
+        for each in trash["repositories"]
+    ]
+    columns = "repository", "id", "deleted (UTC)", "by", "kept until"
+    output.result(trash, table(columns, rows) if rows else f"the trash is empty; {_policy(trash['days'])}")
+
+
+def set_days(url: str, days: int, output: Output) -> None:
+    answer = write(url, "PATCH", TRASH, {"days": days}, look=LOOK, timeout_s=WRITE_S)
+    output.result(settled(answer, "the trash was not configured"), f"from now on, {_policy(days)}")
+
+
+def undelete(url: str, name: str, output: Output, *, by_id: bool, new: str | None) -> None:
+    asked = {} if new is None else {"to": str(repository_name(new))}
+    answer = write(url, "POST", f"{TRASH}/{_find(url, name, by_id=by_id)['id']}/undelete", asked, look=LOOK, timeout_s=WRITE_S)
+    if answer.status == 409 and new is None:
+        raise CommandError(f"{name} was not undeleted: its name is in use; choose another one with --as OWNER/NAME")
+    body = settled(answer, f"{name} was not undeleted")
+    output.result(body, f"undeleted {body['repo_id']}")
+
+
+def purge(url: str, name: str, output: Output, confirm: Callable[[str], bool], *, by_id: bool) -> None:
+    found = _find(url, name, by_id=by_id)
+    if not confirm(f"Erase {found['repo_id']}, deleted on {_minute(found['deleted_at'])} UTC? This cannot be undone."):
+        raise CommandError(f"{name} was not erased")
+    answer = write(url, "DELETE", f"{TRASH}/{found['id']}", look=LOOK, timeout_s=WRITE_S)
+    output.result(settled(answer, f"{name} was not erased"), f"erased {found['repo_id']}")
+
+
+def _find(url: str, name: str, *, by_id: bool) -> dict[str, Any]:
+    key, field = repository_name(name).key, "id" if by_id else "repo_id"
+    found: list[dict[str, Any]] = [each for each in _trash(url)["repositories"] if each[field].lower() == key]
+    if not found:
+        raise CommandError(f"{name} is not in the trash, or you do not administer its owner; see: {LOOK}", Exit.NOT_FOUND)
+    if len(found) > 1:
+        choices = ", ".join(f"--id {each['id']} (deleted on {_minute(each['deleted_at'])} UTC)" for each in found[:SHOWN_MAX])
+        raise CommandError(
+            f"{len(found)} deleted repositories were named {name}: choose with {choices}; see: {LOOK}", Exit.USAGE
+        )
+    return found[0]
+
+
+def _trash(url: str) -> dict[str, Any]:
+    found: list[dict[str, Any]] = []
+    cursor = ""
+    while True:
+        answer = get(url, f"{TRASH}?limit=1000{cursor}")
+        if not answer.ok:
+            raise refuse(answer, "the trash cannot be listed")
+        found += answer.body["repositories"]
+        if answer.body["next"] is None:
+            return {"days": answer.body["days"], "repositories": found}
+        cursor = f"&cursor={answer.body['next']}"
+
+
+def _policy(days: int) -> str:
+    return f"deleted repositories are kept for {counted(days, 'day')}" if days else "deletion is permanent"
+
+
+def _minute(time: str) -> str:
+    return time[:16].replace("T", " ")

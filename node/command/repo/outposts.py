@@ -1,0 +1,139 @@
+"""``gitquorum repo edit --outpost``, ``repo outposts`` and ``repo conflicts``."""
+
+import time
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
+from shlex import join
+from typing import Any
+from urllib.parse import quote
+
+from rich.table import Table
+
+from node.command.client import NodeSilent, get, refuse
+from node.command.output import CommandError, Exit, Output, table
+from node.command.repo.repositories import counted, path_of, repository_name
+from node.command.writes import settled, write
+
+WAIT_S, POLL_S = 30.0, 0.2
+"""How long the command waits for the outpost. The nodes continue without it."""
+WRITE_S = 60.0
+
+_AT_HOME = ("-c", "http.extraHeader=X-Gitquorum-Consistency: linearizable")
+
+Shown = Mapping[str, Any]
+
+
+def check_options(outpost: str | None, no_outpost: str | None, *, tuned: bool, accept_loss: bool, others: bool) -> None:
+    if tuned and outpost is None:
+        raise CommandError("--writes and --policy need --outpost REGION", Exit.USAGE)
+    if accept_loss and no_outpost is None:
+        raise CommandError("--accept-loss needs --no-outpost REGION", Exit.USAGE)
+    if (outpost is not None) + (no_outpost is not None) + others > 1:
+        raise CommandError("change one outpost at a time, and other settings in a command of their own", Exit.USAGE)
+    if "" in (outpost, no_outpost):
+        raise CommandError("name the outpost's region; see: gitquorum node list", Exit.USAGE)
+
+
+def configure(url: str, name: str, region: str, output: Output, *, writes: str | None, policy: str | None) -> None:
+    asked = {key: value for key, value in (("writes", writes), ("policy", policy)) if value}
+    answer = write(url, "PUT", f"{_path(name)}/{quote(region, safe='')}", asked, look=_look(name), timeout_s=WRITE_S)
+    body = settled(answer, f"the outposts of {name} were not changed")
+    found = _wait(url, name, region, body, lambda found: found is None or found["state"] != "starting")
+    if found is None:
+        raise CommandError(f"{name}@{region} was removed meanwhile")
+    when = "all pushes of its region" if found["writes"] == "always" else "pushes while its region is cut off"
+    lines = [f"{name}@{region} takes {when}; conflicts: {found['policy']}"]
+    if found["state"] == "starting":
+        lines.append(f"it is still copying from home, and takes no pushes until then; see: {_look(name)}")
+    output.result(found, "\n".join(lines))
+
+
+def remove(url: str, name: str, region: str, output: Output, *, accept_loss: bool) -> None:
+    path = f"{_path(name)}/{quote(region, safe='')}{'?accept_loss=true' if accept_loss else ''}"
+    body = settled(write(url, "DELETE", path, look=_look(name), timeout_s=WRITE_S), f"{name}@{region} was not removed")
+    if found := _wait(url, name, region, body, lambda found: found is None):
+        text = f"{name}@{region} is removed once its pushes are home ({_state(found)}); see: {_look(name)}"
+    else:
+        text = f"removed {name}@{region}" + ("" if accept_loss else "; all its pushes are home")
+    output.result({"repo_id": name, "region": region, "removed": found is None}, text)
+
+
+def show(url: str, name: str, output: Output) -> None:
+    found = pages(url, _path(name), "outposts", f"the outposts of {name} cannot be listed")
+    output.result({"outposts": found}, table_of(found) if found else f"{name} has no outposts")
+
+
+def survey(nodes: Sequence[Shown], count_max: int) -> list[Shown]:
+    """Lists outposts for ``status``. Queries one node per region, since only a region knows its outposts in a partition."""
+    urls = {region: node["url"] for node in nodes if (region := (node["health"] or {}).get("region"))}
+    found: dict[str, Shown] = {}
+    for region, url in urls.items():
+        with suppress(NodeSilent):
+            answer = get(url, f"/-/outposts?limit={max(1, min(count_max, 1000))}")
+            listed = answer.body["outposts"] if answer.ok else ()
+            found |= {each["id"]: each for each in listed if each["region"] == region or each["id"] not in found}
+    return [found[key] for key in sorted(found)]
+
+
+def table_of(outposts: Sequence[Shown]) -> Table:
+    rows = [(f"{each['repo_id']}@{each['region']}", each["writes"], each["policy"], _state(each)) for each in outposts]
+    return table(("outpost", "writes", "policy", "state"), rows)
+
+
+def conflicts(url: str, name: str, output: Output) -> None:
+    found = pages(url, f"{path_of(repository_name(name))}/conflicts", "conflicts", f"the conflicts of {name} cannot be listed")
+    found = [{**each, "commands": _commands(each)} for each in found]
+    lines = [line for each in found for line in (each["name"], *(f"  {command}" for command in each["commands"]))]
+    heading = f"{name} has {counted(len(found), 'conflict')}. To merge one, check out its branch and run:"
+    output.result({"conflicts": found}, "\n".join((heading, *lines)) if found else f"{name} has no conflicts")
+
+
+def _commands(conflict: Shown) -> list[str]:
+    """Returns the git commands that resolve a conflict, in a clone of either side. Only branches are merged."""
+    git, kept, ref = ("git", *_AT_HOME) if conflict["held"] else ("git",), conflict["name"], conflict["ref"] or ""
+    if not ref.startswith("refs/heads/"):
+        return [join((*git, "fetch", "origin", kept)), join((*git, "push", "origin", f":{kept}"))]
+    if not conflict.get("ref_exists", True):  # the pull would fail, and the push would then store HEAD in its place
+        create = (*git, "push", "--atomic", "origin", f"{conflict['oid']}:{ref}", f":{kept}")
+        return [join((*git, "fetch", "origin", kept)), join(create)]
+    pull = (*git, "pull", "--no-rebase", "--no-edit", "origin", ref, kept)
+    return [join(pull), join((*git, "push", "--atomic", "origin", f"HEAD:{ref}", f":{kept}"))]
+
+
+def _state(outpost: Shown) -> str:
+    facts = [] if outpost["state"] == "active" else [outpost["state"]]
+    if not outpost["reachable"]:
+        return ", ".join((*facts, "not reachable from this node"))
+    if outpost["unsent_refs"]:
+        facts.append(f"{counted(outpost['unsent_refs'], 'ref')} not home, the oldest for {outpost['unsent_seconds']:.0f} s")
+    if outpost["conflicts"]:
+        facts.append(counted(outpost["conflicts"], "conflict"))
+    return ", ".join(filter(None, (*facts, outpost["problem"]))) or "all pushes are home"
+
+
+def _wait(url: str, name: str, region: str, body: Shown, done: Callable[[Shown | None], bool]) -> Shown | None:
+    until, outposts = time.monotonic() + WAIT_S, body["outposts"]
+    while not done(found := next((each for each in outposts if each["region"] == region), None)) and time.monotonic() < until:
+        time.sleep(POLL_S)
+        outposts = pages(url, _path(name), "outposts", f"the change is recorded, but {name} cannot be read")
+    return found
+
+
+def pages(url: str, path: str, field: str, failed: str) -> list[Shown]:
+    found: list[Shown] = []
+    query = ""
+    while True:
+        if not (answer := get(url, path + query)).ok:
+            raise refuse(answer, failed)
+        found += answer.body[field]
+        if answer.body["next"] is None:
+            return found
+        query = f"?limit=1000&cursor={answer.body['next']}"
+
+
+def _path(name: str) -> str:
+    return f"{path_of(repository_name(name))}/outposts"
+
+
+def _look(name: str) -> str:
+    return f"gitquorum repo outposts {name}"

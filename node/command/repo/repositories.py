@@ -1,0 +1,154 @@
+"""``gitquorum repo create | fork | list | show | delete``: the REST API from the command line."""
+
+import re
+from collections.abc import Callable
+from typing import Any
+from urllib.parse import quote
+
+from node.command.client import get, refuse
+from node.command.output import CommandError, Exit, Output, facts, table
+from node.command.writes import settled, write
+from node.protocol.model.names import BadRepositoryName, RepositoryName
+
+PAGE = 100
+LIST_MAX = 10_000
+FORK_S = 3600.0
+"""The timeout of a fork. It is long because each node reads all packs once."""
+
+
+def create(url: str, name: str, output: Output, home: str | None = None) -> dict[str, Any]:
+    """Creates a repository with ``POST /repos``."""
+    repository = repository_name(name)
+    asked = {"repo_id": str(repository)} | ({} if home is None else {"home": home})
+    answer = write(url, "POST", "/repos", asked, look=f"gitquorum repo show {name}")
+    if answer.status == 409:
+        raise CommandError(f"{name} exists already")
+    body = settled(answer, f"{name} was not created")
+    output.result(body, f"created {name}: {_where(body)}\nclone it with: git clone {clone_url(url, name)}")
+    return body
+
+
+def fork(url: str, parent: str, name: str, output: Output) -> dict[str, Any]:
+    """Forks a repository with ``POST /repos`` and ``from``."""
+    asked = {"repo_id": str(repository_name(name)), "from": str(repository_name(parent))}
+    answer = write(url, "POST", "/repos", asked, look=f"gitquorum repo fork {parent} {name}", timeout_s=FORK_S)
+    if answer.status == 409:
+        raise CommandError(f"{name} exists already, and is left as it is: the second name must be a new one")
+    if answer.status == 404 and get(url, path_of(repository_name(parent))).ok:
+        raise CommandError(
+            f"{name} is outside your namespace: begin its name with your account's, or ask an admin", Exit.NOT_FOUND
+        )
+    if answer.status == 404:
+        raise CommandError(f"{parent} was not found; see: gitquorum repo list", Exit.NOT_FOUND)
+    body = settled(answer, f"{parent} was not forked")
+    got = body["parent"]
+    counts = [counted(got["branches"], "branch", "branches")]
+    counts += (counted(got[key], noun) for key, noun in (("tags", "tag"), ("large_files", "large file")) if got[key])
+    told = f"{', '.join(counts)}, {counted(got['copied_bytes'], 'byte')} copied"
+    output.result(body, f"created {name} from version {got['version']} of {parent}: {told}")
+    return body
+
+
+def counted(count: int, one: str, many: str = "") -> str:
+    return f"{count:,} {one if count == 1 else many or f'{one}s'}"
+
+
+def delete(url: str, name: str, output: Output, confirm: Callable[[str], bool], *, permanent: bool = False) -> dict[str, Any]:
+    """Deletes a repository with ``DELETE /repos/…``, after a confirmation."""
+    repository = repository_name(name)
+    found = get(url, path_of(repository))
+    if not found.ok:
+        raise refuse(found, name)
+    if (present := found.body.get("repo_id", name)).lower() != repository.key:
+        raise CommandError(f"{name} was renamed to {present}, and can be deleted only by that name", Exit.NOT_FOUND)
+    if not confirm(f"Delete {name} (version {found.body.get('version')}) on every node?"):
+        raise CommandError(f"{name} was not deleted")
+    answer = write(url, "DELETE", path_of(repository) + "?permanent=true" * permanent, look=f"gitquorum repo show {name}")
+    body = settled(answer, f"{name} was not deleted")
+    until = body.get("expires_at")
+    kept = f"\nit is in the trash until {until[:10]}; to undo: gitquorum repo undelete {name}" if until else ""
+    output.result(body, f"deleted {name}: {_where(body)}{kept}")
+    return body
+
+
+def show(url: str, name: str, output: Output) -> dict[str, Any]:
+    """Prints the repository and the state of each replica."""
+    repository = repository_name(name)
+    found = get(url, path_of(repository))
+    if not found.ok:
+        raise refuse(found, name)
+    replicas = get(url, path_of(repository) + "/replicas", local=True)
+    body = {**found.body, "replicas": replicas.body.get("replicas", []) if replicas.ok else []}
+    rows = [
+        (each.get("node_id"), each.get("state"), each.get("version"), each.get("applied"), each.get("digest"))
+        for each in body["replicas"]
+    ]
+    plain = {key: value for key, value in found.body.items() if not isinstance(value, dict | list)}
+    if not output.as_json:
+        output.result(body, facts(plain))
+        output.result(body, table(("node", "state", "version", "applied", "digest"), rows))
+    else:
+        output.result(body)
+    return body
+
+
+def show_list(url: str, output: Output) -> list[dict[str, Any]]:
+    """Prints up to ``LIST_MAX`` repositories."""
+    found, more = list_repos(url, LIST_MAX)
+    output.result(found, table(("repository", "version", "head"), [_row(repo) for repo in found]))
+    if more:
+        output.warning(f"only the first {LIST_MAX} are shown")
+    return found
+
+
+def list_repos(url: str, count_max: int) -> tuple[list[dict[str, Any]], bool]:
+    """Returns the repositories, and whether there are more than ``count_max``. Follows ``Link: rel="next"``.
+
+    Raises:
+        NodeSilent: the node stopped answering.
+        CommandError: the node refused.
+    """
+    found: list[dict[str, Any]] = []
+    path: str | None = f"/repos?limit={min(PAGE, count_max)}"
+    while path is not None and len(found) < count_max:
+        answer = get(url, path)
+        if not answer.ok:
+            raise refuse(answer, "repositories cannot be listed")
+        found += answer.body.get("repositories", [])
+        following = next_page(answer.link)  # behind a proxy its path repeats the prefix that ``url`` has
+        path = following and f"/repos?{following.partition('?')[2]}"
+    return found[:count_max], path is not None or len(found) > count_max
+
+
+def next_page(link: str | None) -> str | None:
+    """Path and query of ``rel="next"`` (RFC 8288). The host is ignored."""
+    for target, parameters in re.findall(r"<([^>]*)>([^,<]*)", link or ""):
+        if re.search(r';\s*rel="?next"?\s*(;|$)', parameters.strip()):
+            return "/" + re.sub(r"^https?://[^/]*", "", target).lstrip("/")
+    return None
+
+
+def clone_url(url: str, name: str) -> str:
+    return f"{url}/{name}.git"
+
+
+def repository_name(text: str) -> RepositoryName:
+    """Parses a repository name. Raises ``CommandError`` (USAGE)."""
+    try:
+        return RepositoryName.parse(text)
+    except BadRepositoryName as error:
+        raise CommandError(f"{text!r}: {error}", Exit.USAGE) from error
+
+
+def path_of(repository: RepositoryName) -> str:
+    return f"/repos/{quote(repository.owner)}/{quote(repository.name)}"
+
+
+def _where(body: dict[str, Any]) -> str:
+    on = body.get("committed_on")
+    nodes = f" on {', '.join(on)}" if isinstance(on, list) else ""
+    return f"version {body.get('version')}{nodes} (quorum {body.get('quorum')}), transaction {body.get('transaction_id')}"
+
+
+def _row(repo: dict[str, Any]) -> tuple[Any, ...]:
+    return repo.get("repo_id"), repo.get("version"), repo.get("head")

@@ -1,0 +1,61 @@
+"""``gitquorum repo sweep``: starts garbage collection and waits for it. The nodes finish it even without this command."""
+
+import time
+from collections.abc import Callable
+from contextlib import suppress
+from typing import Any
+
+from node.command.client import NodeSilent, get, refuse
+from node.command.output import CommandError, Exit, Output
+from node.command.repo.repositories import path_of, repository_name
+from node.command.writes import settled, write
+
+POLL_S, POLL_S_MAX = 0.5, 15.0
+"""The polling interval grows between these bounds, because the node logs each operator request."""
+LARGE_BYTES = 20 * 10**6
+
+AFTER_NOW = (
+    "In a minute, check it: in an empty repository, git fetch URL OLD_COMMIT must fail with 'not our ref'.\n"
+    "Each node that is up deletes the old files after replaced_packs_keep_s (10 minutes); the others when they are back.\n"
+    "Clones and backups still have what was removed, and a clone can push it again. If it was a password, change it."
+)
+
+
+def sweep(url: str, name: str, output: Output, confirm: Callable[[str], bool], *, now: bool, wait_s: float) -> None:
+    path = f"{path_of(repository_name(name))}/sweep"
+    if not (before := get(url, path)).ok:
+        raise refuse(before, f"{name} was not swept")
+    if now and not confirm(f"Remove from {name}, permanently, all objects that are unreachable now?"):
+        raise CommandError(f"{name} was not swept")
+    marked = settled(write(url, "POST", path, {"now": now}, look=f"gitquorum audit --repo {name}"), f"{name} was not swept")
+    lately = f"what refs have reached within sweep_days (since version {marked['keeps_from']})"
+    kept = "only what branches and tags reach now" if now else lately
+    size = before.body["size"]
+    slow = f"; nodes pack and check all of its {_size(size)}, which takes minutes" if size >= LARGE_BYTES else ""
+    with output.waiting(f"sweeping {name}; it keeps {kept}{slow} …"):
+        after = _ended(url, path, name, wait_s)
+    result = {**marked, "running": after is None, "size_before": size, "size": after and after["size"]}
+    if after is None:
+        output.result(result, f"the sweep of {name} goes on")
+        if wait_s:
+            raise CommandError(f"it has not ended within {wait_s:g} s; look for 'not swept' in: gitquorum logs", Exit.UNKNOWN)
+        return
+    said = f"swept {name}: {_size(size)} before, {_size(after['size'])} now"
+    output.result(result, f"{said}\n{AFTER_NOW}" if now else said)
+
+
+def _ended(url: str, path: str, name: str, wait_s: float) -> dict[str, Any] | None:
+    began_at = time.monotonic()
+    while (spent_s := time.monotonic() - began_at) < wait_s:
+        time.sleep(min(max(POLL_S, spent_s / 10), POLL_S_MAX, wait_s - spent_s))
+        with suppress(NodeSilent):  # it may be restarting
+            state = get(url, path)
+            if state.ok and not state.body["running"]:
+                return dict(state.body)
+            if not state.ok and state.status < 429:
+                raise refuse(state, name)
+    return None
+
+
+def _size(size_bytes: int) -> str:
+    return f"{size_bytes / 1e6:,.1f} MB" if size_bytes >= 10**6 else f"{size_bytes / 1e3:.0f} kB"

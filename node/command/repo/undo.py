@@ -1,0 +1,83 @@
+"""``gitquorum repo reflog`` and ``repo restore-ref``."""
+
+from collections.abc import Callable, Iterator
+from datetime import UTC, datetime
+from itertools import islice
+from shlex import quote
+from typing import Any
+from urllib.parse import urlencode
+
+from node.command.client import get, refuse
+from node.command.output import CommandError, Exit, Output, table
+from node.command.repo.repositories import path_of, repository_name
+from node.command.writes import settled, write
+
+RESTORE_TIMEOUT_S = 600.0
+"""During a sweep the node packs the restored objects again."""
+
+Entry = dict[str, Any]
+
+
+def reflog(url: str, name: str, ref: str, output: Output, *, limit: int = 50) -> list[Entry]:
+    found = list(islice(_entries(url, name, ref), limit + 1))
+    entries = found[:limit]
+    listing = table(("version", "time (UTC)", "ref", "old", "new", "by"), [_row(entry) for entry in entries])
+    output.result(entries, listing if entries else f"{name} has no updates of {ref or 'any ref'}")
+    if len(found) > limit:
+        output.progress("there are older updates; raise --limit to see them")
+    return entries
+
+
+def restore_ref(
+    url: str, name: str, ref: str, output: Output, confirm: Callable[[str], None], *, before: int | None = None, as_: str = ""
+) -> dict[str, Any]:
+    """Restores the value from before version ``before``; by default from before the ref was last moved or deleted."""
+    latest = _latest(url, name, ref)
+    ref, look = latest["ref"], f"gitquorum repo reflog {name} {quote(latest['ref'])}"
+    entry = next((each for each in _entries(url, name, ref, before or latest["version"]) if each["old"]), None)
+    if entry is None or before not in (None, entry["version"]):
+        when = f"in version {before}" if before else "since it was created"
+        raise CommandError(f"{ref} was not moved or deleted {when}; see: {look}", Exit.NOT_FOUND)
+    current, wanted = latest["new"], entry["old"]
+    if as_:
+        ref, current = as_ if as_.startswith("refs/") else f"refs/{ref.split('/')[1]}/{as_}", None
+    if current == wanted:
+        result = {"repo_id": name, "ref": ref, "old": current, "new": wanted}
+        output.result(result, f"{ref} already points to {wanted[:10]}")
+        return result
+    if current:
+        confirm(f"Move {ref} from {current[:10]} back to {wanted[:10]}, like a force push?")
+    path, body = f"{path_of(repository_name(name))}/restore-ref", {"ref": ref, "to": wanted, "expected": current}
+    result = settled(write(url, "POST", path, body, look=look, timeout_s=RESTORE_TIMEOUT_S), "nothing was restored")
+    message = f"restored {ref} to {wanted[:10]}, the value before version {entry['version']}"
+    if current:
+        message += f"\nto undo this: gitquorum repo restore-ref {name} {quote(ref)} --before {result['version']}"
+    output.result(result, message)
+    return result
+
+
+def _latest(url: str, name: str, ref: str) -> Entry:
+    """Returns the last update of the one ref that has ever had this full or short name."""
+    names = [ref] if ref.startswith("refs/") else [f"refs/heads/{ref}", f"refs/tags/{ref}", *[f"refs/{ref}"] * ("/" in ref)]
+    found = [entry for each in names for entry in islice(_entries(url, name, each), 1)]
+    if not found:
+        raise CommandError(f"{name} has never had a ref {ref}; see: gitquorum repo reflog {name}", Exit.NOT_FOUND)
+    if len(found) > 1:
+        raise CommandError(f"{ref} is ambiguous; write {' or '.join(entry['ref'] for entry in found)}", Exit.USAGE)
+    return found[0]
+
+
+def _entries(url: str, name: str, ref: str, until: int | None = None) -> Iterator[Entry]:
+    while True:
+        query = urlencode({"ref": ref, **({"until": until} if until else {})}, errors="replace")
+        answer = get(url, f"{path_of(repository_name(name))}/reflog?{query}")
+        if not answer.ok:
+            raise refuse(answer, f"cannot read the reflog of {name}")
+        yield from answer.body["entries"]
+        if (until := answer.body["next"]) is None:
+            return
+
+
+def _row(entry: Entry) -> tuple[object, ...]:
+    at = datetime.fromtimestamp(entry["at_ms"] / 1000, UTC).strftime("%Y-%m-%d %H:%M:%S")
+    return entry["version"], at, entry["ref"], (entry["old"] or "")[:10], (entry["new"] or "deleted")[:10], entry["actor"]

@@ -1,0 +1,30 @@
+"""``gitquorum repo where``: the nodes that store a repository."""
+
+import msgspec
+
+from node.command.client import get, refuse
+from node.command.cluster.stored import stored
+from node.command.output import Output
+from node.command.repo.repositories import path_of, repository_name
+
+
+def where(url: str, name: str, output: Output) -> None:
+    found = get(url, f"{path_of(repository_name(name))}/voters")
+    if not found.ok:
+        raise refuse(found, name)
+    body = found.body
+    voters = (f"{node} (unreachable)" if node in body["unreachable"] else node for node in body["voters"])
+    moving = "" if body["target"] == body["voters"] else f"; moving to {', '.join(body['target'])}"
+    moving += f"; read replicas on {', '.join(body['read_replicas'])}" if body["read_replicas"] else ""
+    output.result(body, f"{body['repo_id']}: {', '.join(voters)} at version {body['version']}{moving}")
+
+
+def where_id(url: str, repository: str, output: Output) -> None:
+    """Shows cluster admins where a repository is, by its ID. It works in any state and without a majority."""
+    found = stored(url, repository)
+    voters = (node if node in found.answering else f"{node} (unreachable)" for node in found.voters)
+    lines = [f"{found.reference}: {', '.join(voters)}"]
+    lines += (f"{each.node} has version {each.version}" + ", set aside" * bool(each.set_aside) for each in found.copies)
+    if found.commands:
+        lines += ("it has no majority; if those voters are lost for good, run:", *(f"  {each}" for each in found.commands))
+    output.result(msgspec.to_builtins(found), "\n".join(lines))

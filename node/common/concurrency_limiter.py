@@ -1,0 +1,168 @@
+"""Concurrency limiters bound how much of one kind of work this node does at once, in total and per repository, and queue the
+rest.
+
+A bounded number of requests run, and a bounded number wait for a bounded time. The rest get ``Busy`` at once and may retry. One
+repository may take only its share of both limits, so a burst on it leaves room for the others: requests whose repository has
+room overtake those whose repository is at its limit.
+
+The next turn goes to the client that holds the fewest; ties go to the longest wait. So a build farm gets all turns while it is
+alone, but another client's request does not queue behind the whole farm. A client is a short string
+(``access.rules.client_of``). Unknown clients share the empty string, and may fill the whole queue.
+
+No turn is held during client I/O: packs are received before it (``storage/git/receive/quarantine.py`` has its own turns for
+that), and answers are sent after it. Uploads of large files are the exception, and have a limiter of their own.
+"""
+
+import asyncio
+import math
+from collections import Counter, deque
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from dataclasses import dataclass
+from typing import TypeVar
+
+from node.common.counts import Load
+from node.ports.errors import Busy
+from node.protocol.model.ids import RepoId
+
+Name = TypeVar("Name", bound=str)
+
+
+@dataclass(slots=True, eq=False)
+class _Waiter:
+    key: RepoId
+    client: str
+    turn: "asyncio.Future[None]"
+
+
+class ConcurrencyLimiter:
+    """Limits the concurrency of one kind of work. ``what`` names that work in refusals, such as "pushes" or "reads"."""
+
+    def __init__(
+        self, what: str, *, at_once: int, at_once_each: int, waiting: int, wait_s: float, each: str = "repository"
+    ) -> None:
+        """``at_once_each`` and half of ``waiting`` are one repository's share. One client may fill half of the node's queue,
+        and half of each repository's. ``each`` names what a key stands for, if that is not a repository."""
+        self._each = each
+        self._what = what
+        self._at_once = at_once
+        self._at_once_each = min(at_once, at_once_each)
+        self._waiting_max = waiting
+        self._waiting_each = max(1, waiting // 2)
+        self._wait_s = wait_s
+        self._working = 0
+        self._by_key: Counter[RepoId] = Counter()
+        self._by_client: Counter[str] = Counter()
+        self._waiters: deque[_Waiter] = deque()
+        self._waiting_by_key: Counter[RepoId] = Counter()
+        self._waiting_by_client: Counter[str] = Counter()
+        self.refused = 0
+
+    def __repr__(self) -> str:
+        return f"<Gate {self._what}: {self._working}/{self._at_once} work, {len(self._waiters)} wait, {self.refused} refused>"
+
+    @property
+    def load(self) -> Load:
+        return Load(self._working, len(self._waiters), self._at_once, self.refused)
+
+    def check(self, key: RepoId, client: str = "") -> None:
+        """Raises ``Busy`` if a request would be refused now, so that the caller does not read it in vain."""
+        if self._free(key):
+            return
+        if self._waiting_by_key[key] >= self._waiting_each:
+            self._refuse(f"{self._at_once_each} {self._what} of this {self._each} are under way and {self._waiting_each} wait")
+        if client and self._waits_too_often(key, client):
+            self._refuse(f"too many {self._what} of {client} wait on this node")
+        if len(self._waiters) >= self._waiting_max:
+            self._refuse(f"{self._at_once} {self._what} are under way on this node and {self._waiting_max} wait")
+
+    @asynccontextmanager
+    async def turn(self, key: RepoId, client: str = "") -> AsyncIterator[None]:
+        """Wait for a turn, and hold it within the context.
+
+        Raises:
+            Busy: at once if the queue is full, or after waiting for ``wait_s``.
+        """
+        await self._take(key, client)
+        try:
+            yield
+        finally:
+            self._give_back(key, client)
+
+    def _free(self, key: RepoId) -> bool:
+        return self._working < self._at_once and self._by_key[key] < self._at_once_each
+
+    def _waits_too_often(self, key: RepoId, client: str) -> bool:
+        waits, share = self._waiting_by_client[client], max(1, self._waiting_each // 2)
+        if waits < share:
+            return False
+        here = sum(waiter.client == client for waiter in self._waiters if waiter.key == key)
+        return here >= share or waits >= self._waiting_each
+
+    async def _take(self, key: RepoId, client: str) -> None:
+        self.check(key, client)
+        if self._free(key):
+            # This jumps no queue: any waiter is blocked by its own repository's share, or it would be running.
+            self._enter(key, client)
+            return
+        waiter = _Waiter(key, client, asyncio.get_running_loop().create_future())
+        self._waiters.append(waiter)
+        self._waiting_by_key[key] += 1
+        self._waiting_by_client[client] += 1
+        try:
+            async with asyncio.timeout(self._wait_s):
+                await waiter.turn
+        except TimeoutError:
+            self._abandon(waiter)
+            self._refuse(f"no turn came free for {self._wait_s:g} s among the {self._what} of this node")
+        except BaseException:
+            self._abandon(waiter)
+            raise
+
+    def _abandon(self, waiter: _Waiter) -> None:
+        """Remove a waiter that gave up. If it got a turn at the same moment, that turn passes to the next waiter."""
+        if waiter.turn.done() and not waiter.turn.cancelled():
+            self._give_back(waiter.key, waiter.client)
+        else:
+            self._left(waiter)
+
+    def _enter(self, key: RepoId, client: str) -> None:
+        self._working += 1
+        self._by_key[key] += 1
+        self._by_client[client] += 1
+
+    def _give_back(self, key: RepoId, client: str) -> None:
+        self._working -= 1
+        _less(self._by_key, key)
+        while self._working < self._at_once and (waiter := self._next()) is not None:
+            self._left(waiter)
+            self._enter(waiter.key, waiter.client)
+            waiter.turn.set_result(None)
+        _less(self._by_client, client)  # last, so that this client ranks behind others that now hold equally few
+
+    def _next(self) -> _Waiter | None:
+        """The next waiter among those whose repository has room."""
+        fewest = min((self._by_client[client] for client in self._waiting_by_client), default=0)
+        found, least = None, math.inf
+        for waiter in self._waiters:
+            holds = self._by_client[waiter.client]
+            if holds < least and self._free(waiter.key) and not waiter.turn.done():  # a done waiter is being cancelled
+                found, least = waiter, holds
+                if holds == fewest:
+                    break
+        return found
+
+    def _left(self, waiter: _Waiter) -> None:
+        self._waiters.remove(waiter)
+        _less(self._waiting_by_key, waiter.key)
+        _less(self._waiting_by_client, waiter.client)
+
+    def _refuse(self, reason: str) -> None:
+        self.refused += 1
+        raise Busy(f"{reason}; try again in a second")
+
+
+def _less(counts: Counter[Name], name: Name) -> None:
+    counts[name] -= 1
+    if not counts[name]:
+        del counts[name]

@@ -1,0 +1,98 @@
+"""Samples this machine's load and setup in a thread, so that callers can read them without waiting.
+
+psutil reads ``/proc``. That is quick, but the event loop must never wait for a file system. So a worker thread takes a sample
+every ``INTERVAL_S``, and callers get the last one, with the time at which it was taken.
+"""
+
+import asyncio
+import hashlib
+import os
+from dataclasses import dataclass
+from datetime import UTC, datetime
+from functools import lru_cache
+from pathlib import Path
+
+import psutil
+
+from node.common.platform.encryption import encrypted
+from node.common.platform.system import SystemClock
+from node.common.tasks import Supervisor
+from node.config import Config
+
+INTERVAL_S = 5.0
+
+
+@dataclass(frozen=True, slots=True)
+class Sample:
+    """One sample. The percentages are for the whole machine, from 0 to 100."""
+
+    cpu_percent: float
+    memory_percent: float
+    at: datetime
+    encrypted: bool | None = None
+    """Whether ``data_dir`` lies on an encrypted disk; ``None`` if that cannot be determined."""
+    pre_receive: str = ""
+    """The SHA-256 of the program that validates pushes, or why it cannot be read. Empty if there is no such program."""
+
+
+class Sampler:
+    """Takes samples between ``start`` and ``stop``; ``last`` never waits and never fails."""
+
+    def __init__(self, config: Config, interval_s: float = INTERVAL_S) -> None:
+        self._config = config
+        self._interval_s = interval_s
+        self._task: asyncio.Task[None] | None = None
+        self.last = Sample(0.0, 0.0, datetime.now(UTC))
+
+    async def start(self) -> None:
+        """Take the first sample, then go on in the background."""
+        if self._task is not None:
+            return
+        self.last = await asyncio.to_thread(take, self._config)
+        self._task = asyncio.create_task(
+            Supervisor(SystemClock()).run("the sampling of this machine", self._run), name="health-sampler"
+        )
+
+    async def stop(self) -> None:
+        task, self._task = self._task, None
+        if task is not None:
+            task.cancel()
+            await asyncio.gather(task, return_exceptions=True)
+
+    async def _run(self) -> None:
+        while True:
+            await asyncio.sleep(self._interval_s)
+            self.last = await asyncio.to_thread(take, self._config)
+
+
+def take(config: Config) -> Sample:
+    """Takes one sample. CPU usage is the mean since the previous sample, and 0 in a process's first one."""
+    return Sample(
+        cpu_percent=min(100.0, max(0.0, psutil.cpu_percent(interval=None))),
+        memory_percent=psutil.virtual_memory().percent,
+        at=datetime.now(UTC),
+        encrypted=_encrypted(config.data_dir),
+        pre_receive=_fingerprint(config.pre_receive) if config.pre_receive else "",
+    )
+
+
+def _encrypted(data: Path) -> bool | None:
+    try:
+        return encrypted(data)
+    except OSError:  # the folder is gone, which the node reports elsewhere
+        return None
+
+
+def _fingerprint(program: Path) -> str:
+    try:
+        found = program.stat()
+        return _sha256(program, found.st_ino, found.st_size, found.st_mtime_ns)
+    except OSError as error:
+        return f"{program}: {os.strerror(error.errno or 0)}"
+
+
+@lru_cache(maxsize=1)
+def _sha256(program: Path, *_version: int) -> str:
+    """Hashes the program. The result is cached until the file changes."""
+    with program.open("rb") as file:
+        return hashlib.file_digest(file, "sha256").hexdigest()

@@ -1,0 +1,41 @@
+"""Implements ``ports.Clock`` and ``ports.Entropy`` with the system's clock and randomness."""
+
+import secrets
+import time
+from random import SystemRandom
+
+from node import __version__
+from node.protocol.model.ids import TxnId
+from node.protocol.reads.staleness import Instant
+
+VERSION = __version__
+
+TCP_NOTSENT_LOWAT = 25
+"""Linux's value. A Python that was built with old kernel headers, such as conda-forge's, lacks the name."""
+
+
+class SystemClock:
+    """Monotonic seconds for deadlines, wall time for people."""
+
+    def now(self) -> float:
+        return time.monotonic()
+
+    def wall_ms(self) -> int:
+        return time.time_ns() // 1_000_000
+
+    def instant(self) -> Instant:
+        return Instant(time.clock_gettime(time.CLOCK_BOOTTIME), time.time())
+
+
+class SystemEntropy:
+    """The operating system's randomness."""
+
+    def __init__(self) -> None:
+        self._random = SystemRandom()
+
+    def uniform(self, upper: float) -> float:
+        return self._random.random() * upper
+
+    def txn_id(self) -> TxnId:
+        """80 random bits after a date, so that ids sort roughly by time and never repeat."""
+        return TxnId(f"{time.strftime('%Y%m%d', time.gmtime())}-{secrets.token_hex(10)}")

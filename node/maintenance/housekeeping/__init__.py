@@ -1,0 +1,1 @@
+"""Keeps repositories small and fast: repacks, garbage collection, bitmaps, and compression of history."""

@@ -1,0 +1,71 @@
+"""Decides when to build the bitmap of a large repository. Each node builds its own, and it affects only speed (K5)."""
+
+import asyncio
+
+import structlog
+
+from node.common.bounded_dict import BoundedDict
+from node.ports.errors import NodeError
+from node.protocol.model.ids import RepoId
+from node.protocol.model.register import Register
+from node.replica.context import Context
+
+INDEX_BYTES_EACH = 28
+"""The size of one object's entry in a pack index."""
+UNCOVERED_MAX = 0.1
+"""The share of objects that may be newer than the bitmap."""
+AGAIN_S = 3600.0
+"""The delay before a retry after a failure."""
+FAILED_MAX = 1024
+
+log = structlog.get_logger()
+
+
+class Bitmaps:
+    """Builds the reachability bitmaps of this node's repositories."""
+
+    def __init__(self, context: Context) -> None:
+        self._context = context
+        self._again_at = BoundedDict[RepoId, float](FAILED_MAX)
+        self._making: dict[RepoId, asyncio.Timeout] = {}
+
+    @property
+    def busy(self) -> bool:
+        """Whether a bitmap is being built. The caller then starts no other."""
+        return bool(self._making)
+
+    async def due(self, register: Register) -> bool:
+        """Whether the bitmap is missing, names a replaced pack, or covers too few objects. Raises ``NodeError``."""
+        context, least = self._context, self._context.config.bitmap_objects * INDEX_BYTES_EACH
+        total = sum(each.pack.index_size_bytes for each in register.packs.values())
+        if not (repacker := context.store.repacker) or not least or total < least or not register.refs:
+            return False
+        if context.clock.now() < self._again_at.get(register.repository, 0.0):
+            return False
+        covered = await repacker.in_bitmap(register.name)
+        if any(name not in register.packs for name in covered):
+            return True
+        return sum(register.packs[name].pack.index_size_bytes for name in covered) < total * (1 - UNCOVERED_MAX)
+
+    def interrupt(self, repository: RepoId) -> None:
+        """Ends ``make`` for this repository, if it runs."""
+        if (limit := self._making.get(repository)) is not None and not limit.expired():
+            limit.reschedule(0)
+
+    async def make(self, register: Register, within_s: float | None) -> bool:
+        """Builds the bitmap; the packs must be synced and stay. Never raises. Returns false if interrupted or timed out."""
+        context, began_at = self._context, self._context.clock.now()
+        assert context.store.repacker is not None
+        try:
+            async with asyncio.timeout(within_s) as self._making[register.repository]:
+                await context.store.repacker.make_bitmap(register)
+        except TimeoutError:
+            return False
+        except NodeError as error:
+            self._again_at[register.repository] = context.clock.now() + AGAIN_S
+            log.warning("bitmap not made", repository=register.repository, reason=str(error))
+        else:
+            log.info("bitmap made", repository=register.repository, ms=round((context.clock.now() - began_at) * 1000))
+        finally:
+            del self._making[register.repository]
+        return True

@@ -1,0 +1,78 @@
+"""Finds the roots of a sweep: the values that refs had from one version up to the mark, and the objects stored without a ref in
+that time. Everything that they reach is retained (K3).
+
+They depend only on history, so every node finds the same roots. Functions raise ``StorageError``, also for skipped history.
+"""
+
+import asyncio
+
+from node.peers.clocks import ClockQuorum
+from node.ports.errors import StorageError
+from node.protocol.messages import HistoryEntry
+from node.protocol.model.ids import ZERO_OID, Oid, RefName
+from node.protocol.model.register import Register
+from node.replica.context import Context
+
+HISTORY_PAGE = 128
+ROOTS_MAX = 2_000_000
+"""Limits the number of roots, because all are held in memory."""
+STORED_PREFIX = "object "
+"""The key prefix of a push that stores an object without a ref. Clients' keys contain no spaces."""
+
+
+async def oldest_kept(context: Context, register: Register) -> int:
+    """Returns the version that was current ``sweep_days`` ago, or a later one if the last sweep did not keep that.
+
+    Timestamps need not be in order: the search only ever advances to a version that a majority has confirmed as old. Raises
+    ``ReadUnavailable`` if no majority reports the time.
+    """
+    clocks = ClockQuorum(context.peers, context.clock)
+    since_ms = await clocks.now_ms() - context.config.sweep_days * 86_400_000
+    low, high = await kept_by_mark(context, register), register.position.version
+    while low < high:
+        middle = (low + high + 1) // 2
+        if await clocks.committed_before((await _page(context, register, middle - 1, 1))[0], since_ms, register.voters):
+            low = middle
+        else:
+            high = middle - 1
+    return low
+
+
+async def kept_by_mark(context: Context, register: Register) -> int:
+    """The oldest version that the last mark keeps; without a mark, that of the creation."""
+    if not register.marked:
+        return register.deleted_at_version + 1
+    return (await _page(context, register, register.marked - 1, 1))[0].change.requests[0].keeps_from
+
+
+async def roots_of(context: Context, register: Register, first: int, last: int) -> set[Oid]:
+    """Returns every value that a ref had in versions ``first`` to ``last``. ``register`` is at version ``last`` or later."""
+    roots: set[Oid] = set()
+    at_last: dict[RefName, Oid] = {}
+    """The values at version ``last`` of the refs that have moved since."""
+    while first < register.position.version:
+        for entry in await _page(context, register, first, min(HISTORY_PAGE, register.position.version - first)):
+            first += 1
+            if first <= last:
+                keys = (request.key or "" for request in entry.change.requests)
+                roots.update(Oid(key.removeprefix(STORED_PREFIX)) for key in keys if key.startswith(STORED_PREFIX))
+            for update in (update for request in entry.change.requests for update in request.updates):
+                if first <= last:
+                    roots.add(update.old)
+                else:
+                    at_last.setdefault(update.ref, update.old)
+        if len(roots) + len(at_last) > ROOTS_MAX:
+            raise StorageError(f"refs have moved more than {ROOTS_MAX:,} times: sweep with --now, or lower sweep_days")
+    await asyncio.to_thread(
+        roots.update, at_last.values(), (ref.oid for name, ref in register.refs.items() if name not in at_last)
+    )
+    roots.discard(ZERO_OID)
+    return roots
+
+
+async def _page(context: Context, register: Register, since: int, limit: int) -> list[HistoryEntry]:
+    """Returns at least one change, without gaps: the objects of a missing change would be deleted."""
+    entries = list(await context.journal.history(register.repository, since, limit))
+    if not entries or [entry.change.base.version for entry in entries] != list(range(since, since + len(entries))):
+        raise StorageError(f"this node lacks the history after version {since}")
+    return entries

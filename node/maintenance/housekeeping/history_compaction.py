@@ -1,0 +1,60 @@
+"""Compresses old history (K7) in the background, one block at a time. Each node does this for itself."""
+
+import asyncio
+
+import structlog
+
+from node.peers.clocks import ClockQuorum
+from node.ports.errors import ReadUnavailable, StorageError
+from node.protocol.model.ids import RepoId
+from node.replica.context import Context
+from node.replica.registry import Registry
+
+DAY_S = 86_400.0
+PAUSE_S_MIN, PAUSE_S_MAX = 1.0, 3600.0
+"""Bounds on the pause before each round, which is otherwise ``history_days``."""
+KEYS_PAGE = 256
+REST = 4
+"""After each block, the node pauses for this multiple of the time that the block took."""
+
+log = structlog.get_logger()
+
+
+class HistoryCompaction:
+    """Periodically compresses the old history in this node's journal."""
+
+    def __init__(self, context: Context, registry: Registry) -> None:
+        self._context = context
+        self._registry = registry
+        self._age_s = context.config.history_days * DAY_S
+
+    async def run(self) -> None:
+        """Runs until it is cancelled."""
+        while True:
+            await asyncio.sleep(min(max(self._age_s, PAUSE_S_MIN), PAUSE_S_MAX))
+            try:
+                await self._round()
+            except (StorageError, ReadUnavailable) as error:
+                log.warning("old history not compressed", repository="", error=str(error))
+
+    async def _round(self) -> None:
+        after = ""
+        while self._registry.open and (page := await self._context.journal.integrity.compressible(after, KEYS_PAGE)):
+            now_ms = await ClockQuorum(self._context.peers, self._context.clock).now_ms()
+            for repository in page:
+                try:
+                    await self._compress(repository, now_ms - round(self._age_s * 1000))
+                except StorageError as error:
+                    log.warning("old history not compressed", repository=repository, error=str(error))
+            after = page[-1]
+
+    async def _compress(self, repository: RepoId, before_ms: int) -> None:
+        clock = self._context.clock
+        while self._registry.open:
+            began_at = clock.now()
+            saved_bytes = await self._context.journal.integrity.compress(repository, before_ms)
+            await asyncio.sleep(REST * (clock.now() - began_at))
+            if saved_bytes is None:
+                return
+            self._context.report.history_bytes_saved += max(saved_bytes, 0)
+            log.info("old history compressed", repository=repository, bytes=saved_bytes)

@@ -1,0 +1,56 @@
+"""Drops the large files that no pointer refers to any more, as part of a sweep (L5).
+
+It runs after a quorum has checked the swept pack and before that pack is proposed, so if this node dies, the next one does
+both. The retained objects are those in that pack and in the packs added after the mark.
+"""
+
+import asyncio
+from itertools import islice
+
+import structlog
+
+from node.maintenance.housekeeping.gc_roots import kept_by_mark
+from node.maintenance.housekeeping.pack_replacement import NotReplaced, PackReplacement
+from node.protocol.model.change import ChangeKind, PackRef
+from node.protocol.model.lfs import FILES_PER_REQUEST_MAX, LfsUpdate
+from node.protocol.model.register import Register
+from node.replica.context import Context
+
+PAUSE_S = 2.0
+"""The pause between two drops, each of which forces the pushes in progress to be revalidated."""
+TRIES = 20
+"""The most attempts at a drop. Each push that arrives between the search and the drop uses up one."""
+
+log = structlog.get_logger()
+
+
+async def drop_files(context: Context, replacing: PackReplacement, marked: Register, swept: PackRef) -> None:
+    """Drops unreferenced files, except those added after the oldest version that the sweep keeps. Raises ``NodeError``."""
+    if not marked.files:
+        return
+    register, keeps_from = await replacing.placed(marked), await kept_by_mark(context, marked)
+    unnamed = await asyncio.to_thread(lambda: {name for name, each in marked.files.items() if each.version <= keeps_from})
+    searched, staged, count, tries = set[PackRef](), [swept], 0, 0
+    while unnamed and register.marked == marked.marked:
+        packs = [each.pack for each in register.packs.values() if each.version > marked.marked and each.pack not in searched]
+        if packs or staged:
+            unnamed -= await replacing.repacker.pointed_to(register.name, packs, staged)
+            searched, staged = searched.union(packs), []
+        some, files = list(islice(unnamed, FILES_PER_REQUEST_MAX)), register.files
+        drops = tuple(sorted(name for name in some if name in files and files[name].version <= keeps_from))
+        try:
+            if drops:
+                await replacing.submit(
+                    ChangeKind.DROP, register, lfs=LfsUpdate(drops=drops, searched=register.position.version)
+                )
+        except NotReplaced as error:
+            if (tries := tries + 1) == TRIES:
+                log.warning("large files not dropped", repository=register.repository, reason=str(error))
+                break
+        else:
+            count, tries = count + len(drops), 0
+            unnamed.difference_update(some)
+            await asyncio.sleep(PAUSE_S if unnamed else 0)
+        register = await replacing.placed(register)
+    if count:
+        log.info("large files dropped", repository=register.repository, count=count)

@@ -1,0 +1,119 @@
+"""Removes obsolete packs: pack files that nothing references (K4). Being obsolete is derived from the current state, not
+recorded as a command, so a repack, a snapshot and a restart are handled alike, and a pack that is pushed again is no longer
+obsolete. ``storage/git/packs/obsolete_packs.py`` performs the steps on disk.
+"""
+
+import asyncio
+from collections.abc import Callable, Iterable
+
+import structlog
+
+from node.common.bounded_dict import BoundedDict
+from node.maintenance.housekeeping.bitmaps import Bitmaps
+from node.ports.errors import DiskFailed, NodeError
+from node.ports.packing import ObsoletePacks
+from node.protocol.model.ids import RepoId
+from node.protocol.model.register import Register
+from node.replica.context import Context
+from node.replica.registry import Registry
+
+PAGES_S = 5.0
+"""The web UI's git processes belong to other processes, which kill them after this time."""
+
+BITMAP_LATER_S = 2.0
+SWEPT_MAX = 4096
+SYNC_POLL_S, SYNC_POLLS = 0.25, 40
+
+log = structlog.get_logger()
+
+
+class NotNow(NodeError):
+    """The repository's packs cannot be removed in its current state."""
+
+
+class ObsoletePackRemoval:
+    """Hides and then deletes this node's obsolete packs. The caller runs one round per repository at a time."""
+
+    def __init__(self, context: Context, registry: Registry, obsolete_packs: ObsoletePacks) -> None:
+        self._context = context
+        self._registry = registry
+        self._obsolete_packs = obsolete_packs
+        self.bitmaps = Bitmaps(context)
+        self._keep_s = context.config.replaced_packs_keep_s
+        self._swept_go_at = BoundedDict[RepoId, float](SWEPT_MAX)
+        """When each repository's swept packs are due for deletion (K3). An unfinished bitmap is then abandoned."""
+
+    async def any_beside(self, register: Register) -> bool:
+        """Whether the folder has packs that ``register`` does not list. No replica is loaded for this."""
+        files = await self._obsolete_packs.survey(register.name)
+        return any(name not in register.packs for name in (*files.shown, *files.hidden_s))
+
+    async def round(self, repository: RepoId, *, urgent: Callable[[], bool] = lambda: False) -> float | None:
+        """Renews the bitmap, and advances each obsolete pack by one step. Returns the seconds until there is more to do. Raises
+        ``NodeError``. ``urgent`` reports whether packs were swept, before or meanwhile; those do not wait for a bitmap."""
+        replica = await self._registry.get(repository)
+        if not await replica.place(patient=True):  # else the obsolete packs of a repack still being written would be missed
+            raise NotNow("its last changes are not placed yet")
+        if not (before := replica.placed_register).exists:
+            return None
+        began_at, files = self._context.clock.now(), await self._obsolete_packs.survey(before.name)
+        register, needed = replica.placed_register, self._needed(before)
+        if needed is None:
+            raise NotNow("its files are not as the journal has them yet")
+        hide = files.shown - needed
+        hidden_s = {name: age_s for name, age_s in files.hidden_s.items() if name not in needed}
+        delete = {name for name, age_s in hidden_s.items() if age_s >= self._keep_s}
+        if bitmap_due := await self.bitmaps.due(
+            register
+        ):  # renew it first, because the old bitmap is removed with the obsolete packs that it names (K5)
+            await self._durable(register)
+            if not (urgent() or delete or self.bitmaps.busy):
+                bitmap_due = not await self.bitmaps.make(register, self._time_for_bitmap_s(repository, hidden_s.values()))
+        if hide or delete:
+            await self._durable(register)
+            await self._step(register, hide, delete)
+        if urgent():
+            self._swept_go_at[repository] = self._context.clock.now() + self._keep_s + BITMAP_LATER_S
+        spent_s = self._context.clock.now() - began_at
+        waits_s = [self._keep_s - age_s - spent_s for name, age_s in hidden_s.items() if name not in delete]
+        if any(name not in register.packs and name not in hidden_s for name in (*files.shown, *files.hidden_s)):
+            waits_s.append(self._keep_s)  # hidden a moment ago, or needed by a change that may be aborted
+        return min([*waits_s, BITMAP_LATER_S] if bitmap_due else waits_s, default=None)
+
+    def _time_for_bitmap_s(self, repository: RepoId, hidden_s: Iterable[float]) -> float | None:
+        """Returns the time left for a bitmap, or ``None`` if no swept pack waits. Packs hidden before a restart leave less."""
+        left_s = self._swept_go_at.get(repository, 0.0) - self._context.clock.now()
+        return min(left_s, self._keep_s - max(hidden_s, default=0.0) + BITMAP_LATER_S) if left_s > 0 else None
+
+    def _needed(self, register: Register) -> set[str] | None:
+        """Returns the packs that must stay at this moment, or ``None`` if that is not known."""
+        replica = self._registry.at_hand(register.repository)
+        if replica is None or replica.aside or self._context.journal.failed:
+            return None
+        return replica.packs_needed() if replica.register.deleted_at_version == register.deleted_at_version else None
+
+    async def _durable(self, register: Register) -> None:
+        """Returns once the packs of ``register``, which hold every needed object, are synced and present."""
+        for _ in range(SYNC_POLLS):
+            if (await self._registry.get(register.repository)).synced >= register.position.version:
+                break
+            await asyncio.sleep(SYNC_POLL_S)
+        else:
+            raise NotNow(f"version {register.position.version} is not synced")
+        if absent := await self._context.store.checker.verify_presence(register.name, register.needs(0).packs):
+            self._context.damage_signs.tell(register, absent[0].detail)
+            raise NotNow(absent[0].detail)
+
+    async def _step(self, register: Register, hide: frozenset[str], delete: set[str]) -> None:
+        try:
+            await self._obsolete_packs.leave_out(register.name, hide | delete)
+            await asyncio.sleep(min(PAGES_S, self._keep_s))
+            await self._obsolete_packs.outlast_gits(register.name)
+            await self._registry.get(register.repository)
+            count, freed = await self._obsolete_packs.remove(register, hide, delete, lambda: self._needed(register))
+        except DiskFailed as error:  # this fsync may have consumed an error that a push's fsync should have received
+            self._context.journal.fail(f"{register.name} could not be made durable: {error}")
+            raise
+        if count:
+            self._context.report.packs_deleted += count
+            log.info("replaced packs deleted", repository=register.repository, count=count, bytes=freed)

@@ -1,0 +1,189 @@
+"""The steps common to repacks and sweeps: build a pack locally, have a quorum verify it, and only then propose it (K2).
+
+Verifying at the vote would be too late: a change found by a claim must be finished (C3), so a no could block the repository.
+"""
+
+import asyncio
+import sys
+from collections.abc import Awaitable, Callable, Sequence
+from dataclasses import dataclass
+
+import structlog
+
+from node.access.records import SYSTEM
+from node.ports.errors import DiskFull, NodeError, PackRefused
+from node.ports.packing import Repacker
+from node.protocol.consensus.outcome import OutcomeKind
+from node.protocol.events import Submitted
+from node.protocol.messages import Stage
+from node.protocol.model.change import ChangeKind, Needs, PackRef, Request
+from node.protocol.model.ids import ORIGIN, Position, RepoId
+from node.protocol.model.lfs import LfsUpdate
+from node.protocol.model.register import Register
+from node.protocol.repack import size_of
+from node.replica.context import Context
+from node.replica.registry import Registry
+from node.replica.transfer.distribute import Distributor
+
+BEHIND_S = 5.0
+"""How long a node waits for the packs that it needs to read."""
+
+log = structlog.get_logger()
+
+
+class NotReplaced(NodeError):
+    """No pack was replaced."""
+
+
+class Interrupted(NodeError):
+    """The pack that this node was making is not needed any more."""
+
+
+@dataclass(slots=True)
+class _Making:
+    """The pack that this node is making."""
+
+    register: Register
+    replaces: frozenset[str]
+    marked: int
+    """The version of the mark that the sweep belongs to, or 0 for a repack."""
+    limit: asyncio.Timeout
+    why_ended: str = ""
+
+    def interrupt(self, why: str) -> None:
+        if not self.why_ended:
+            self.why_ended = why
+            self.limit.reschedule(0)
+
+
+class PackReplacement:
+    """Builds, verifies and proposes the packs of this node's repacks and sweeps. Methods raise ``NodeError``."""
+
+    def __init__(self, context: Context, registry: Registry, distributor: Distributor) -> None:
+        self._context = context
+        self._registry = registry
+        self._distributor = distributor
+        self._making: _Making | None = None
+
+    @property
+    def repacker(self) -> Repacker:
+        if (repacker := self._context.store.repacker) is None:
+            raise NotReplaced("this node cannot read packs")
+        return repacker
+
+    async def make(
+        self, kind: ChangeKind, register: Register, packs: Sequence[PackRef], checked: Callable[[], Awaitable[PackRef]]
+    ) -> PackRef:
+        """``checked`` makes the pack that replaces ``packs``, and checks it. The caller makes one at a time (K8)."""
+        context, marked = self._context, register.marked if kind is ChangeKind.SWEEP else 0
+        if context.store.free_bytes() - sum(map(size_of, packs)) < context.config.free_bytes_min:
+            raise DiskFull("too little space is free")
+        if len(set(register.voters.nodes) - context.peers.suspected) < context.quorum(register.repository, register.voters):
+            raise NotReplaced("no quorum is reachable")
+        await self._placed(register, register.position.version)
+        self._making = making = _Making(register, frozenset(pack.name for pack in packs), marked, asyncio.timeout(None))
+        try:
+            async with making.limit:
+                return await checked()
+        except TimeoutError:
+            raise Interrupted(making.why_ended) from None
+        except NodeError as error:
+            context.damage_signs.tell(register, str(error))
+            raise
+        finally:
+            self._making = None
+
+    def moved(self, register: Register) -> None:
+        """Cancels the pack being built if voters would refuse it at this value."""
+        making = self._making_in(register.repository)
+        if making is None or register.position.version <= making.register.position.version:
+            return
+        if self._context.config.me not in register.voters.nodes:
+            making.interrupt("the repository has moved")
+        elif register.marked > making.register.marked:
+            making.interrupt("a new sweep has begun")
+        elif any(name not in register.packs for name in making.replaces):
+            making.interrupt("its packs are gone")
+
+    def _making_in(self, repository: RepoId) -> _Making | None:
+        return self._making if self._making and self._making.register.repository == repository else None
+
+    async def propose(
+        self,
+        kind: ChangeKind,
+        register: Register,
+        pack: PackRef,
+        replaces: tuple[str, ...],
+        checked: Callable[[], Awaitable[None]] | None = None,
+    ) -> None:
+        """``register`` is the value from which the pack was made. ``checked`` is called when a quorum has checked it."""
+        version, marked = register.position.version, register.marked if kind is ChangeKind.SWEEP else 0
+        store, needs = self._context.store, Needs(register.repository, Position(sys.maxsize, pack.sha256), (pack,))
+        try:
+            await store.missing(needs)  # keeps it staged, however long the peers take and whatever is placed meanwhile
+            current = (await self._registry.get(register.repository)).register  # the voters may have changed meanwhile (P15)
+            if problem := await self._distributor.on_peers(
+                current, (pack,), lambda _: None, replaces=replaces, version=version, marked=marked
+            ):
+                raise NotReplaced(problem)
+            if checked is not None:
+                await checked()
+            if kind is ChangeKind.SWEEP:  # a marked pack may have been pushed again
+                replaces = (await self._registry.get(register.repository)).register.marked_packs or replaces
+            await self.submit(kind, register, (pack,), replaces)
+        finally:
+            await store.discard(needs)
+
+    async def submit(
+        self,
+        kind: ChangeKind,
+        register: Register,
+        packs: tuple[PackRef, ...] = (),
+        replaces: tuple[str, ...] = (),
+        keeps_from: int = 0,
+        lfs: LfsUpdate | None = None,
+    ) -> None:
+        """Submits a maintenance change in this node's own name."""
+        context, config = self._context, self._context.config
+        txn, at_ms = context.entropy.txn_id(), context.clock.wall_ms()
+        request = Request(txn, SYSTEM, config.me, at_ms, (), None, packs, None, replaces, register.marked, keeps_from, lfs=lfs)
+        replica = await self._registry.get(register.repository)
+        deadline_at = context.clock.now() + config.prepare_timeout_s
+        patient_until, after = deadline_at + config.prepare_timeout_s, register.deleted_at_version
+        outcome = await replica.submit(Submitted(kind, request, deadline_at, patient_until=patient_until, after=after))
+        if outcome.kind is not OutcomeKind.COMMITTED:
+            raise NotReplaced(f"{outcome.kind.value}: {outcome.reason}")
+
+    async def check(self, sender: str, message: Stage, check: Callable[[Register, Stage], Awaitable[None]]) -> str:
+        """Verifies a peer's staged pack. Returns why it must not be proposed, or an empty string. Never raises."""
+        making = self._making_in(message.repository)
+        if making and message.marked >= making.marked and not making.replaces.isdisjoint(message.replaces):
+            making.interrupt(f"{sender} was faster")  # otherwise the check would wait for a pack that is not needed
+        if problem := await self._flaw(sender, message, check):
+            await self._context.store.discard(Needs(message.repository, ORIGIN, message.packs))
+        return problem
+
+    async def _flaw(self, sender: str, message: Stage, check: Callable[[Register, Stage], Awaitable[None]]) -> str:
+        if len(message.packs) != 1:
+            return "this node checks one pack at a time"
+        try:
+            register = await self._placed((await self._registry.get(message.repository)).register, message.version)
+            await check(register, message)
+        except PackRefused as error:
+            log.error("joined pack refused", repository=message.repository, peer=sender, reason=str(error))
+            self._context.damage_signs.tell(register, str(error))
+            return str(error)
+        except NodeError as error:
+            return str(error) or type(error).__name__
+        return ""
+
+    async def placed(self, register: Register) -> Register:
+        """The newest value of this repository, once it is on disk."""
+        return await self._placed(register, (await self._registry.get(register.repository)).register.position.version)
+
+    async def _placed(self, register: Register, version: int) -> Register:
+        """The value on disk, at ``version`` or later."""
+        replica = await self._registry.get(register.repository)
+        if not await replica.wait_applied(version, BEHIND_S) or not await replica.place(version, BEHIND_S) or replica.aside:
+            raise NotReplaced(str(replica.aside or f"version {version} is not on this node's disk yet"))
+        return replica.placed_register

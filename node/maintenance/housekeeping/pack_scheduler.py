@@ -1,0 +1,270 @@
+"""Decides when this node repacks (``repack.py``) or sweeps (``garbage_collection.py``) a repository, and when it checks for
+obsolete packs and renews a bitmap (``obsolete_packs.py``).
+
+Applied changes and the scrub trigger the work. The node that decided the triggering change does it; the others take over much
+later, one after another. A node runs one job at a time, and defers it while pushes are queued (K8).
+"""
+
+import asyncio
+from collections.abc import Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from typing import Protocol
+
+import structlog
+
+from node.common.bounded_dict import BoundedDict
+from node.common.counts import Load
+from node.common.tasks import Tasks
+from node.maintenance.housekeeping.garbage_collection import GarbageCollector
+from node.maintenance.housekeeping.obsolete_packs import NotNow, ObsoletePackRemoval
+from node.maintenance.housekeeping.pack_replacement import Interrupted, PackReplacement
+from node.maintenance.housekeeping.repack import RepackJob
+from node.ports.errors import NodeError, RepositoryAbsent, TransportError
+from node.protocol.messages import Stage
+from node.protocol.model.change import PackRef
+from node.protocol.model.ids import NodeId, RepoId
+from node.protocol.model.register import Register, preferred
+from node.protocol.repack import Thresholds, chosen, size_of
+from node.replica.context import Context
+from node.replica.dirty_set import DirtyEntry
+from node.replica.registry import Registry
+
+TICK_S = 0.25
+"""The scheduling interval while work is planned or repositories change."""
+GIVE_WAY_S_MAX = 10.0
+"""The longest that a repack waits for queued pushes. Beyond that, the many packs would slow pushes more than a repack."""
+REPACK_BYTES_PER_S = 2e6
+"""How fast the other nodes expect a repack to be."""
+RETRY_S, RETRY_S_MAX = 5.0, 3600.0
+ROUND_AGAIN_S = 60.0
+ROUNDS_MAX = 16
+"""The most repositories whose obsolete packs are removed at once. These rounds mostly wait for git."""
+PLANS_MAX = 16_384
+RESUMED_MAX = 256
+
+log = structlog.get_logger()
+
+
+@dataclass(slots=True)
+class _Plan:
+    """When a repository is repacked, or swept."""
+
+    at: float
+    quiet: bool
+    """Whether the job is due only because the repository is idle. Each change then postpones it."""
+    pause_s: float = RETRY_S
+
+
+class Pushes(Protocol):
+    """The queue in which pushes wait to be admitted."""
+
+    @property
+    def load(self) -> Load: ...
+
+
+class PackScheduler:
+    """Schedules this node's repacks, sweeps and removals of obsolete packs."""
+
+    def __init__(self, context: Context, registry: Registry, replacing: PackReplacement, pushes: Pushes, tasks: Tasks) -> None:
+        self._pushes = pushes
+        self._context = context
+        self._registry = registry
+        self._replacing = replacing
+        self._repack_job = RepackJob(context, replacing)
+        self._collector = GarbageCollector(context, replacing)
+        self._tasks = tasks
+        config, obsolete_packs = context.config, context.store.obsolete_packs
+        self._thresholds = Thresholds(config.join_packs, config.join_bytes, config.join_quiet_packs, config.pack_bytes_max)
+        self._removal = ObsoletePackRemoval(context, registry, obsolete_packs) if obsolete_packs else None
+        self._plans = BoundedDict[RepoId, _Plan](PLANS_MAX)
+        self._sweeps = BoundedDict[RepoId, _Plan](PLANS_MAX)
+        """The planned sweeps of marked repositories."""
+        self._suggested = BoundedDict[RepoId, _Plan](PLANS_MAX)
+        """Candidates for a mark. A thorough scrub suggests thousands, so they wait until nothing else is due."""
+        self._swept: set[RepoId] = set()
+        """Swept repositories whose small packs may still be in the journal's files."""
+        self._obsolete_at = BoundedDict[RepoId, float](PLANS_MAX)
+        self._rounds: set[RepoId] = set()
+        self._working = False
+
+    async def run(self) -> None:
+        """Runs until it is cancelled. A node whose git is too old does nothing."""
+        moves = self._context.moves
+        moves.wanted = self._removal is not None
+        if self._removal is not None:
+            await self._resume(self._removal)
+        while self._removal is not None:
+            if not (self._plans or self._sweeps or self._suggested or self._obsolete_at or self._rounds or self._working):
+                await moves.wait()
+            await asyncio.sleep(TICK_S)
+            taken = moves.take()
+            if any(move.marked is not None or move.swept for move in taken):
+                self._tasks.spawn(self._renew_copies())
+            for move in taken:
+                self._replacing.moved(move.register)
+                self._plan(move)
+                self._plan_sweep(move)
+                await self._look(move, self._removal)
+            if self._registry.open:
+                self._begin(self._removal)
+
+    async def _resume(self, removal: ObsoletePackRemoval) -> None:
+        """Resumes sweeps and the deletion of their old packs after a restart, even if no client uses the repository (K3)."""
+        context = self._context
+        marked: Sequence[RepoId] = ()
+        with suppress(NodeError):  # the scrub reports damage, and also visits these repositories
+            marked = await context.journal.integrity.marked(RESUMED_MAX)
+        for repository in marked:
+            with suppress(NodeError):
+                register = (await context.journal.load(repository, context.config.voters)).register
+                if register.exists and await removal.any_beside(register):
+                    context.moves.changed(register, None, mine=False)  # they may be swept packs, which wait for no bitmap
+                else:
+                    context.moves.checked(register)
+
+    async def check(self, sender: NodeId, message: Stage) -> str:
+        """Calls ``PackReplacement.check``, and postpones this node's own job, because a peer is already doing it."""
+        plans, job = (self._sweeps, self._collector) if message.marked else (self._plans, self._repack_job)
+        if (plan := plans.get(message.repository)) is not None:
+            plan.at = max(
+                plan.at, self._context.clock.now() + self._patience_s(message.repository, sum(map(size_of, message.packs)))
+            )
+        with self._context.report.packing(message.repository, sweeps=bool(message.marked)):
+            return await self._replacing.check(sender, message, job.check)
+
+    # ------------------------------------------------------------ planning
+
+    def _plan(self, move: DirtyEntry) -> None:
+        config, register = self._context.config, move.register
+        if move.replaced:
+            self._plans.pop(register.repository, None)
+        plan = self._plans.get(register.repository)
+        if not config.join_packs or (plan is not None and not (plan.quiet and move.changed)):
+            return
+        packs = _repackable(register)
+        now = chosen(packs, self._thresholds, quiet=False)
+        if not (ever := now or chosen(packs, self._thresholds, quiet=True)):
+            self._plans.pop(register.repository, None)
+            return
+        mine = move.mine if move.filled is None else move.filled
+        wait_s = (0 if now else config.join_quiet_s) + (
+            0 if mine else self._patience_s(register.repository, sum(map(size_of, ever)))
+        )
+        self._plans[register.repository] = _Plan(self._context.clock.now() + wait_s, quiet=not now)
+
+    def _plan_sweep(self, move: DirtyEntry) -> None:
+        context, register = self._context, move.register
+        repository, now = register.repository, context.clock.now()
+        if move.swept and register.exists:
+            self._sweeps.pop(repository, None)
+            self._swept.add(repository)
+        if move.marked is None and (repository in self._sweeps or not (move.replaced or move.checked or move.walked)):
+            return
+        if register.marked_packs:
+            size = sum(size_of(each.pack) for each in register.packs.values())
+            self._sweeps[repository] = _Plan(now + (0 if move.marked else self._patience_s(repository, size)), quiet=False)
+        elif move.walked and self._collector.may_pay(register):
+            alive = set(register.voters.nodes) - context.peers.suspected
+            if preferred(repository, register.voters, alive) == context.config.me:
+                self._suggested[repository] = _Plan(now, quiet=False)
+
+    async def _renew_copies(self) -> None:
+        with suppress(TransportError):  # the next connection does it
+            await self._context.peers.transport.renew_copies(empty=False)
+
+    def _patience_s(self, repository: RepoId, size: int) -> float:
+        """Returns how long this node waits for another node to do a job."""
+        config = self._context.config
+        replica = self._registry.peek(repository)
+        voters = replica.voters.nodes if replica else self._context.catalog.wanted(repository)
+        return (config.join_quiet_s / 8 + size / REPACK_BYTES_PER_S) * (1 + sum(node < config.me for node in voters))
+
+    async def _look(self, move: DirtyEntry, removal: ObsoletePackRemoval) -> None:
+        with suppress(NodeError):  # the component that checked the folder reports its damage
+            if not (register := move.register).exists:
+                return
+            if move.swept:
+                removal.bitmaps.interrupt(register.repository)
+            if move.replaced or (move.checked and await removal.any_beside(register)) or await removal.bitmaps.due(register):
+                self._obsolete_in(register.repository, 0.0)
+
+    def _obsolete_in(self, repository: RepoId, wait_s: float) -> None:
+        at = self._context.clock.now() + wait_s
+        self._obsolete_at[repository] = min(at, self._obsolete_at.get(repository, at))
+
+    # ------------------------------------------------------------ working
+
+    def _begin(self, removal: ObsoletePackRemoval) -> None:
+        now = self._context.clock.now()
+        for repository in [key for key, at in self._obsolete_at.items() if at <= now and key not in self._rounds]:
+            if len(self._rounds) < ROUNDS_MAX:
+                del self._obsolete_at[repository]
+                self._rounds.add(repository)
+                self._tasks.spawn(self._round(repository, removal))
+        due_at = now - (GIVE_WAY_S_MAX if self._pushes.load.waiting else 0)
+        if not self._working and (due := _first(due_at, self._plans, self._sweeps) or _first(due_at, self._suggested)):
+            self._working = True
+            self._tasks.spawn(self._work(*due))
+
+    async def _work(self, plans: BoundedDict[RepoId, _Plan], repository: RepoId, plan: _Plan) -> None:
+        done, joins = False, plans is self._plans
+        try:
+            replica = await self._registry.get(repository)
+            register = replica.register
+            if not replica.votes:
+                pass  # only voters propose changes (P15)
+            elif joins and (packs := chosen(_repackable(register), self._thresholds, quiet=True)):
+                with self._context.report.packing(repository, sweeps=False):
+                    await self._repack_job.join(register, packs)
+            elif plans is self._sweeps and register.marked_packs:
+                with self._context.report.packing(repository, sweeps=True):
+                    await self._collector.sweep(register)
+            elif plans is self._suggested and register.exists and not register.marked_packs:
+                await self._collector.consider(register)
+            done = True
+        except Interrupted as why:
+            log.info("packing called off", repository=repository, reason=str(why))
+            plan.pause_s = RETRY_S  # a faster peer whose packs are refused backs off, so this node gets its chance
+        except NodeError as error:
+            if joins:
+                log.info("packs not joined", repository=repository, reason=str(error))
+            else:
+                log.warning("packs not swept", repository=repository, reason=str(error))
+        finally:
+            self._working = False
+            plan.at = max(plan.at, self._context.clock.now() + plan.pause_s)
+            plan.pause_s = min(plan.pause_s * 2, RETRY_S_MAX)
+            if done and plans.get(repository) is plan:
+                del plans[repository]
+
+    async def _round(self, repository: RepoId, removal: ObsoletePackRemoval) -> None:
+        wait_s: float | None = min(ROUND_AGAIN_S, self._context.config.replaced_packs_keep_s)
+        swept = repository in self._swept
+        self._swept.discard(repository)
+        try:
+            left_s = await removal.round(repository, urgent=lambda: swept or repository in self._swept)
+            if swept and not await self._context.journal.integrity.erase_deleted():
+                raise NotNow("the journal's log cannot be cut off now")
+            wait_s, swept = left_s, False
+        except RepositoryAbsent:
+            wait_s, swept = None, False
+        except NodeError as error:
+            log.info("replaced packs stay", repository=repository, reason=str(error))
+        finally:
+            self._rounds.discard(repository)
+            if swept:
+                self._swept.add(repository)
+            if wait_s is not None:
+                self._obsolete_in(repository, wait_s)
+
+
+def _first(due_at: float, *kinds: BoundedDict[RepoId, _Plan]) -> tuple[BoundedDict[RepoId, _Plan], RepoId, _Plan] | None:
+    """The plan that has been due for longest."""
+    due = ((plans, repository, plan) for plans in kinds for repository, plan in plans.items() if plan.at <= due_at)
+    return min(due, key=lambda each: each[2].at, default=None)
+
+
+def _repackable(register: Register) -> list[PackRef]:
+    """Returns the packs that may be repacked: all except those that wait for a sweep (K3)."""
+    return [each.pack for each in register.packs.values() if each.version > register.marked]

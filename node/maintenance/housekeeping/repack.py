@@ -1,0 +1,42 @@
+"""Repacking (K2): combines packs of one repository into a new pack with exactly the same objects."""
+
+from collections.abc import Sequence
+
+import structlog
+
+from node.maintenance.housekeeping.pack_replacement import NotReplaced, PackReplacement
+from node.protocol.messages import Stage
+from node.protocol.model.change import ChangeKind, PackRef
+from node.protocol.model.register import Register
+from node.protocol.repack import size_of
+from node.replica.context import Context
+
+log = structlog.get_logger()
+
+
+class RepackJob:
+    """Runs repacks, and verifies those of peers. Methods raise ``NodeError``."""
+
+    def __init__(self, context: Context, replacing: PackReplacement) -> None:
+        self._clock = context.clock
+        self._replacing = replacing
+
+    async def join(self, register: Register, packs: Sequence[PackRef]) -> None:
+        repacker, began_at, size = self._replacing.repacker, self._clock.now(), sum(map(size_of, packs))
+
+        async def checked() -> PackRef:
+            joined = await repacker.join(register.name, packs)
+            await repacker.check(register.name, joined, packs)
+            return joined
+
+        joined = await self._replacing.make(ChangeKind.PACK, register, packs, checked)
+        await self._replacing.propose(ChangeKind.PACK, register, joined, tuple(pack.name for pack in packs))
+        took_ms = round((self._clock.now() - began_at) * 1000)
+        about = {"count": len(packs), "bytes": size_of(joined), "bytes_before": size, "ms": took_ms}
+        log.info("packs joined", repository=register.repository, **about)
+
+    async def check(self, placed: Register, message: Stage) -> None:
+        if gone := [name for name in message.replaces if name not in placed.packs]:
+            raise NotReplaced(f"{gone[0]} is no pack of this repository any more")
+        replaced = [placed.packs[name].pack for name in message.replaces]
+        await self._replacing.repacker.check(placed.name, message.packs[0], replaced)

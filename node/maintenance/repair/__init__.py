@@ -1,0 +1,1 @@
+"""Finds damaged or missing data, and restores it from this node or its peers."""

@@ -1,0 +1,186 @@
+"""Anti-entropy (R3): two nodes compare everything they store, at a cost that does not grow with idle repositories.
+
+The node keeps a hash tree over all positions (``protocol.hash_tree``) in its journal, and updates it once a second. Each
+heartbeat carries the latest root, without waiting for an update. If the roots are equal, the comparison is done. Otherwise the
+node requests only the differing subtrees, at most once per ``anti_entropy_interval_s`` and peer. With a list of nodes there is
+one tree for each peer, over the repositories that both vote on.
+
+If the peer's committed version is higher, the node catches up. "Different" is never "newer": if two digests exist at one
+version, each node asks all voters. A node that has a majority against it is divergent: it raises an alarm, is set aside and
+rejoins. The others raise an alarm. ``lag_detector.py`` finds recent changes faster; this module finds what no message reported.
+"""
+
+import asyncio
+from collections import Counter
+from collections.abc import Awaitable, Mapping, Sequence
+from contextlib import suppress
+from typing import TypeVar
+
+import structlog
+
+from node.common.tasks import Tasks
+from node.membership.membership import Membership
+from node.ports.errors import NodeError, StorageError
+from node.protocol.consensus.set_aside import Cause
+from node.protocol.messages import Pong, Query, TreeHashes, TreePage
+from node.protocol.model.ids import NodeId, Position
+from node.protocol.reads.barrier import moved
+from node.protocol.recovery.hash_tree import PREFIXES_MAX, Difference
+from node.replica.catch_up import digest_at
+from node.replica.context import Context
+from node.replica.host import ReplicaHost
+from node.replica.registry import Registry
+
+REFRESH_S = 1.0
+REFRESH_PAGE = 128
+"""The number of repositories per journal transaction. A push may have to wait for one such transaction."""
+ASK_TIMEOUT_S = 5.0
+QUESTIONS_MAX = 1000
+"""The most queries per comparison. The next comparison finds the rest."""
+
+NOTHING_SHARED = "0:"
+"""The root of a peer's empty tree. An empty string would mean that the tree is not ready."""
+
+T = TypeVar("T")
+
+log = structlog.get_logger()
+
+
+class AntiEntropy:
+    """One node's tree, and its comparisons with each peer."""
+
+    def __init__(self, context: Context, registry: Registry, membership: Membership, tasks: Tasks) -> None:
+        self._me = context.config.me
+        self._journal = context.journal
+        self._peers = context.peers
+        self._clock = context.clock
+        self._interval_s = context.config.anti_entropy_interval_s
+        self._registry = registry
+        self._membership = membership
+        self._tasks = tasks
+        self._nodes = context.nodes
+        self._roots: Mapping[str, str] = {}
+        self._root_of = (0, 0)
+        """The journal's incarnation and sequence that the root stands for."""
+        self._refresh_at = float("-inf")
+        self._refreshing = asyncio.Lock()
+        self._compared_at: dict[NodeId, float] = {}
+        self.questions = 0
+        """The number of queries sent to peers since startup. Roots are not counted, because heartbeats carry them."""
+
+    def root(self, peer: str = "") -> str:
+        """Returns the latest hash of everything committed on this node, without waiting, or empty until the tree is ready."""
+        if self._root_of != self._journal_at and self._clock.now() >= self._refresh_at:
+            self._refresh_at = float("inf")
+            self._tasks.spawn(self._refresh_behind())
+        if self._root_of[0] != self._journal.identity.incarnation:
+            return ""
+        return self._roots.get(peer) or NOTHING_SHARED if self._journal.tree.per_peer else self._roots[""]
+
+    def _tree_of(self, peer: str) -> str:
+        return peer if self._journal.tree.per_peer else ""
+
+    async def page(self, prefixes: Sequence[str], peer: str = "") -> TreePage:
+        """Answers a peer's query for subtrees. Raises ``StorageError``."""
+        await self._refresh()
+        return TreePage(tuple(await self._asked(self._journal.tree.subtrees(prefixes, self._tree_of(peer)))))
+
+    def on_pong(self, peer: NodeId, pong: Pong) -> None:
+        """Handles an answered heartbeat: compares if the roots differ and the last comparison is long enough ago."""
+        if not pong.root or not self._registry.open:
+            return
+        now = self._clock.now()
+        if now - self._compared_at.setdefault(peer, now) >= self._interval_s:
+            self._compared_at[peer] = now
+            self._tasks.spawn(self._compare(peer, pong.root))
+
+    @property
+    def _journal_at(self) -> tuple[int, int]:
+        return self._journal.identity.incarnation, self._journal.sequence
+
+    async def _refresh_behind(self) -> None:
+        try:
+            await self._refresh()
+        except NodeError as error:
+            log.debug("the hash tree is updated later", error=str(error))
+        finally:
+            self._refresh_at = self._clock.now() + REFRESH_S
+
+    async def _refresh(self) -> None:
+        """Adds what has changed since the last refresh."""
+        tree = self._journal.tree
+        async with self._refreshing:
+            if tree.per_peer != self._nodes.listed:
+                tree.per_peer, self._root_of = self._nodes.listed, (0, 0)
+            if (at := self._journal_at) != self._root_of:
+                while (root := await tree.grow(REFRESH_PAGE)) is None:
+                    self._registry.check()
+                self._roots, self._root_of = await tree.roots() if tree.per_peer else {"": root}, at
+
+    async def _asked(self, question: Awaitable[T]) -> T:
+        """Awaits a query of the tree. If that fails, the tree may be damaged, so the next refresh rebuilds it."""
+        try:
+            return await question
+        except StorageError:
+            self._root_of = (0, 0)
+            raise
+
+    async def _compare(self, peer: NodeId, root: str) -> None:
+        try:
+            await self._refresh()
+            if self.root(peer) == root:
+                return
+            found = await self._differences(peer)
+        except NodeError as error:
+            log.debug("compared again later", peer=peer, error=str(error))
+            return
+        for difference in found:
+            with suppress(NodeError):
+                await self._settle(peer, difference)
+
+    async def _differences(self, peer: NodeId) -> list[Difference]:
+        found: list[Difference] = []
+        frontier = [""]
+        for _ in range(QUESTIONS_MAX):
+            if not frontier:
+                break
+            prefixes, frontier = tuple(frontier[:PREFIXES_MAX]), frontier[PREFIXES_MAX:]
+            self.questions += 1
+            page = await self._peers.ask(peer, TreeHashes(prefixes), timeout_s=ASK_TIMEOUT_S)
+            for deeper, certain in await self._asked(self._journal.tree.compare(page.subtrees, self._tree_of(peer))):
+                frontier += deeper
+                found += certain
+        return found
+
+    async def _settle(self, peer: NodeId, difference: Difference) -> None:
+        mine, theirs = difference.mine, difference.theirs
+        if theirs is None and self._nodes.listed:  # this node may have missed a handover
+            status = await self._peers.ask(peer, Query(difference.repository), timeout_s=ASK_TIMEOUT_S)
+            replica = await self._registry.get(difference.repository)
+            if later := moved(replica.voters, status):
+                replica.follow(later)
+        if theirs is None or (mine is not None and mine.version > theirs.version):
+            return  # the peer finds out by its own comparison
+        replica = await self._registry.get(difference.repository)
+        if mine is None or theirs.version > mine.version:
+            replica.catch_up(theirs.version, (peer,), theirs)
+        elif replica.register.position == mine and not (replica.aside and replica.aside.cause is Cause.DAMAGED):
+            await self._judge(replica, peer, mine, theirs)
+
+    async def _judge(self, replica: ReplicaHost, peer: NodeId, mine: Position, theirs: Position) -> None:
+        """Handles two digests at one version. This node is divergent if a majority agrees on another digest."""
+        held: Counter[str] = Counter({mine.digest: 1})
+        voters = replica.register.voters
+        for node in voters.nodes:
+            if node != self._me and (digest := await digest_at(self._peers, node, replica.repository, mine.version)):
+                held[digest] += 1
+        if held[theirs.digest] == 0:
+            return  # the two answers were from different moments
+        others = {digest: count for digest, count in held.items() if digest != mine.digest}
+        against = max(others.values(), default=0)
+        reason = f"divergent: version {mine.version} is {mine} here and {theirs} on {peer}"
+        if against >= voters.majority:
+            replica.alarm(f"{reason}; {against} of {len(voters.nodes)} voters say so", set_aside=True)
+            self._membership.lose(reason)
+        else:
+            replica.alarm(reason, set_aside=False)

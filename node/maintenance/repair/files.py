@@ -1,0 +1,173 @@
+"""Repairs a repository on disk (R3).
+
+Refs, HEAD and configuration are written from the journal's register. Packs and their indexes are downloaded from any voter, and
+verified by the checksums that their change names.
+"""
+
+import asyncio
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequence
+from contextlib import asynccontextmanager
+from functools import partial
+from typing import TypeVar
+
+from node.maintenance.repair.replica_check import ReplicaChecker
+from node.maintenance.repair.sources import ASK_TIMEOUT_S, HISTORY_PAGE, Unrepaired, matches, sources
+from node.ports.errors import (
+    DiskFailed,
+    PackRefused,
+    TransportError,
+)
+from node.ports.object_checker import PART_INDEX, Finding
+from node.protocol.messages import (
+    INLINE_PACK_BYTES_MAX,
+    Download,
+    History,
+)
+from node.protocol.model.change import Needs, PackRef
+from node.protocol.model.ids import ORIGIN, Digest, NodeId, RepoId
+from node.protocol.model.register import Register
+from node.replica.context import Context
+from node.replica.materialise import ObjectsMissing, place
+from node.replica.registry import Registry
+
+T = TypeVar("T")
+
+DOWNLOADS_MAX = 8
+"""The most packs of one repository that are downloaded at once."""
+
+
+class FileRepair:
+    """Repairs what a check of the files has found."""
+
+    def __init__(self, context: Context, registry: Registry, checker: ReplicaChecker) -> None:
+        self._context = context
+        self._registry = registry
+        self._checker = checker
+
+    async def run(self, repository: RepoId, findings: Sequence[Finding], actions: list[str]) -> None:
+        """Adds what it did to ``actions``. Raises ``Unrepaired``."""
+        if any(finding.part == "objects" for finding in findings):
+            # All packs match their checksums, so a download would not help: no change ever contained the missing objects.
+            raise Unrepaired(f"git misses objects although every pack is whole: {findings[0].detail}")
+        packs = {finding.pack.sha256: finding.pack for finding in findings if finding.pack is not None}
+        if packs:
+            await self._download_packs(repository, list(packs.values()), actions)
+        parts = {finding.part for finding in findings if finding.pack is None}
+        if parts - {PART_INDEX}:
+            async with self._checker.still(repository) as register:
+                await self._durably(repository, self._context.store.repairer.repair_refs(register))
+            actions.append("refs, HEAD and configuration written from the journal")
+        if PART_INDEX in parts:
+            async with self._checker.still(repository) as register:
+                name = register.name
+            await self._context.store.repairer.repair_index(name)
+            self._context.moves.checked(register)  # its bitmap is gone and must be rebuilt (K5)
+            actions.append("the index over all packs made again")
+
+    async def rewrite_all(self, register: Register) -> None:
+        """An fsync may have failed in this repair, or in one before a restart, and the data that it lost may still be readable.
+        So everything that may not be on the disk is written again: refs, HEAD, configuration, and small packs that are not
+        synced. Other packs are links to files of the stage, which are synced before they get their names."""
+        context, repository = self._context, register.repository
+        unsynced = dict(await context.journal.unsynced())
+        try:
+            await place(context.journal, context.store, register, unsynced.get(repository, register.position.version))
+        except ObjectsMissing as error:
+            raise Unrepaired(str(error)) from error
+        await self.sync(register)
+
+    async def sync(self, register: Register) -> None:
+        await self._durably(register.repository, self._context.store.sync(register.name))
+
+    async def _durably(self, repository: RepoId, work: Awaitable[object]) -> None:
+        """Fails the journal if an fsync fails. It is never retried, because the next one would succeed and prove nothing."""
+        try:
+            await work
+        except DiskFailed as error:
+            self._context.journal.fail(f"{repository} could not be made durable: {error}")
+            raise
+
+    async def _download_packs(self, repository: RepoId, packs: Sequence[PackRef], actions: list[str]) -> None:
+        """Downloads a few packs at a time, and stops at the first pack that no peer has."""
+        register = (await self._registry.get(repository)).placed_register
+        small = {pack.sha256: pack for pack in packs if pack.size_bytes + pack.index_size_bytes <= INLINE_PACK_BYTES_MAX}
+        if len(small) > DOWNLOADS_MAX:
+            missing = dict(small)
+            versions = (each.version for each in register.packs.values() if each.pack.sha256 in small)
+            pages = sorted({(version - 1) // HISTORY_PAGE * HISTORY_PAGE for version in versions})
+            await _side_by_side(partial(self._restore_page, register, missing, set()), pages)
+            actions.append(f"{len(small) - len(missing)} small packs downloaded together")
+            packs = [pack for pack in packs if pack.sha256 in missing or pack.sha256 not in small]
+
+        async def download(pack: PackRef) -> None:
+            await self._download_pack(register, pack)
+            actions.append(f"{pack.name} downloaded")
+
+        await _side_by_side(download, packs)
+
+    @asynccontextmanager
+    async def _undeleted(self, register: Register) -> AsyncIterator[Register]:
+        """Yields the placed value; no change is applied within. Only packs that it lists may be restored. If a deleted or
+        swept one came back, this node alone would accept a push that depends on it (K3). Raises ``Unrepaired``."""
+        async with self._checker.still(register.repository) as now:
+            if now.deleted_at_version != register.deleted_at_version:
+                raise Unrepaired(f"{register.name} was deleted meanwhile")
+            yield now
+
+    async def _restore_page(self, register: Register, missing: dict[Digest, PackRef], failed: set[NodeId], since: int) -> None:
+        """Restores the small packs that peers include in one page of their history, and takes them out of ``missing``. Used if
+        many are missing, as after the loss of a folder. A peer that has ``failed`` is not waited for again."""
+        question = History(register.repository, since, HISTORY_PAGE)
+        for peer in (peer for peer in sources(self._context, register) if missing and peer not in failed):
+            try:
+                page = await self._context.peers.ask(peer, question, timeout_s=ASK_TIMEOUT_S)
+            except TransportError:
+                failed.add(peer)
+                continue
+            if not page.entries:
+                continue
+            right = (inline for inline in page.packs if inline.sha256 in missing and matches(inline, missing[inline.sha256]))
+            if found := [(missing.pop(inline.sha256), inline) for inline in right]:
+                async with self._undeleted(register) as now:
+                    await self._context.store.repairer.restore_small(
+                        register.name, [it for it in found if it[0].name in now.packs]
+                    )
+            if not any(pack.sha256 in missing for entry in page.entries for pack in entry.change.packs):
+                return
+
+    async def _download_pack(self, register: Register, pack: PackRef) -> None:
+        failures: list[str] = []
+        for peer in sources(self._context, register):
+
+            def read(index: bool, offset: int, peer: NodeId = peer) -> AsyncIterator[bytes]:
+                message = Download(register.repository, pack, index, offset)
+                return self._context.peers.download(peer, message, stall_s=self._context.config.stage_stall_timeout_s)
+
+            try:
+                await self._context.store.repairer.restage(pack, read)
+            except (TransportError, PackRefused) as error:
+                failures.append(f"{peer}: {error}")
+            else:
+                async with self._undeleted(register) as now:
+                    if pack.name in now.packs:
+                        await self._context.store.repairer.restore_pack(register.name, pack)
+                await self._context.store.discard(Needs(register.repository, ORIGIN, (pack,)))
+                return
+        raise Unrepaired(f"{pack.name} cannot be downloaded ({'; '.join(failures) or 'there is no other voter'})")
+
+
+async def _side_by_side(work: Callable[[T], Awaitable[None]], things: Iterable[T]) -> None:
+    """Runs up to ``DOWNLOADS_MAX`` jobs at once. The first error cancels the rest."""
+    left = iter(things)
+
+    async def worker() -> None:
+        for thing in left:
+            await work(thing)
+
+    tasks = [asyncio.create_task(worker()) for _ in range(DOWNLOADS_MAX)]
+    try:
+        await asyncio.gather(*tasks)
+    finally:
+        for task in tasks:
+            task.cancel()
+        await asyncio.gather(*tasks, return_exceptions=True)

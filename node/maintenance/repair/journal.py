@@ -1,0 +1,155 @@
+"""Repairs one repository's rows in the journal (R3).
+
+A committed change is downloaded from any voter; the next change, or the acceptor record, names its digest. A certificate is
+verified by its signatures. Refs and value are rebuilt from history.
+"""
+
+import asyncio
+from contextlib import suppress
+from dataclasses import replace
+
+from node.maintenance.repair.backfill import fill
+from node.maintenance.repair.replica_check import ReplicaChecker
+from node.maintenance.repair.sources import (
+    HISTORY_PAGE,
+    Unrepaired,
+    history_sources,
+    history_up_to,
+    matches,
+    sources,
+    voters_at,
+)
+from node.ports.errors import (
+    DamagedPart,
+    JournalDamaged,
+    TransportError,
+)
+from node.protocol.messages import (
+    Download,
+    HistoryEntry,
+    InlinePack,
+)
+from node.protocol.model.change import PackRef
+from node.protocol.model.ids import NodeId, Position, RepoId
+from node.protocol.model.quorum import VoterSet
+from node.protocol.model.register import Register
+from node.protocol.recovery.catch_up import HistoryRefused, leading_to
+from node.replica.context import Context
+from node.replica.registry import Registry
+
+TRIES = 3
+"""The number of attempts to rebuild the value, since history may grow meanwhile."""
+
+
+class JournalRepair:
+    """Repairs what a check of the journal finds."""
+
+    def __init__(self, context: Context, registry: Registry, checker: ReplicaChecker) -> None:
+        self._context = context
+        self._registry = registry
+        self._checker = checker
+
+    async def run(self, repository: RepoId, actions: list[str]) -> None:
+        """Repairs history first, because it proves everything else."""
+        integrity = self._context.journal.integrity
+        await integrity.reindex()  # with a damaged index, rows seem to be missing
+        damages = await self._checker.damages(repository)
+        parts = {damage.part for damage in damages}
+        versions = {d.version for d in damages if d.part in (DamagedPart.HISTORY, DamagedPart.CERTIFICATE)}
+        await self._repair_history(repository, versions, actions)
+        if parts & {DamagedPart.VALUE, DamagedPart.REFS}:
+            await self._fill(repository)
+            for _ in range(TRIES):
+                if await integrity.repair_value(await self._value(repository)):
+                    break
+            actions.append("value and refs made again from history")
+        if DamagedPart.INDEX in parts:
+            await integrity.repair_index(repository)
+            actions.append("indexes made again from history")
+        if DamagedPart.PACK in parts:
+            await self._repair_small(repository, actions)
+        if not parts:
+            actions.append("indexes made again")
+
+    async def _fill(self, repository: RepoId) -> None:
+        """Backfills the history that a snapshot has skipped, because the value is rebuilt from all history."""
+        try:
+            await fill(self._context, repository)
+        except HistoryRefused as error:
+            raise Unrepaired(str(error)) from error
+
+    async def _repair_history(self, repository: RepoId, versions: set[int], actions: list[str]) -> None:
+        """Repairs from the newest version down, with adjacent versions in one page: a damaged block loses hundreds (K7)."""
+        left = sorted(versions)
+        while left:
+            count = sum(version == left[-1] - number for number, version in enumerate(reversed(left[-HISTORY_PAGE:])))
+            entries = await self._entries(repository, await self._proved(repository, left[-1]), count)
+            await asyncio.gather(*map(self._context.journal.integrity.repair_history, reversed(entries)))
+            which = f"version {left[-1]}" if len(entries) == 1 else f"versions {left[-len(entries)]} to {left[-1]}"
+            actions.append(f"{which} of the history downloaded")
+            del left[-len(entries) :]
+
+    async def _entries(self, repository: RepoId, last: Position, count: int) -> list[HistoryEntry]:
+        """Fetches up to ``count`` committed changes from a peer, including at least the one that leads to ``last``."""
+        in_force = await voters_at(self._context, repository, last.version)
+        for peer in history_sources(self._context, repository):
+            with suppress(TransportError, HistoryRefused):
+                page = await history_up_to(self._context, peer, repository, last, count)
+                voters, believed = in_force, list[HistoryEntry]()
+                for entry in reversed(page):
+                    voters = entry.change.voters_before(voters)
+                    believed.insert(0, await self._believed(entry, voters))
+                return leading_to(repository, last, believed)
+        raise Unrepaired(f"no reachable voter has version {last.version} of {repository} as it was committed here")
+
+    async def _believed(self, entry: HistoryEntry, voters: VoterSet) -> HistoryEntry:
+        """The entry, without its certificate if that is flawed."""
+        await asyncio.sleep(0)
+        proof, verify = entry.certificate, self._context.signer.verify_history
+        flawed = proof is not None and (proof.position != entry.change.position or proof.flaw(voters, verify) is not None)
+        return replace(entry, certificate=None) if flawed else entry
+
+    async def _proved(self, repository: RepoId, version: int) -> Position:
+        committed = await self._context.journal.integrity.committed(repository)
+        if version == committed.version:
+            return committed
+        (after,) = await self._context.journal.history(repository, version, 1)
+        return after.change.base
+
+    async def _value(self, repository: RepoId) -> Register:
+        """Rebuilds the repository's value from its history."""
+        register = Register(repository, self._context.config.voters)
+        while entries := await self._context.journal.history(repository, register.position.version, HISTORY_PAGE):
+            for entry in entries:
+                register = register.applied(entry.change)
+            await asyncio.sleep(0)
+        return register
+
+    async def _repair_small(self, repository: RepoId, actions: list[str]) -> None:
+        """Repairs the small packs in the journal: downloads them, or drops them if the repository already contains them."""
+        journal, store = self._context.journal, self._context.store
+        register = (await journal.load(repository, self._context.config.voters)).register
+        for pack in await journal.integrity.waited_for(repository):
+            try:
+                await journal.inline_pack(pack)
+            except JournalDamaged:
+                if register.exists and await store.checker.verify_pack(register.name, pack, self._checker.pace.spend) is None:
+                    await journal.integrity.drop_pack(pack.sha256)
+                    actions.append(f"{pack.name} dropped from the journal, the repository holds it")
+                else:
+                    await journal.integrity.repair_pack(await self._small(register, pack))
+                    actions.append(f"{pack.name} downloaded into the journal")
+
+    async def _small(self, register: Register, pack: PackRef) -> InlinePack:
+        for peer in sources(self._context, register):
+            with suppress(TransportError):
+                content = await self._bytes(peer, Download(register.repository, pack, False))
+                index = await self._bytes(peer, Download(register.repository, pack, True))
+                inline = InlinePack(pack.sha256, content, index)
+                if matches(inline, pack):
+                    return inline
+        raise Unrepaired(f"{pack.name} cannot be downloaded")
+
+    async def _bytes(self, peer: NodeId, message: Download) -> bytes:
+        stream = self._context.peers.download(peer, message, stall_s=self._context.config.stage_stall_timeout_s)
+        return b"".join([chunk async for chunk in stream])

@@ -1,0 +1,185 @@
+"""Notices newer versions on peers: heartbeats carry a peer's journal sequence, summaries name the changed repositories.
+
+The node requests only what has changed since the last check, so idle repositories cost nothing. This is how a node that was
+offline learns what it missed, without any command. ``anti_entropy.py`` compares everything (R3). A heartbeat reply includes the
+first page of summaries, so a node sends a separate request only if a peer is very busy or its disk is slow.
+
+The journal keeps a bookmark for each peer, from which a restarted node resumes. Only repositories that are behind are loaded.
+
+A rejoin (R4) drops rows of the peer's journal and reuses their numbers, so other nodes then treat it as a new journal.
+"""
+
+import asyncio
+from collections.abc import Collection, Sequence
+from dataclasses import dataclass, field
+
+import structlog
+
+from node.common.bounded_dict import BoundedDict
+from node.common.tasks import Tasks
+from node.peers.peers import Peers
+from node.placement.moves.read_replicas import ReadReplicas
+from node.ports.anti_entropy import Bookmark, Followed
+from node.ports.errors import NodeError, NotAMember
+from node.ports.system import Clock
+from node.protocol.messages import Pong, Summaries, Summary, SummaryPage
+from node.protocol.model.ids import NodeId, RepoId
+from node.protocol.unset import UNSET, Unset
+from node.replica.registry import Registry
+
+GRACE_S = 0.3
+"""Commits normally arrive within milliseconds. Summaries are for those that did not."""
+
+ASK_TIMEOUT_S = 5.0
+PAGE_TIMEOUT_S = 30.0
+"""How long to wait for the repositories of one page, so that a node does not download all of a long absence at once."""
+
+LATE_MAX = 1024
+
+KEEP_EVERY_S = 5.0
+"""The minimum interval between writes of a bookmark. After a restart, everything after the bookmark is read again."""
+
+log = structlog.get_logger()
+
+
+@dataclass(slots=True)
+class _Seen:
+    epoch: tuple[str, int] = ("", 0)
+    """The journal's id and its incarnation."""
+    sequence: int = 0
+    kept: int | None = None
+    """The sequence of its bookmark; ``None`` until that is read."""
+    keep_at: float = 0.0
+    following: bool = False
+    ahead: tuple[int, float] | None = None
+    """A peer's sequence that this node has not read up to, and the time when it learned of it."""
+    missed: dict[RepoId, Summary] = field(default_factory=dict)
+    """Summaries whose repository could not be read on this node; tried again at every heartbeat."""
+
+
+class LagDetector:
+    """Follows every peer's journal from the last position that was read."""
+
+    def __init__(
+        self, peers: Peers, registry: Registry, read_replicas: ReadReplicas, followed: Followed, clock: Clock, tasks: Tasks
+    ) -> None:
+        self._read_replicas = read_replicas
+        self._followed = followed
+        self._clock = clock
+        self._peers = peers
+        self._registry = registry
+        self._tasks = tasks
+        self._seen: dict[NodeId, _Seen] = {}
+        self._late = BoundedDict[RepoId, tuple[int, float]](LATE_MAX)
+        """The repositories that did not catch up in time, each with the version that it lacks and since when."""
+
+    @property
+    def behind_s(self) -> float:
+        """How long this node has known that it may lack a change. Silent peers are ignored: the others have their changes."""
+        now, answering = self._clock.now(), self._peers.others - self._peers.silent
+        self._forget_caught_up()
+        unread = [seen.ahead for peer, seen in self._seen.items() if seen.ahead and peer in answering]
+        return now - min((since for _, since in (*unread, *self._late.values())), default=now)
+
+    def stale_s(self, regions: Collection[str]) -> float:
+        """Returns how old this node's copies may be. A cut-off node cannot know what it lacks, so this includes the time since
+        it last reached a majority of the home region, or any node of each of these regions."""
+        peers = self._peers
+        unheard = (peers.heartbeats.unheard_s(1, peers.nodes.members_of(region)) for region in regions)
+        return max(self.behind_s, peers.without_home_s, *unheard)
+
+    def since(self, peer: NodeId) -> int | Unset:
+        """Returns the sequence for the next heartbeat. It is still valid at the reply, which alone starts ``_follow``."""
+        seen = self._seen.get(peer)
+        return UNSET if seen is None or seen.kept is None or seen.following else seen.sequence
+
+    def on_pong(self, peer: NodeId, pong: Pong) -> None:
+        """Handles an answered heartbeat: asks for summaries if the peer's journal has grown or was replaced."""
+        seen, page = self._seen.setdefault(peer, _Seen()), pong.changes or None
+        if seen.epoch != (pong.journal, pong.incarnation):
+            seen = self._seen[peer] = _Seen((pong.journal, pong.incarnation))  # the old journal's task ends by itself
+            page = None  # it starts at a position in the old journal
+        if seen.ahead is None and pong.sequence > seen.sequence:
+            seen.ahead = pong.sequence, self._clock.now()
+        if (seen.ahead or seen.missed) and not seen.following:
+            seen.following = True
+            self._tasks.spawn(self._follow(peer, seen, pong.sequence, page))
+        if seen.kept is not None and seen.sequence > seen.kept and self._clock.now() >= seen.keep_at:
+            seen.keep_at = self._clock.now() + KEEP_EVERY_S
+            self._forget_caught_up()
+            if not seen.missed and not self._late:
+                self._tasks.spawn(self._keep(peer, seen, Bookmark(*seen.epoch, seen.sequence)))
+
+    def _forget_caught_up(self) -> None:
+        for repository, (version, _) in list(self._late.items()):
+            if (
+                (replica := self._registry.peek(repository)) is None
+                or replica.applied >= version
+                or replica.departed_after(version)
+            ):
+                del self._late[repository]
+
+    async def _keep(self, peer: NodeId, seen: _Seen, bookmark: Bookmark) -> None:
+        try:
+            await self._followed.keep(peer, bookmark)
+            seen.kept = bookmark.sequence
+        except NodeError as error:
+            log.debug("the bookmark is kept later", peer=peer, error=str(error))
+
+    async def _follow(self, peer: NodeId, seen: _Seen, announced: int, page: SummaryPage | None) -> None:
+        """Reads up to ``announced``. Later changes wait for the next heartbeat, so more pushes do not mean more queries."""
+        try:
+            if seen.kept is None:
+                bookmark = await self._followed.bookmark(peer)
+                seen.kept = seen.sequence = bookmark.sequence if bookmark[:2] == seen.epoch else 0
+            await asyncio.sleep(GRACE_S)
+            await asyncio.gather(*(self._catch_up(peer, seen, summary) for summary in tuple(seen.missed.values())))
+            while True:
+                page = page or await self._peers.ask(peer, Summaries(seen.sequence), timeout_s=ASK_TIMEOUT_S)
+                if page.journal != seen.epoch[0] or page.sequence <= seen.sequence:
+                    seen.ahead = None
+                    return
+                await asyncio.gather(*(self._catch_up(peer, seen, each) for each in await self._lacking(page.summaries)))
+                seen.sequence, page = page.sequence, None
+                if seen.ahead and seen.ahead[0] <= seen.sequence:
+                    seen.ahead = None
+                if seen.sequence >= announced:
+                    return
+        except NodeError as error:
+            log.debug("asked again at the next heartbeat, from the same place", peer=peer, error=str(error))
+        finally:
+            seen.following = False
+
+    async def _lacking(self, summaries: Sequence[Summary]) -> list[Summary]:
+        """Returns the summaries that this node is behind on. A replica in memory is more current than the journal."""
+        behind, unknown = [], []
+        for summary in summaries:
+            if (replica := self._registry.peek(summary.repository)) is None:
+                unknown.append(summary)
+            elif replica.applied < summary.position.version:
+                behind.append(summary)
+        return [*behind, *(await self._followed.lacking(unknown) if unknown else ())]
+
+    async def _catch_up(self, peer: NodeId, seen: _Seen, summary: Summary) -> None:
+        """Returns when the repository has caught up, or after a timeout while catch-up continues: after a long absence,
+        repositories are downloaded page by page. A repository that cannot be read does not stop the others."""
+        repository, since = summary.repository, seen.ahead[1] if seen.ahead else self._clock.now()
+        try:
+            replica = await self._registry.get(repository)
+            if self._read_replicas.defers(replica) or replica.departed_after(summary.position.version):
+                seen.missed.pop(repository, None)
+                return
+            if replica.in_doubt and summary.position.version == replica.register.position.version + 1:
+                await replica.wait_applied(summary.position.version, GRACE_S)  # its commit is most likely on the way
+            replica.catch_up(summary.position.version, (peer,), summary.position)
+            if not await replica.wait_applied(summary.position.version, PAGE_TIMEOUT_S) and repository not in self._late:
+                self._late[repository] = summary.position.version, since
+        except NotAMember:
+            raise
+        except Exception as error:
+            if repository not in seen.missed:
+                ours = not isinstance(error, NodeError)
+                log.warning("not followed", repository=repository, peer=peer, error=str(error), exc_info=ours)
+            seen.missed[repository] = summary
+        else:
+            seen.missed.pop(repository, None)

@@ -1,0 +1,220 @@
+"""Keeps on this node's disk the large files that its journal lists, and no others (L1, L6).
+
+    look    compares journal and disk: queues missing files, removes unreferenced ones
+    fetch   downloads the queued files
+    scrub   reads each file once in 30 days
+    verify  reads the files of one repository now, for an operator
+
+A node without large files does none of it.
+"""
+
+import asyncio
+import math
+from collections.abc import Collection, Iterator
+from contextlib import aclosing, suppress
+from itertools import islice
+
+import structlog
+
+from node.common.logs import Throttle
+from node.ports.errors import NodeError, StorageError
+from node.ports.maintenance import RepairReport
+from node.ports.object_checker import Spend
+from node.protocol.model.lfs import LargeFile
+from node.protocol.model.register import Register
+from node.replica.context import Context
+
+POLL_S = 60.0
+REST_SHARE = 20
+"""After a check, the reconciler pauses for this multiple of the time that the check took."""
+FETCHES_AT_ONCE, FETCHES_PAGE = 4, 1000
+RETRY_S, RETRY_S_MAX = 1.0, 30.0
+NAMED_MAX = 20
+SCRUB_S = 30 * 86_400 / 256
+"""The time slot for the files whose names begin with the same two digits. The wall clock selects the current prefix."""
+
+log = structlog.get_logger()
+
+
+class LfsReconciler:
+    """Reconciles this node's large files with its journal. ``look``, ``fetch`` and ``scrub`` run until they are cancelled."""
+
+    def __init__(self, context: Context) -> None:
+        context.fence.components.append(self)
+        self._context = context
+        self._copies = context.files
+        self._store = context.store.files
+        self._looked = False
+        self._beyond = 0
+        """The number of missing files that did not fit into ``wanted``."""
+        self._ours = False
+        """Whether the folder was filled under this journal. If not, it may hold the last copy of a file the journal lost."""
+        self._trusted = True
+        """Whether the last check found no damage. A damaged row could belong to any file, whatever its prefix."""
+        self._any = asyncio.Event()
+        self._failures = Throttle("large file not fetched")
+        self._gaps = Throttle("large files lacking")
+
+    @property
+    def missing(self) -> int | None:
+        """The number of listed files not on this disk, including those being fetched (L6). ``None`` until they are counted."""
+        return len(self._copies.wanted) + self._beyond if self._looked else None
+
+    def enter(self) -> None:
+        self._copies.activity.set()
+
+    async def leave(self, reason: str) -> None:
+        self._looked = self._ours = False
+
+    # ------------------------------------------------------------ comparing
+
+    async def look(self) -> None:
+        clock, activity = self._context.clock, self._copies.activity
+        pause_s: float | None = None
+        while True:
+            await _set_or_later(activity, pause_s)
+            began_at = clock.now()
+            try:
+                pause_s, self._trusted = await self._look(), True
+            except NodeError as error:  # the scrub reports a damaged journal, and /health a failed disk
+                log.info("large files not looked at", reason=str(error))
+                pause_s, self._trusted = POLL_S, False
+            await asyncio.sleep(REST_SHARE * (clock.now() - began_at))
+
+    async def _look(self) -> float | None:
+        """Returns the time until the next check."""
+        context, store = self._context, self._store
+        context.fence.check()
+        identity = context.journal.identity
+        journal = f"{identity.journal} {identity.incarnation}"
+        prefixes = sorted(await store.prefixes() | await context.journal.integrity.file_prefixes())
+        restoring = context.fence.restoring > 0
+        owned = bool(prefixes) and await store.owner() == journal
+        self._ours |= owned or not prefixes
+        beyond = young = 0
+        for prefix in prefixes:
+            left_out, waiting = await self._scan_prefix(prefix, restoring)
+            beyond, young = beyond + left_out, young + waiting
+        if restoring:
+            return RETRY_S
+        if prefixes and not owned:
+            await store.own(journal)
+        context.fence.check()
+        self._looked, self._ours, self._beyond = True, True, beyond
+        if not prefixes:
+            return None
+        self._any.set()
+        return min(POLL_S, context.config.replaced_packs_keep_s) if young else POLL_S
+
+    async def _scan_prefix(self, prefix: str, restoring: bool) -> tuple[int, int]:
+        """Returns the number of missing files that did not fit the queue, and of unreferenced files that stay for now."""
+        context, copies, rescue = self._context, self._copies, not self._ours
+        wanted, listed = [file for file in copies.wanted if file.sha256.startswith(prefix)], set[LargeFile]()
+
+        async def named() -> Collection[str]:
+            found = await context.journal.integrity.named_files(prefix)
+            context.fence.check()  # a node that rejoins forgets rows
+            if context.journal.failed:
+                raise StorageError(context.journal.failed)
+            listed.update(file for file in found.listed if not file.upload)
+            for file in set(wanted) - found.listed - found.accepted:
+                self._done(file)
+            return {file.sha256 for file in (*listed, *found.accepted)}
+
+        older_s = 0 if rescue else context.config.replaced_packs_keep_s if self._trusted else math.inf
+        if restoring:  # a repository that is not restored yet may name any file
+            older_s, rescue = math.inf, False
+        gone, young = await self._store.remove_others(prefix, named, older_s, rescue=rescue)
+        if gone and rescue:
+            log.warning("large files kept aside", count=gone)
+        lacking = await self._store.lacking(listed)
+        if (new := [file for file in lacking if file not in copies.wanted]) and self._gaps.admits():
+            log.info("large files lacking", count=len(new), file=new[0].sha256)
+        return copies.want(lacking), young
+
+    # ------------------------------------------------------------ fetching
+
+    async def fetch(self) -> None:
+        copies, pause_s = self._copies, RETRY_S
+        while True:
+            await _set_or_later(copies.came, pause_s if copies.wanted else None)
+            if not self._any.is_set():
+                copies.activity.set()
+            while fresh := list(islice((file for file in copies.wanted if file not in copies.lost), FETCHES_PAGE)):
+                await self._fetch(fresh)
+                pause_s = RETRY_S / 2
+            if again := list(islice(copies.wanted, FETCHES_PAGE)):
+                await self._fetch(again)
+            pause_s = min(2 * pause_s, RETRY_S_MAX)
+            if self._beyond and len(copies.wanted) == len(copies.lost):
+                copies.activity.set()
+
+    async def _fetch(self, files: list[LargeFile]) -> None:
+        lacking = await self._store.lacking(files)
+        for file in set(files).difference(lacking):
+            self._done(file)
+        queue = iter(lacking)
+        await asyncio.gather(*(self._fetch_each(queue) for _ in range(FETCHES_AT_ONCE)))
+
+    async def _fetch_each(self, queue: Iterator[LargeFile]) -> None:
+        copies = self._copies
+        for file in queue:
+            problem = file in copies.wanted and await copies.fetch(file)
+            if problem and file in copies.wanted:
+                if file not in copies.lost and self._failures.admits():
+                    log.warning("large file not fetched", file=file.sha256, reason=problem)
+                copies.lost.add(file)
+                copies.wanted[file] = copies.wanted.pop(file)  # to the end
+            else:
+                self._done(file)
+
+    def _done(self, file: LargeFile) -> None:
+        self._copies.wanted.pop(file, None)
+        self._copies.lost.discard(file)
+
+    # ------------------------------------------------------------ scrubbing
+
+    async def scrub(self) -> None:
+        context, done = self._context, -1
+        await self._any.wait()
+        while True:
+            if (turn := int(context.clock.wall_ms() / 1000 / SCRUB_S)) != done and not context.fence.refusal:
+                with suppress(NodeError):  # as in ``look``
+                    for file in (await context.journal.integrity.named_files(f"{turn % 256:02x}")).listed:
+                        await self._read(file, self._slowly)
+                    done = turn
+            await asyncio.sleep(POLL_S)
+
+    async def verify(self, register: Register, spend: Spend) -> RepairReport | None:
+        """Returns ``None`` if all the repository's files are intact, or else a report. Raises ``StorageError``."""
+        copies, found_at_ms = self._copies, self._context.clock.wall_ms()
+        files = [each.file for each in register.files.values() if not each.file.upload]
+        for file in files:
+            await self._read(file, spend)
+        if not (lacking := await self._store.lacking(files)):
+            return None
+        copies.want(lacking)
+        lost = [file for file in lacking if await copies.fetch(file)]
+        found = tuple(f"large file {file.sha256}: missing or damaged" for file in (lost or lacking)[:NAMED_MAX])
+        actions = (f"large files fetched: {len(lacking) - len(lost):,} of {len(lacking):,}",)
+        problem = (
+            "large files were not fetched; if no node has them, whoever does runs git lfs push --all origin" if lost else ""
+        )
+        return RepairReport(register.repository, found, actions, problem, found_at_ms, self._context.clock.wall_ms())
+
+    async def _slowly(self, size_bytes: int) -> None:
+        await asyncio.sleep(size_bytes / self._context.config.scrub_bytes_per_s)
+
+    async def _read(self, file: LargeFile, spend: Spend) -> None:
+        with suppress(NodeError):  # a damaged copy is logged and queued for download
+            if not file.upload and (pieces := await self._copies.own(file, 0)) is not None:
+                async with aclosing(pieces):
+                    async for piece in pieces:
+                        await spend(len(piece))
+
+
+async def _set_or_later(event: asyncio.Event, pause_s: float | None) -> None:
+    with suppress(TimeoutError):
+        async with asyncio.timeout(pause_s):
+            await event.wait()
+    event.clear()

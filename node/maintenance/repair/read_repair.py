@@ -1,0 +1,303 @@
+"""Handles damage that requests run into. The repository is checked and repaired while the request waits.
+
+    before git reads a repository    whole()     compares the stat of its files; checks those that another program changed
+    git, or a read, failed           failed()    the same, then the packs that the error names, then everything
+    a client may have received       doubt()     everything, in the background
+    broken data
+
+``whole`` costs milliseconds, names the files, and clients cannot provoke it. The other two read whole repositories, and clients
+can provoke them. So each check that finds nothing doubles the pause before the next one of that repository. Symptoms that only
+this disk can cause are counted separately from those that any client can cause. The register defines what must exist: a request
+for an absent object, a bad pack or a broken connection is not damage.
+
+A request waits for ``HEAL_S`` at most. The repair continues without it.
+"""
+
+import asyncio
+import re
+from collections.abc import AsyncIterator, Callable, Collection, Coroutine
+from contextlib import asynccontextmanager
+from functools import partial
+from typing import Any
+from weakref import WeakValueDictionary
+
+import structlog
+
+from node.common.bounded_dict import BoundedDict
+from node.maintenance.repair.replica_check import ReplicaChecker
+from node.maintenance.repair.scrub import Scrub
+from node.ports.errors import NodeError, PermissionDenied, ReadUnavailable
+from node.ports.object_checker import Suspicion
+from node.ports.system import Clock
+from node.protocol.model.ids import RepoId
+from node.protocol.model.register import Register
+from node.replica.context import Context
+from node.replica.registry import Registry
+
+HEAL_S = 5.0
+"""How long a request waits for a repair."""
+
+DOUBT_S = 1.0
+"""How long a client that repeats a request, or asks for an absent object, waits for the check that this causes."""
+
+LATELY_S = 1.0
+FILES_PER_S = 2000.0
+"""For a push, a repository is compared again only after ``LATELY_S``, or after (files / ``FILES_PER_S``) seconds: a comparison
+may cost more than the push, and ``index-pack`` checks what it reads. ``upload-pack`` does not, so every fetch waits for one."""
+
+GROWTH = 2
+DISK_PAUSE_S, DISK_PAUSE_S_MAX = 10.0, 600.0
+CLIENT_PAUSE_S, CLIENT_PAUSE_S_MAX = 60.0, 6 * 3600.0
+"""The pauses after a full check that found nothing: for symptoms that only the disk can cause, and for those of clients."""
+
+LOOKS_MAX = 64
+"""The most full checks that wait or run per kind of symptom; further symptoms start none. One per kind runs at a time."""
+
+REPOSITORIES_MAX = 4096
+"""The most repositories whose last check is remembered."""
+
+_PACK = re.compile(r"pack-[0-9a-f]{40}")
+_DISK = re.compile(
+    r"repository corruption|not a git repository|not appear to be a git repository|multi-pack-index|cannot be applied|"
+    r"Input/output error|Stale file handle|Permission denied"
+)
+_ABSENT = re.compile(r"not receive expected object|unresolved delta|missing|not our ref|unable to|could not|bad object")
+"""Errors that a client can also cause, by asking for objects that never existed. Everything else that git reports is about the
+pack or the request."""
+_REPEATED = re.compile(r"'.*'|\b[0-9a-f]{40}: \w+: .*|\b(deepen|deepen-since|deepen-not|shallow line): .*", re.DOTALL)
+"""Text that git echoes from a request or a pushed object. It is ignored, because a client can put any words there."""
+
+log = structlog.get_logger(__name__)
+
+
+class Pauses:
+    """Growing pauses between checks that find nothing, for each repository."""
+
+    def __init__(self, clock: Clock, first_s: float, longest_s: float) -> None:
+        self._clock = clock
+        self._first_s = first_s
+        self._longest_s = longest_s
+        self.turn = asyncio.Semaphore(1)
+        self._next = BoundedDict[RepoId, tuple[float, float]](REPOSITORIES_MAX)
+        """For each repository, when the next check is allowed, and the length of the pause before it."""
+
+    def over(self, repository: RepoId) -> bool:
+        return self._clock.now() >= self._next.get(repository, (0.0, 0.0))[0]
+
+    def looked(self, repository: RepoId, *, found: bool) -> None:
+        """Records a check. The pause resets to the shortest once a repository was quiet for as long as its last pause."""
+        until, last_s = self._next.pop(repository, (0.0, 0.0))
+        if found:
+            return
+        now = self._clock.now()
+        pause_s = min(last_s * GROWTH, self._longest_s) if last_s and now < until + last_s else self._first_s
+        self._next[repository] = now + pause_s, pause_s
+
+
+class _Comparisons:
+    """Comparisons of one repository's files, one at a time. ``begun`` and ``ended`` are the numbers of the latest."""
+
+    def __init__(self) -> None:
+        self.turn = asyncio.Lock()
+        self.begun = self.ended = 0
+        self.last = Suspicion(True)
+
+
+class ReadRepair:
+    """Checks and repairs damaged repositories of one node while requests wait."""
+
+    def __init__(self, context: Context, registry: Registry, checker: ReplicaChecker, scrub: Scrub) -> None:
+        self._context = context
+        self._registry = registry
+        self._checker = checker
+        self._scrub = scrub
+        self._looks: dict[tuple[RepoId, Pauses | None], asyncio.Task[str | None]] = {}
+        """The running checks. A repository has at most one of changed files (``None``) and one full check per kind of symptom,
+        so disk errors never wait behind checks that clients cause. The result is why the repository is damaged: empty if it is
+        not, and ``None`` if the check was not possible."""
+        self._comparisons: WeakValueDictionary[str, _Comparisons] = WeakValueDictionary()
+        self._closed = False
+        self._disk = Pauses(context.clock, DISK_PAUSE_S, DISK_PAUSE_S_MAX)
+        self._client = Pauses(context.clock, CLIENT_PAUSE_S, CLIENT_PAUSE_S_MAX)
+        self._fresh_to = BoundedDict[RepoId, float](REPOSITORIES_MAX)
+        """The time until which each repository's last comparison is recent enough for a push."""
+
+    async def run(self) -> None:
+        """Checks the signs of damage that other components report. Runs until cancelled."""
+        while True:
+            self.doubt(*await self._context.damage_signs.take())
+
+    async def close(self) -> None:
+        self._closed = True
+        for look in list(self._looks.values()):
+            look.cancel()
+        await asyncio.gather(*self._looks.values(), return_exceptions=True)
+
+    # ------------------------------------------------------------ reports
+
+    async def whole(self, register: Register, *, lately: bool = False) -> None:
+        """Called before git reads the repository. Normally returns at once, otherwise when the repository is repaired.
+        With ``lately``, a recent comparison is enough (``LATELY_S``).
+
+        Raises:
+            ReadUnavailable: the repair takes longer than ``HEAL_S``, or is not possible now.
+        """
+        fresh_to = self._fresh_to.get(register.repository, 0.0) if lately else 0.0
+        if self._context.clock.now() >= fresh_to or self._scrub.repairing(register.repository):
+            async with _patience(register.repository):
+                await self._whole(register, fresh_to)
+
+    async def failed(self, register: Register, said: str, repairs: int | None = None) -> bool:
+        """Called when a git process, or a read by this node, failed or found an object absent. ``said`` is the error text,
+        ``repairs`` the ``repair_number`` from before it began: another request may have repaired the damage already.
+
+        Returns true if the caller should try again: the repository was damaged and is repaired; or only the disk can be the
+        cause, and nothing is wrong any more (a push may have written the file meanwhile). Raises what ``whole`` raises."""
+        repository, said = register.repository, _REPEATED.sub("", said)
+        async with _patience(repository):
+            before = self.repair_number(repository) if repairs is None else repairs
+            await self._whole(register)
+            if self.repair_number(repository) != before:
+                return True
+            pauses = self._pauses(said)
+            if pauses is self._disk and self._worth_it(repository, pauses):
+                await self._joined((repository, pauses), lambda: self._everything(register, said, pauses))
+            elif _ABSENT.search(said):  # usually the object never existed, so the client does not wait for a full check
+                self.doubt(register, said)
+                await self.settled(repository)
+                await self._scrub.repaired(repository)
+            return pauses is self._disk or self.repair_number(repository) != before
+
+    def doubt(self, register: Register, sign: str) -> None:
+        """A client may have received broken data, or a read or write failed. Checks the repository in the background."""
+        repository, sign = register.repository, _REPEATED.sub("", sign)
+        pauses = self._pauses(sign)
+        if self._worth_it(repository, pauses) and (repository, pauses) not in self._looks:
+            self._begin((repository, pauses), lambda: self._everything(register, sign, pauses))
+
+    async def settled(self, repository: RepoId) -> None:
+        """Waits a moment for a check that ``doubt`` began, so that a client does not get the same broken answer again."""
+        if looks := [self._looks[repository, kind] for kind in (self._disk, self._client) if (repository, kind) in self._looks]:
+            await asyncio.wait(looks, timeout=DOUBT_S)
+
+    def _worth_it(self, repository: RepoId, pauses: Pauses) -> bool:
+        """Whether a full check may start now."""
+        looks = sum(kind is pauses for _, kind in self._looks)
+        return pauses.over(repository) and looks < LOOKS_MAX and not self._closed
+
+    def _pauses(self, sign: str) -> Pauses:
+        return self._disk if _PACK.search(sign) or _DISK.search(sign) else self._client
+
+    def repair_number(self, repository: RepoId) -> int:
+        """A number that changes with every repair of the repository. Answers from before a repair are not used again."""
+        return self._scrub.repair_number(repository)
+
+    async def back(self, repository: RepoId) -> bool:
+        """Waits for the repair of a replica that is set aside. Returns whether one was running. Raises as ``whole`` does."""
+        replica = self._registry.peek(repository)
+        if replica is not None and not replica.aside:
+            return False
+        async with _patience(repository):
+            return await self._scrub.repaired(repository)
+
+    # ------------------------------------------------------------ checks
+
+    async def _whole(self, register: Register, fresh_to: float = 0.0) -> None:
+        repository = register.repository
+        while True:
+            await self._scrub.repaired(repository)
+            if self._context.clock.now() < fresh_to:
+                return
+            before = self.repair_number(repository)
+            suspicion = await self._compared(register)
+            if not suspicion:
+                self._fresh_to[repository] = self._context.clock.now() + max(LATELY_S, suspicion.looked / FILES_PER_S)
+                return
+            if self.repair_number(repository) != before:
+                continue  # these files may be the ones that were repaired meanwhile
+            problem = await self._joined((repository, None), partial(self._touched, register, suspicion))
+            if problem is None:
+                return  # no result: git will report damage, if there is any
+            if problem:
+                raise ReadUnavailable(f"{register.name} {problem}")
+
+    async def _compared(self, register: Register) -> Suspicion:
+        """The result of a comparison that began after this call. Requests that wait for the same one share it."""
+        comparisons = self._comparisons.setdefault(register.name, _Comparisons())
+        too_old = comparisons.begun
+        async with comparisons.turn:
+            if comparisons.ended <= too_old:
+                comparisons.begun += 1
+                comparisons.last = await self._context.store.checker.suspicion(register.name)
+                comparisons.ended = comparisons.begun
+            return comparisons.last
+
+    async def _touched(self, register: Register, suspicion: Suspicion) -> str:
+        """Checks the files that another program changed. Those that are not damaged are trusted from now on."""
+        if suspicion.files:
+            files = sorted(suspicion.files)
+            log.warning("files changed by others", repository=register.repository, files=files[:5], count=len(files))
+        problem, _ = await self._examined(register, suspicion.packs, lengths=suspicion.first)
+        if not problem:
+            await self._context.store.checker.trust(register.name, suspicion)
+        return problem
+
+    async def _everything(self, register: Register, sign: str, pauses: Pauses) -> str:
+        """Starts with the quick checks and the packs that ``sign`` names. If they find damage, no request waits for more."""
+        repository, found = register.repository, False
+        log.info("looking for damage", repository=repository, sign=sign[:200])
+        try:
+            problem, found = await self._examined(register, frozenset(_PACK.findall(sign)))
+            if not found:
+                async with pauses.turn:
+                    problem, found = await self._examined(register, None)
+        finally:
+            pauses.looked(repository, found=found)
+        return problem
+
+    async def _examined(self, register: Register, packs: Collection[str] | None, *, lengths: bool = True) -> tuple[str, bool]:
+        """Returns why the repository is unusable, and whether anything was found. See ``ReplicaChecker.quick_check``."""
+        repository = register.repository
+        try:
+            findings = await self._checker.quick_check(repository, packs, lengths=lengths)
+        except PermissionDenied as error:
+            self._scrub.denied(repository, error)
+            return f"cannot be read on this node: {error}", False
+        if not findings:
+            return "", False
+        while await self._scrub.repaired(repository):  # another check had found damage too: see what is left
+            findings = await self._checker.quick_check(repository, {each.pack.name for each in findings if each.pack})
+            if not findings:
+                return "", True
+        report = await self._scrub.repair_findings(repository, findings)
+        return report.problem and f"is damaged on this node, and not repaired yet: {report.problem}", True
+
+    async def _joined(self, key: tuple[RepoId, Pauses | None], look: Callable[[], Coroutine[Any, Any, str]]) -> str | None:
+        """The result of the running check, or of a new one."""
+        return await asyncio.shield(self._looks.get(key) or self._begin(key, look))
+
+    def _begin(
+        self, key: tuple[RepoId, Pauses | None], look: Callable[[], Coroutine[Any, Any, str]]
+    ) -> asyncio.Task[str | None]:
+        task = self._looks[key] = asyncio.create_task(_said(key[0], look()))
+        task.add_done_callback(lambda _: self._looks.pop(key, None))
+        return task
+
+
+async def _said(repository: RepoId, look: Coroutine[Any, Any, str]) -> str | None:
+    """Errors are logged, since the request may be gone. After an internal error git may still be able to read."""
+    try:
+        return await look
+    except Exception as error:
+        ours = not isinstance(error, NodeError | OSError)
+        log.warning("not examined", repository=repository, reason=repr(error) if ours else str(error), exc_info=ours)
+        return None
+
+
+@asynccontextmanager
+async def _patience(repository: RepoId) -> AsyncIterator[None]:
+    try:
+        async with asyncio.timeout(HEAL_S):
+            yield
+    except TimeoutError as error:
+        raise ReadUnavailable(f"{repository} is being repaired on this node; try again in a moment") from error

@@ -1,0 +1,318 @@
+"""Automatic repair (R3): damaged data is rebuilt from intact data on this node or on its peers, and then verified.
+
+    packs, refs, HEAD              ``repair_files.py``
+    history and refs, as rows      ``repair_journal.py``
+    an acceptor record             not repaired: the node has forgotten what it promised. It rejoins (R4)
+    pages of the journal's file    likewise; the file is written again before the node learns anything
+
+If only the repository on disk is damaged, the replica continues to vote and to serve its refs, which come from the journal.
+Requests that need git to read the repository wait (``read_repair``). Otherwise, and if a repair does not succeed at once, the
+replica is set aside durably: no votes, no reads. It comes back when a second check finds nothing, and then asks for the changes
+that it missed. What cannot be repaired now stays set aside, and the scrub tries again.
+"""
+
+import asyncio
+from collections.abc import Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from weakref import WeakValueDictionary
+
+import structlog
+
+from node.common.bounded_dict import BoundedDict
+from node.maintenance.repair.files import FileRepair
+from node.maintenance.repair.journal import JournalRepair
+from node.maintenance.repair.replica_check import ReplicaChecker
+from node.maintenance.repair.sources import ASK_TIMEOUT_S, Unrepaired, sources
+from node.membership.membership import Membership
+from node.ports.errors import (
+    DamagedPart,
+    JournalDamaged,
+    NodeError,
+    RepositoryAbsent,
+    StorageError,
+    TransportError,
+    WrongKind,
+)
+from node.ports.maintenance import RepairReport
+from node.ports.object_checker import Finding
+from node.protocol.consensus.set_aside import Cause, SetAside
+from node.protocol.messages import (
+    Query,
+)
+from node.protocol.model.ids import RepoId
+from node.replica.context import Context
+from node.replica.registry import Registry
+from node.replica.snapshots import NoSnapshot, snapshot_pages
+
+ROUNDS = 3
+"""A repair can reveal damage that could not be checked before: a repository that was gone has no packs either."""
+
+BREAK_OFF_S = 30.0
+"""How long to wait for an aborted repair to end. By then it is only waiting for a git check to finish."""
+SHOWN_MAX = 5
+REPORTED_MAX = 20
+"""The most lines in a report. A missing folder may have had thousands of packs."""
+
+REPAIR_NUMBERS_MAX = 4096
+"""The most repositories whose last repair is remembered."""
+AMNESIA = frozenset({DamagedPart.RECORD, DamagedPart.DATABASE})
+
+log = structlog.get_logger()
+
+
+@dataclass(frozen=True, slots=True)
+class _Running:
+    """A running repair: the timeout that aborts it, and the event that signals its end."""
+
+    limit: asyncio.Timeout
+    ended: asyncio.Event
+
+
+class Repair:
+    """Repairs repositories independently of each other."""
+
+    def __init__(self, context: Context, registry: Registry, checker: ReplicaChecker, membership: Membership) -> None:
+        self._context = context
+        self._registry = registry
+        self._checker = checker
+        self._membership = membership
+        self._files = FileRepair(context, registry, checker)
+        self._rows = JournalRepair(context, registry, checker)
+        self._locks: WeakValueDictionary[RepoId, asyncio.Lock] = WeakValueDictionary()
+        self._under_way: dict[RepoId, _Running] = {}
+        self._repair_numbers = BoundedDict[RepoId, int](REPAIR_NUMBERS_MAX)
+        self._count = 0
+
+    async def break_off(self) -> None:
+        """Aborts all repairs, because none may write while the node rejoins (R4). Writes that the journal has accepted are
+        written before the rejoin mark. Work in a repository has ended when this returns."""
+        under_way = list(self._under_way.values())
+        for running in under_way:
+            running.limit.reschedule(0.0)
+        with suppress(TimeoutError):
+            async with asyncio.timeout(BREAK_OFF_S):
+                for running in under_way:
+                    await running.ended.wait()
+
+    def running(self, repository: RepoId) -> bool:
+        return repository in self._under_way
+
+    async def ended(self, repository: RepoId) -> bool:
+        """Waits for the running repair of this repository. Returns whether there was one."""
+        running = self._under_way.get(repository)
+        if running is not None:
+            await running.ended.wait()
+        return running is not None
+
+    def repair_number(self, repository: RepoId) -> int:
+        """A number that changes with every successful repair of this repository."""
+        return self._repair_numbers.get(repository, 0)
+
+    async def run(self, repository: RepoId, damages: Sequence[JournalDamaged], findings: Sequence[Finding]) -> RepairReport:
+        """Repairs and checks again, setting the replica aside and returning it to service where needed. A failure is recorded
+        in the report, not raised. Repairs of one repository run one after another."""
+        async with self._locks.setdefault(repository, asyncio.Lock()):
+            return await self._run_one(repository, damages, findings)
+
+    async def _run_one(
+        self, repository: RepoId, damages: Sequence[JournalDamaged], findings: Sequence[Finding]
+    ) -> RepairReport:
+        clock = self._context.clock
+        known = None if damages or findings else await self._registry.aside(repository)
+        if not (damages or findings or known):  # another repair has returned it to service meanwhile
+            return RepairReport(repository, (), (), "", clock.wall_ms(), clock.wall_ms())
+        seen = [*(f"journal: {damage.part.value}: {damage.detail}" for damage in damages), *map(str, findings)]
+        found = seen or [str(known)]
+        begun_at_ms, actions, problem = clock.wall_ms(), list[str](), ""
+        log.error("damage found", repository=repository, found=found[:SHOWN_MAX], count=len(found))
+        self._context.alarms.tell(repository, f"damaged, being repaired: {found[0]}")
+        running = _Running(asyncio.timeout(None), asyncio.Event())
+        try:
+            self._registry.check()
+            async with running.limit:
+                self._under_way[repository] = running
+                await self._repair(repository, damages, findings, actions, known)
+        except (NodeError, OSError) as error:
+            problem = "broken off, this node rejoins" if running.limit.expired() else str(error) or type(error).__name__
+            log.error("not repaired", repository=repository, reason=problem)
+            self._context.alarms.tell(repository, f"damaged, and not repaired yet: {problem}")
+        else:
+            self._count += 1
+            self._repair_numbers[repository] = self._count
+            replica = self._registry.peek(repository)
+            aside = replica.aside if replica else None  # another alarm may have come meanwhile
+            self._context.alarms.tell(repository, str(aside or ""))
+            log.warning("repaired", repository=repository, actions=_first_of(actions))
+        finally:
+            self._under_way.pop(repository, None)
+            running.ended.set()
+        return RepairReport(repository, _first_of(found), _first_of(actions), problem, begun_at_ms, clock.wall_ms())
+
+    async def plan(self, repository: RepoId, damages: Sequence[JournalDamaged], findings: Sequence[Finding]) -> str:
+        """Describes what ``run`` would do. Returns an empty string if there is nothing to repair."""
+        if any(damage.part in AMNESIA for damage in damages):
+            return (
+                "the whole node would rejoin and answer nothing for any repository meanwhile: "
+                "what it promised for this one is not known any more"
+            )
+        replica, durable = self._registry.peek(repository), None
+        with suppress(JournalDamaged):
+            durable = (await self._context.journal.load(repository, self._context.config.voters)).aside
+        if any(finding.part == "objects" for finding in findings):
+            return "it would be set aside, and stay so: every pack is whole, so there is nothing to download"
+        if durable and durable.cause is Cause.INTERNAL_ERROR:
+            if damages or findings:
+                return f"it would be repaired from the other nodes, and taken back by a second repair ({durable})"
+            return f"it would be taken back, as its journal has it: nothing of it is damaged ({durable})"
+        if durable and durable.cause is not Cause.DAMAGED:
+            return f"it would stay set aside, for what no repair ends: {durable}"
+        if damages or findings:
+            aside = "set aside and " if damages or durable else ""
+            return f"it would be {aside}repaired from the other nodes"
+        if durable:
+            return f"it would be taken back: nothing of it is damaged any more ({durable})"
+        if replica is not None and replica.aside:
+            return f"it would stay set aside until the node is started again: {replica.aside}"
+        return ""
+
+    async def _repair(
+        self,
+        repository: RepoId,
+        damages: Sequence[JournalDamaged],
+        findings: Sequence[Finding],
+        actions: list[str],
+        known: SetAside | None,
+    ) -> None:
+        if amnesia := next((damage for damage in damages if damage.part in AMNESIA), None):
+            log.error("acceptor record lost", reason=str(amnesia))
+            self._membership.lose(str(amnesia), self._rebuild if amnesia.part is DamagedPart.DATABASE else None)
+            raise Unrepaired(f"{amnesia}; what this node promised is not known any more, so it has to rejoin")
+        if findings and not damages and not await self._registry.aside(repository):
+            await self._repair_in_place(repository, findings, actions)
+            return
+        await self._set_aside(repository, known or SetAside(Cause.DAMAGED, str((*damages, *findings)[0])))
+        for _ in range(ROUNDS):
+            if damages:
+                await self._rows.run(repository, actions)
+            try:
+                await self._files.run(repository, findings, actions)
+            except Unrepaired:
+                if damages or not await self._gone_elsewhere(repository, findings):
+                    raise
+                actions.append("its files are not needed: the other nodes have deleted or replaced them")
+                await self._take_back(repository, actions, known, files=False)
+                return
+            damages = await self._checker.damages(repository)
+            findings = [] if damages else await self._checker.findings(repository)
+            if not damages and not findings:
+                await self._take_back(repository, actions, known)
+                return
+        raise _left([*map(str, damages), *map(str, findings)])
+
+    async def _repair_in_place(self, repository: RepoId, findings: Sequence[Finding], actions: list[str]) -> None:
+        """Repairs while the replica stays in use. Packs are verified by checksum before they are put in place, so they are not
+        read again: a repository of 3 GB with one damaged file is back as soon as that file is."""
+        aside = SetAside(Cause.DAMAGED, str(findings[0]))
+        async with self._checker.still(repository) as register:
+            name, deleted_at_version = register.name, register.deleted_at_version
+        try:
+            unsure: set[str] = set()
+            for _ in range(ROUNDS):
+                packs = [finding.pack for finding in findings if finding.pack is not None]
+                lengths = any(finding.part == "repository" for finding in findings)  # then no pack was checked yet
+                try:
+                    await self._files.run(repository, findings, actions)
+                except (WrongKind, RepositoryAbsent):
+                    # More was damaged meanwhile. The next check finds it, and reads again what was to be repaired.
+                    unsure |= {pack.name for pack in packs}
+                    lengths = True
+                lengths = lengths or bool(
+                    packs and await self._context.store.checker.verify_presence(name, packs)
+                )  # lost again
+                findings = await self._checker.quick_check(repository, unsure, lengths=lengths)
+                if not findings:
+                    async with self._checker.still(repository) as register:
+                        await self._files.sync(register)
+                    return
+            raise _left(list(map(str, findings)))
+        except (NodeError, OSError):
+            async with self._checker.still(repository) as register:
+                if register.deleted_at_version != deleted_at_version:
+                    return  # deleted meanwhile, and perhaps created again
+            await self._set_aside(repository, aside)
+            raise
+
+    async def _gone_elsewhere(self, repository: RepoId, findings: Sequence[Finding]) -> bool:
+        """Whether this replica has missed a deletion, or changes that replace the damaged packs. Then only a catch-up fixes the
+        damage. The catch-up verifies the peer's claim; if that was wrong, the next check finds the damage again."""
+        register = (await self._context.journal.load(repository, self._context.config.voters)).register
+        version, damaged = register.position.version, {finding.pack for finding in findings} - {None}
+        for peer in sources(self._context, register):
+            with suppress(TransportError, NoSnapshot):
+                pages = await snapshot_pages(self._context, register, peer)
+                listed = {each.pack for page in pages for each in page.listed}
+                if (pages[0].outline and pages[0].outline.deleted_at_version > version) or damaged - listed:
+                    return True
+        return False
+
+    async def _rebuild(self) -> None:
+        """Rewrites the journal's file, while the rejoin mark is set and no replica runs. If this fails, the journal has failed,
+        and the node is out of service until it is restarted."""
+        try:
+            await self._context.journal.integrity.rebuild()
+        except Exception as error:
+            log.error("not repaired", repository="", reason=str(error), exc_info=not isinstance(error, StorageError))
+            self._context.journal.fail(f"its file could not be rewritten: {error}")
+        else:
+            log.warning("repaired", repository="", actions=["the journal's file written anew"])
+
+    # ------------------------------------------------------------ setting aside, and returning to service
+
+    async def _set_aside(self, repository: RepoId, aside: SetAside) -> None:
+        detail = aside.detail.encode("utf-8", "backslashreplace").decode()  # it is stored, and sent to peers
+        aside = SetAside(aside.cause, detail)
+        replica = self._registry.peek(repository)
+        if replica is not None:
+            replica.set_aside(aside)
+        with suppress(JournalDamaged):  # then the next reader sees the damaged row itself
+            await self._context.journal.set_aside(repository, aside)
+            # Nothing is learned or applied during the repair. A replica that was loaded a moment ago is set aside too.
+            await self._registry.reload(repository, f"this replica is set aside: {aside}")
+
+    async def _take_back(self, repository: RepoId, actions: list[str], known: SetAside | None, *, files: bool = True) -> None:
+        """Makes the ``files`` durable, and returns the replica to service: it votes and reads again, and fetches the changes
+        that it missed. After an internal error this happens only if ``known`` shows that it was requested: the replica is
+        loaded from the journal, as after a crash, and nothing that it had not written was promised to another node."""
+        journal = self._context.journal
+        loaded = await journal.load(repository, self._context.config.voters)
+        if files:
+            if loaded.register.exists:
+                await self._files.rewrite_all(loaded.register)
+            await journal.mark_synced(repository, loaded.register.position.version)
+        await journal.flush()
+        for damage in journal.damages:
+            if damage.repository in (repository, None):
+                journal.repaired(damage)
+        ended = {Cause.DAMAGED, Cause.INTERNAL_ERROR} if known and known.cause is Cause.INTERNAL_ERROR else {Cause.DAMAGED}
+        if loaded.aside and loaded.aside.cause not in ended:
+            raise Unrepaired(f"repaired, but it was set aside before: {loaded.aside}")
+        left = await journal.integrity.take_back(repository, loaded.aside)
+        replica = await self._registry.reload(repository, "this replica was repaired")
+        if left or replica.aside:
+            raise Unrepaired(f"repaired, but it was set aside meanwhile: {left or replica.aside}")
+        actions.append("taken back")
+        for peer in sources(self._context, replica.register):
+            with suppress(TransportError):
+                status = await self._context.peers.ask(peer, Query(repository), timeout_s=ASK_TIMEOUT_S)
+                if not status.set_aside:
+                    replica.catch_up(status.committed.version, (peer,), status.committed)
+
+
+def _first_of(lines: Sequence[str]) -> tuple[str, ...]:
+    more = len(lines) - REPORTED_MAX
+    return (*lines[:REPORTED_MAX], f"and {more} more") if more > 0 else tuple(lines)
+
+
+def _left(findings: Sequence[str]) -> Unrepaired:
+    return Unrepaired(f"still damaged after {ROUNDS} rounds: {'; '.join(findings[:SHOWN_MAX])}")

@@ -1,0 +1,179 @@
+"""Checks what this node stores of a repository: first the journal's rows, then the repository on disk (R3).
+
+The checks bypass every cache, read at a bounded rate and change nothing. Pushes continue: a change that is committed while refs
+are compared is applied a moment later.
+"""
+
+import asyncio
+from collections.abc import AsyncIterator, Collection, Sequence
+from contextlib import asynccontextmanager
+
+from node.ports.errors import JournalDamaged, PermissionDenied, StorageError
+from node.ports.object_checker import Finding, Spend
+from node.ports.system import Clock
+from node.protocol.messages import INLINE_PACK_BYTES_MAX
+from node.protocol.model.change import PackRef
+from node.protocol.model.ids import RepoId
+from node.protocol.model.register import Register
+from node.replica.context import Context
+from node.replica.registry import Registry
+
+PACKS_PAGE = 64
+
+QUIET_TRIES = 20
+QUIET_PAUSE_S = 0.25
+"""How long to wait for a repository whose objects are still being downloaded. Then it is skipped."""
+
+
+class NotChecked(StorageError):
+    """The check has no result: committed changes are not all on this disk yet, for example."""
+
+
+class TooMuchForGit(NotChecked):
+    """The node's own checks passed, but git could not read the repository within its limits."""
+
+
+class Pace:
+    """Limits the bytes per second of all checks together, as an average over each read."""
+
+    def __init__(self, bytes_per_s: float, clock: Clock) -> None:
+        self._bytes_per_s = bytes_per_s
+        self._clock = clock
+        self._free_at = 0.0
+        self.bytes = 0
+        self.waited_for = False
+        """Whether a request is waiting for one repository. The rate is then not limited."""
+
+    async def spend(self, count: int) -> None:
+        self.bytes += count
+        if self.waited_for:
+            return
+        now = self._clock.now()
+        self._free_at = max(now, self._free_at) + count / self._bytes_per_s
+        await asyncio.sleep(self._free_at - now)
+
+
+class ReplicaChecker:
+    """Checks one repository at a time."""
+
+    def __init__(self, context: Context, registry: Registry) -> None:
+        self._context = context
+        self._registry = registry
+        self.pace = Pace(context.config.scrub_bytes_per_s, context.clock)
+
+    async def damages(self, repository: RepoId) -> list[JournalDamaged]:
+        """Returns the journal's rows that differ from what was written."""
+        found: list[JournalDamaged] = []
+        since: int | None = 0
+        while since is not None:
+            page, since = await self._context.journal.integrity.verify(repository, since)
+            found += page
+            await asyncio.sleep(0)
+        return found
+
+    async def findings(self, repository: RepoId, *, fsck: bool = True) -> list[Finding]:
+        """Returns the differences between the disk and the journal. Without ``fsck``, git does not check for missing objects.
+
+        Raises:
+            NotChecked: the check has no result.
+            JournalDamaged: the journal has to be repaired first.
+        """
+        register, found = await self._refs(repository)
+        if not register.exists or any(finding.part == "repository" for finding in found):
+            return list(found)
+        store = self._context.store
+        broken = await self._broken(register, self.pace.spend)
+        if not (now := await self.register(repository)).position.version:
+            return []  # it has moved to other nodes meanwhile
+        if now.deleted_at_version != register.deleted_at_version:
+            raise NotChecked(f"{repository} was deleted meanwhile")
+        if not broken and not found:
+            try:
+                wrong = await store.checker.verify_index(register.name) or (
+                    await store.checker.verify_objects(register.name) if fsck else None
+                )
+            except PermissionDenied:
+                raise
+            except StorageError as error:
+                raise TooMuchForGit(str(error)) from error
+            broken += [wrong] if wrong is not None else []
+            if fsck and not broken:
+                self._context.moves.walked(register)
+        return [*found, *broken]
+
+    async def quick_check(self, repository: RepoId, packs: Collection[str] | None, *, lengths: bool = True) -> list[Finding]:
+        """A faster ``findings`` for a waiting request, without a rate limit. It checks the refs, that every pack exists at full
+        length, and the content of the packs in ``packs`` (``None`` for all). It does not have git check for missing objects,
+        because an unchanged pack still has all its objects. Without ``lengths`` it checks no other packs. Raises the same
+        errors as ``findings``."""
+        async with self.still(repository) as register:
+            found = [*await self._context.store.checker.verify_refs(register)]
+        if not register.exists or any(finding.part == "repository" for finding in found):
+            return found
+        if lengths or packs is None or packs:
+            found += await self._broken(register, _at_once, packs, lengths=lengths)
+        index = await self._context.store.checker.verify_index(register.name)
+        return [*found, *([index] if index is not None else [])]
+
+    @asynccontextmanager
+    async def still(self, repository: RepoId) -> AsyncIterator[Register]:
+        """Yields the placed value. Meanwhile no change is placed. Raises ``NotChecked``."""
+        for _ in range(QUIET_TRIES):
+            async with (await self._registry.get(repository)).still() as register:
+                if register is not None:
+                    yield register
+                    return
+            await asyncio.sleep(QUIET_PAUSE_S)
+        raise NotChecked(f"what is committed of {repository} is not all on this disk yet")
+
+    async def _refs(self, repository: RepoId) -> tuple[Register, Sequence[Finding]]:
+        """The placed value and the refs that differ from it, at one moment. A replica that is not in memory has no changes
+        applied to it, so it is not loaded: a pass over all repositories would evict those that clients use."""
+        if self._registry.peek(repository) is None:
+            loaded = await self._context.journal.load(repository, self._context.config.voters)
+            if loaded.aside or loaded.synced >= loaded.register.position.version:
+                found = await self._context.store.checker.verify_refs(loaded.register)
+                if self._registry.peek(repository) is None:
+                    return loaded.register, found
+        await (await self._registry.get(repository)).place()
+        async with self.still(repository) as register:
+            return register, await self._context.store.checker.verify_refs(register)
+
+    async def register(self, repository: RepoId) -> Register:
+        replica = self._registry.peek(repository)
+        if replica is not None:
+            return replica.placed_register
+        return (await self._context.journal.load(repository, self._context.config.voters)).register
+
+    async def _broken(
+        self, register: Register, spend: Spend, named: Collection[str] | None = None, *, lengths: bool = True
+    ) -> list[Finding]:
+        """Returns the damaged packs. If ``named`` is given, other packs get only a length check, and only with ``lengths``."""
+        store, broken = self._context.store, list[Finding]()
+        self._context.moves.checked(register)
+        listed = [pack for pack in register.needs(0).packs if lengths or named is None or pack.name in named]
+        for at in range(0, len(listed), PACKS_PAGE):
+            packs = listed[at : at + PACKS_PAGE]
+            absent = await store.checker.verify_presence(register.name, packs)
+            broken += absent
+            gone = {finding.pack for finding in absent}
+            to_read = [pack for pack in packs if (named is None or pack.name in named) and pack not in gone]
+            for pack in await self._not_seen_whole(register, to_read, spend):
+                if (wrong := await store.checker.verify_pack(register.name, pack, spend)) is not None:
+                    broken.append(wrong)
+        now = await self.register(register.repository) if broken else register
+        if now.deleted_at_version != register.deleted_at_version:
+            return broken
+        return [finding for finding in broken if finding.pack is None or finding.pack.name in now.packs]  # else it was replaced
+
+    async def _not_seen_whole(self, register: Register, packs: Sequence[PackRef], spend: Spend) -> list[PackRef]:
+        """Verifies the small packs in one job. Returns the packs that need a separate check, which takes seven jobs."""
+        small = [pack for pack in packs if pack.size_bytes + pack.index_size_bytes <= INLINE_PACK_BYTES_MAX]
+        whole = await self._context.store.checker.whole_packs(register.name, small) if small else frozenset()
+        if whole:
+            await spend(sum(pack.size_bytes + pack.index_size_bytes for pack in whole))
+        return [pack for pack in packs if pack not in whole]
+
+
+async def _at_once(count: int) -> None:
+    """Applies no rate limit, for requests that wait."""

@@ -1,0 +1,421 @@
+"""The scrub (R3): checks everything that this node stores from time to time, at a bounded rate, and repairs what is damaged.
+
+A pass checks all repositories in order of their keys (``replica_check.py``), then all folders (``leftovers.py``). A *thorough*
+pass also has git check every repository, and SQLite the journal's whole file. The first pass is thorough, then one a week, and
+each that an operator requests. The others run git only where something has changed; elsewhere equal checksums are enough.
+
+Damage found elsewhere (a vote reads a damaged row) is handled within a second, even during a pass. Failed repairs are retried
+with growing pauses. An operator can start a pass, or the check of one repository, at any time. Only those also read large
+files, which otherwise have a slower cycle of their own (``lfs_reconciler.py``).
+"""
+
+import asyncio
+from collections import deque
+from collections.abc import AsyncIterator, Sequence
+from contextlib import asynccontextmanager
+from dataclasses import replace
+from datetime import UTC, datetime
+from weakref import WeakValueDictionary
+
+import structlog
+
+from node.maintenance.repair.leftovers import scan_folders
+from node.maintenance.repair.lfs_reconciler import LfsReconciler
+from node.maintenance.repair.repairer import Repair
+from node.maintenance.repair.replica_check import NotChecked, ReplicaChecker, TooMuchForGit
+from node.ports.errors import DamagedPart, JournalDamaged, NodeError, PermissionDenied, StorageError
+from node.ports.maintenance import RepairPlan, RepairReport, ScrubState
+from node.ports.object_checker import Finding
+from node.protocol.consensus.set_aside import Cause
+from node.protocol.model.ids import RepoId
+from node.replica.context import Context
+from node.replica.registry import Registry
+
+POLL_S = 1.0
+"""How often the scrub checks for reported damage."""
+
+RETRY_S = 10.0
+RETRY_S_MAX = 600.0
+"""Pause before a failed check or repair is tried again; it doubles each time."""
+
+THOROUGH_INTERVAL_S = 7 * 86_400.0
+
+KEYS_PAGE = 256
+REPORTS_MAX = 100
+SHOWN_CHARS_MAX = 200
+REST_S = 0.002
+"""Pause between two steps of SQLite's check of the whole file."""
+
+log = structlog.get_logger()
+
+
+class Scrub:
+    """One node's scrub; implements ``ports.IntegrityCheck``."""
+
+    def __init__(
+        self, context: Context, registry: Registry, checker: ReplicaChecker, repair: Repair, files: LfsReconciler
+    ) -> None:
+        context.fence.components.append(self)
+        self._context = context
+        self._checker = checker
+        self._repair = repair
+        self._files = files
+        self._asked = False
+        """Whether an operator requested the running pass."""
+        self._registry = registry
+        self._state = ScrubState(0, False, "", 0, 0, 0, 0, 0, 0, 0, ())
+        self._reports: deque[RepairReport] = deque(maxlen=REPORTS_MAX)
+        self.looked_at_ms = context.clock.wall_ms()
+        """When a pass last checked a repository, or ended. A whole pass may take a week."""
+        self._wanted: set[RepoId] = set()
+        self._opened = False
+        """Whether the node has begun to serve since the list of set-aside replicas was last read."""
+        self._all_wanted = False
+        self._thorough_at = float("-inf")
+        self._passed = (0, 0)
+        """The journal's incarnation and sequence when the last whole pass began."""
+        self._begun = asyncio.Event()
+        self._wake = asyncio.Event()
+        self._locks: WeakValueDictionary[RepoId, asyncio.Lock] = WeakValueDictionary()
+        """One check or repair at a time for each repository."""
+        self._denied: dict[RepoId, str] = {}
+        self._again: dict[RepoId, tuple[float, float]] = {}
+        """The repositories whose check or repair failed, each with the time of the next try and the pause after it."""
+
+    def state(self) -> ScrubState:
+        return replace(self._state, bytes_read=self._checker.pace.bytes, reports=tuple(self._reports))
+
+    @property
+    def last_repair(self) -> str:
+        """One line about the last repair, for /health. It is empty if there was none since the node started."""
+        report = next((report for report in reversed(self._reports) if not report.problem), None)
+        if report is None:
+            return ""
+        at = datetime.fromtimestamp(report.ended_at_ms // 1000, UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
+        return f"{report.repository or 'the journal'} repaired at {at}: {', '.join(report.found)[:SHOWN_CHARS_MAX]}"
+
+    def enter(self) -> None:
+        """Notes that the node has begun to serve. Polling could miss a short rejoin, which may have set replicas aside."""
+        self._opened = True
+        self._wake.set()
+
+    async def leave(self, reason: str) -> None:
+        """Aborts running repairs, because this node is about to relearn its data. A check ends by itself."""
+        await self._repair.break_off()
+
+    def begin(self, repository: RepoId | None) -> int:
+        if repository is None:
+            self._all_wanted, self._thorough_at = True, float("-inf")
+        else:
+            self._wanted.add(repository)
+        self._begun.set()
+        return self._state.run + 1
+
+    async def examine(self, repository: RepoId) -> RepairPlan:
+        damages = await self._checker.damages(repository)
+        findings = [] if damages else await self._checker.findings(repository)
+        would = await self._repair.plan(repository, damages, findings)
+        return RepairPlan((*map(str, damages), *map(str, findings)), would)
+
+    async def repair(self, repository: RepoId) -> RepairReport:
+        """Raises ``NotAMember`` while the node rejoins: it learns its data again, and no repair runs beside that."""
+        self._registry.check()
+        async with self._looking(repository):
+            self._registry.check()
+            now = self._context.clock.wall_ms()
+            report = await self._one(repository, causes=(Cause.DAMAGED, Cause.INTERNAL_ERROR))
+            return report or RepairReport(repository, (), (), "", now, self._context.clock.wall_ms())
+
+    # ------------------------------------------------------------ for requests that wait (``read_repair``)
+
+    async def repair_findings(self, repository: RepoId, findings: Sequence[Finding]) -> RepairReport:
+        """Repairs what another component found. It is counted and tried again like the scrub's own findings."""
+        report = await self._repair.run(repository, (), findings)
+        self._note(repository, report)
+        return report
+
+    def denied(self, repository: RepoId, error: PermissionDenied) -> None:
+        """Handles a file that a check may not read. That is not damage: it raises an alarm, and rechecks until it is fixed."""
+        log.warning("not scrubbed", repository=repository, reason=str(error))
+        self._denied[repository] = str(error)
+        self._context.alarms.tell(repository, str(error))
+        self._later(repository)
+
+    def repairing(self, repository: RepoId) -> bool:
+        return self._repair.running(repository)
+
+    async def repaired(self, repository: RepoId) -> bool:
+        """Waits for the running repair of this repository. Returns whether there was one."""
+        return await self._repair.ended(repository)
+
+    def repair_number(self, repository: RepoId) -> int:
+        """A number that changes with every successful repair of this repository."""
+        return self._repair.repair_number(repository)
+
+    # ------------------------------------------------------------ background tasks
+
+    async def run(self) -> None:
+        """Runs until it is cancelled."""
+        interval_s = self._context.config.scrub_interval_s
+        due_at = self._context.clock.now() + self._context.entropy.uniform(interval_s)  # nodes do not all scrub at once
+        await self._resume()
+        while True:
+            try:
+                if not self._registry.open:
+                    pass  # a rejoining node relearns its data (R4)
+                elif self._all_wanted or self._context.clock.now() >= due_at:
+                    asked, self._all_wanted, due_at = self._all_wanted, False, self._context.clock.now() + interval_s
+                    await self._pass(None, asked=asked)
+                elif self._nameless and not self._waits(_FILE):
+                    await self._pass(None)
+                elif self._wanted:
+                    wanted, self._wanted = self._wanted, set()
+                    await self._pass(wanted, asked=True)
+            except Exception:
+                log.exception("scrub failed")  # an internal error ends this pass, not the scrub
+            waiting = self._wanted or self._all_wanted or self._nameless
+            await self._pause(self._begun, POLL_S if waiting else max(POLL_S, due_at - self._context.clock.now()))
+
+    async def run_repairs(self) -> None:
+        """Handles reported damage, replicas that are set aside, and earlier failures. A pass may take hours, and none of these
+        wait for it. Runs until it is cancelled."""
+        while True:
+            try:
+                if self._registry.open:
+                    if self._opened:
+                        await self._take_up()
+                    for repository in self._due():
+                        await self._guarded(repository)
+            except (NodeError, OSError) as error:
+                log.error("scrub interrupted", error=str(error))
+            await self._pause(self._wake, POLL_S)
+
+    async def _pause(self, wake: asyncio.Event, pause_s: float) -> None:
+        timer = asyncio.get_running_loop().call_later(pause_s, wake.set)
+        try:
+            await wake.wait()
+        finally:
+            timer.cancel()
+        wake.clear()
+
+    async def _resume(self) -> None:
+        """Checks the journal's file after an unclean shutdown, so that a damaged index is found early."""
+        try:
+            if not self._context.journal.integrity.untouched:
+                await self._file()
+        except StorageError as error:
+            log.error("scrub interrupted", error=str(error))
+
+    async def _take_up(self) -> None:
+        """Once the node serves its repositories, resumes the repairs that a shutdown interrupted, and repairs damage found
+        during startup or a rejoin. If the journal cannot be read, this is retried shortly."""
+        self._opened = False
+        try:
+            now = self._context.clock.now()
+            self._again |= dict.fromkeys(await self._context.journal.integrity.aside(Cause.DAMAGED), (now, RETRY_S))
+        except Exception as error:
+            self._opened = True
+            if not isinstance(error, StorageError):
+                raise
+            log.error("scrub interrupted", error=str(error))
+
+    @property
+    def _nameless(self) -> bool:
+        """Whether damage was reported whose repository is not known. Then everything is checked."""
+        return any(damage.repository is None for damage in self._context.journal.damages)
+
+    def _waits(self, repository: RepoId) -> bool:
+        return repository in self._again and self._again[repository][0] > self._context.clock.now()
+
+    def _due(self) -> list[RepoId]:
+        """Repositories whose next try is due, except those that are being checked."""
+        met = {damage.repository for damage in self._context.journal.damages if damage.repository is not None}
+        due = {each for each in met | self._again.keys() if not self._waits(each)}
+        if self._nameless:
+            due.discard(_FILE)  # it is checked after everything else
+            self._begun.set()
+        return sorted(each for each in due if each not in self._locks or not self._locks[each].locked())
+
+    async def _pass(self, repositories: set[RepoId] | None, *, asked: bool = False) -> None:
+        """Checks these repositories, or all."""
+        self._asked = asked
+        self._checker.pace.bytes = 0
+        self._checker.pace.waited_for = repositories is not None
+        begun_at_ms = self._context.clock.wall_ms()
+        run = self._state.run + 1
+        self._state = replace(self._state, run=run, running=True, repositories=0, skipped=0, begun_at_ms=begun_at_ms)
+        try:
+            if repositories is None:
+                await self._everything()
+            else:
+                for repository in sorted(repositories):
+                    await self._counted(repository)
+        except Exception as error:
+            if self._nameless:
+                self._later(_FILE)  # otherwise everything would be rechecked every second, forever
+            if not isinstance(error, NodeError | OSError):
+                raise
+            log.error("scrub interrupted", error=str(error))
+        finally:
+            self._checker.pace.waited_for = False
+            self._state = replace(self._state, running=False, repository="")
+
+    async def _everything(self) -> None:
+        journal, after, found = self._context.journal, "", self._state.found
+        begun = journal.identity.incarnation, journal.sequence
+        thorough = self._nameless or begun[0] != self._passed[0] or self._context.clock.now() >= self._thorough_at
+        whole = True
+        try:
+            changed = set() if thorough else await self._changed(self._passed[1])
+            while page := await journal.integrity.keys(after, KEYS_PAGE):
+                for repository in page:
+                    await self._counted(repository, fsck=thorough or repository in changed)
+                after = page[-1]
+        except JournalDamaged as error:
+            log.error("scrub interrupted", error=str(error))  # not before the whole file has been checked
+            whole = False
+        if thorough or not whole or self._nameless or self._state.skipped or self._state.found > found:
+            await self._file()
+        if whole:
+            self._passed = begun
+        if whole and thorough and not self._all_wanted:
+            self._thorough_at = self._context.clock.now() + THOROUGH_INTERVAL_S
+        for damage in self._context.journal.damages:
+            if damage.repository is None:
+                self._context.journal.repaired(damage)  # the pass has found the cause by now, and its repository
+        if self._registry.open:
+            await scan_folders(self._context, self._registry)
+        self.looked_at_ms = self._context.clock.wall_ms()
+        self._state = replace(self._state, ended_at_ms=self.looked_at_ms)
+        log.info("scrubbed", repositories=self._state.repositories, bytes=self._checker.pace.bytes)
+
+    async def _changed(self, since: int) -> set[RepoId]:
+        changed: set[RepoId] = set()
+        while True:
+            since, page = await self._context.journal.summaries(since, KEYS_PAGE)
+            changed.update(summary.repository for summary in page)
+            if len(page) < KEYS_PAGE:
+                return changed
+
+    async def _counted(self, repository: RepoId, *, fsck: bool = True) -> None:
+        """Checks one repository as part of a pass, and counts it."""
+        self._state = replace(self._state, repository=repository, repositories=self._state.repositories + 1)
+        if await self._guarded(repository, fsck=fsck, files=self._asked):
+            self.looked_at_ms = self._context.clock.wall_ms()
+        else:
+            self._state = replace(self._state, skipped=self._state.skipped + 1)
+
+    async def _guarded(self, repository: RepoId, *, fsck: bool = True, files: bool = False) -> bool:
+        """Returns whether the check was possible; if not, it is tried again later."""
+        self._registry.check()
+        if self._context.fence.unrestored(repository):
+            return False
+        looked = False
+        try:
+            if repository == _FILE:
+                await self._file()
+            else:
+                async with self._looking(repository):
+                    await self._one(repository, fsck=fsck or repository in self._again)
+                if files and repository not in self._again:
+                    await self._large_files(repository)
+            looked = True
+        except PermissionDenied as error:
+            self.denied(repository, error)
+        except (NotChecked, StorageError) as error:
+            log.warning("not scrubbed", repository=repository, reason=str(error))
+            # Each try reads the whole repository again, and git will probably fail again.
+            interval_s = self._context.config.scrub_interval_s
+            self._later(repository, interval_s if isinstance(error, TooMuchForGit) else RETRY_S_MAX)
+        except (NodeError, OSError):
+            raise
+        except Exception:
+            # An internal error in one repository must not keep the scrub from those after it.
+            log.exception("scrub failed", repository=repository)
+            self._later(repository)
+        await asyncio.sleep(0)
+        return looked
+
+    @asynccontextmanager
+    async def _looking(self, repository: RepoId) -> AsyncIterator[None]:
+        lock = self._locks.setdefault(repository, asyncio.Lock())
+        async with lock:
+            yield
+
+    async def _one(
+        self, repository: RepoId, causes: Sequence[Cause] = (Cause.DAMAGED,), *, fsck: bool = True
+    ) -> RepairReport | None:
+        """Checks and repairs a repository. An intact replica that was set aside for one of ``causes`` returns to service."""
+        damages = await self._checker.damages(repository)
+        findings = [] if damages else await self._checker.findings(repository, fsck=fsck)
+        if not damages and not findings:
+            aside = await self._registry.aside(repository)
+            if aside is None or aside.cause not in causes:
+                self._clean(repository)
+                return None
+        report = await self._repair.run(repository, damages, findings)
+        self._note(repository, report)
+        return report
+
+    async def _large_files(self, repository: RepoId) -> None:
+        """Verifies the repository's large files. The reconciler retries failed downloads by itself."""
+        if report := await self._files.verify(await self._checker.register(repository), self._checker.pace.spend):
+            self._count(report)
+
+    def _clean(self, repository: RepoId) -> None:
+        """Clears reported damage that is gone: it was repaired, or only a page in memory was damaged."""
+        self._context.alarms.withdraw(repository, self._denied.pop(repository, ""))
+        self._again.pop(repository, None)
+        for damage in self._context.journal.damages:
+            if damage.repository == repository:
+                self._context.journal.repaired(damage)
+
+    def _count(self, report: RepairReport) -> None:
+        self._reports.append(report)
+        found, repaired = self._state.found + 1, self._state.repaired + (not report.problem)
+        self._state = replace(self._state, found=found, repaired=repaired)
+
+    def _note(self, repository: RepoId, report: RepairReport) -> None:
+        self._count(report)
+        if not report.problem:
+            self._again.pop(repository, None)
+            return
+        self._later(repository)
+
+    def _later(self, repository: RepoId, longest_s: float = RETRY_S_MAX) -> None:
+        """Schedules a retry. One that is already scheduled keeps its time, even if a request has tried in between."""
+        if not self._waits(repository):
+            _, wait_s = self._again.get(repository, (0.0, RETRY_S))
+            self._again[repository] = (self._context.clock.now() + wait_s, min(wait_s * 2, longest_s))
+
+    async def _file(self) -> None:
+        """Runs SQLite's integrity check. Damaged indexes are rebuilt. Any other damage may have lost promises, so the file is
+        rewritten. If the node is already rejoining, the check is repeated afterwards: nothing may be learned into a file that
+        is being rewritten."""
+        async with self._looking(_FILE):
+            await self._check_journal_file()
+
+    async def _check_journal_file(self) -> None:
+        journal = self._context.journal
+        wrong = await journal.integrity.verify_database(REST_S)
+        if not wrong:
+            self._again.pop(_FILE, None)
+            return
+        begun_at_ms = self._context.clock.wall_ms()
+        log.error("damage found", repository="", found=[wrong], count=1)
+        problem = ""
+        try:
+            await journal.integrity.reindex()
+            problem = await journal.integrity.verify_database(REST_S)
+        except StorageError as error:
+            problem = str(error)
+        if problem:
+            await self._repair.run(_FILE, [JournalDamaged(None, DamagedPart.DATABASE, problem)], [])
+        else:
+            log.warning("repaired", repository="", actions=["indexes made again"])
+        at_ms = self._context.clock.wall_ms()
+        self._note(_FILE, RepairReport("", (wrong,), ("indexes made again",), problem, begun_at_ms, at_ms))
+
+
+_FILE = RepoId("")
+"""The key that stands for the journal's whole file among the repositories whose repair is retried."""

@@ -1,0 +1,64 @@
+"""Asks git about ancestry for the pure decisions of ``outposts/decisions.py``, and only when a decision needs it."""
+
+import asyncio
+from collections.abc import Iterable
+
+from node.common.bounded_dict import BoundedDict
+from node.outposts.carrier import Carrier
+from node.outposts.decisions import Ends, Verdict, compare
+from node.protocol.model.ids import Oid, RefName
+from node.replica.context import Context
+
+FACTS_MAX = 8192
+"""The size of the ancestry cache. It must hold the results for a page of refs, up to three for each."""
+YIELD_EVERY = 1000
+
+
+class Verdicts:
+    """Computes the verdicts for one outpost's refs, and caches git's ancestry results."""
+
+    def __init__(self, context: Context, carrier: Carrier) -> None:
+        self._context = context
+        self._carrier = carrier
+        self._facts = BoundedDict[tuple[Oid, Oid], bool](FACTS_MAX)
+
+    def contains(self, commit: Oid, ancestor: Oid) -> bool:
+        """Returns a cached ancestry result. Use it for decisions about the refs that ``select`` has just returned."""
+        try:
+            self._facts.move_to_end((commit, ancestor))
+        except KeyError:
+            raise _Unasked(commit, ancestor) from None
+        return self._facts[commit, ancestor]
+
+    async def _verdict(self, ends: Ends, ref: RefName) -> Verdict | None:
+        """Returns the verdict, or ``None`` if the outpost holds its value. Caches all that ``contains`` needs for this ref."""
+        values = ends.values(ref)
+        while True:
+            try:
+                verdict = compare(values, self.contains)
+                return None if verdict is Verdict.FOLLOW and ends.holds(values, self.contains) else verdict
+            except _Unasked as unasked:
+                await self._carrier.place(ends.home, ends.outpost)
+                reader = self._context.store.reader
+                self._facts[unasked.pair] = await reader.contains(ends.home.name, ends.outpost.name, *unasked.pair)
+
+    async def select(self, ends: Ends, refs: Iterable[RefName], limit: int, *wanted: Verdict) -> list[RefName]:
+        """Returns up to ``limit`` of the refs that have one of the ``wanted`` verdicts."""
+        page: list[RefName] = []
+        for count, ref in enumerate(refs, 1):
+            if await self._verdict(ends, ref) in wanted:
+                page.append(ref)
+            if len(page) == limit:
+                break
+            if not count % YIELD_EVERY:
+                await asyncio.sleep(0)
+        for ref in page:  # the cache may have dropped some
+            await self._verdict(ends, ref)
+        return page
+
+
+class _Unasked(Exception):
+    """git has not been asked about this pair yet."""
+
+    def __init__(self, commit: Oid, ancestor: Oid) -> None:
+        self.pair = commit, ancestor

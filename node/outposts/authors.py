@@ -1,0 +1,79 @@
+"""Checks the accounts that moved refs at an outpost against home's current rights and rules (H6)."""
+
+from collections.abc import Mapping, Sequence
+
+from node.access.rules import Decision, Right, Ruling, Who
+from node.outposts.credentials import Credentials
+from node.outposts.ref_history import Admission, Move
+from node.ports.errors import AccessRefused
+from node.ports.objects import Quarantine
+from node.protocol.model.change import RefUpdate
+from node.protocol.model.ids import RefName
+from node.protocol.model.names import NODE_PREFIXES, RepositoryName
+from node.service.access.authorizer import Access
+from node.service.write.protection import REWINDS_MAX, ProtectionVerdict, Protector, Refusals
+from node.service.write.revalidation import Revalidation
+
+
+class Authors:
+    """Checks the authors of moved refs. Each must be allowed the whole move, from home's value to the outpost's."""
+
+    def __init__(self, access: Access, protector: Protector, home: RepositoryName, credentials: Credentials) -> None:
+        self.refusals: Refusals = {}
+        self._access = access
+        self._protector = protector
+        self._home = home
+        self._credentials = credentials
+        self._moved_by: dict[Who, set[RefName]] = {}
+        self._allowed: set[RefUpdate] = set()
+
+    async def admit(self, moves: Mapping[RefName, Move]) -> None:
+        """Refuses each ref that has an author who may not write. Raises ``AccessRefused`` if this node cannot tell."""
+        if not self._access.snapshot.lists.is_live(self._home.key):  # its grants and protection are not in force
+            self.refusals |= dict.fromkeys(moves, "the repository is in the trash")
+            return
+        admitted: dict[Admission, list[RefName]] = {}
+        for ref, move in moves.items():
+            for admission in move.admissions:
+                admitted.setdefault(admission, []).append(ref)
+        for admission, refs in admitted.items():
+            decision = await self._decide(admission)
+            if decision.answer is Ruling.UNKNOWN:
+                raise AccessRefused(decision)
+            if decision.answer is not Ruling.ALLOWED:
+                self.refusals |= dict.fromkeys(refs, decision.reason)
+            else:
+                self._moved_by.setdefault(decision.who, set()).update(refs)
+
+    async def _decide(self, admission: Admission) -> Decision:
+        """Decides on one author. A refusal loads newer records, which may have just removed an expired token, so it retries."""
+        credential = await self._credentials.of(admission)
+        decision = await self._access.decide(credential, Right.WRITE, self._home.key)
+        if decision.answer is Ruling.UNIDENTIFIED and not credential.flaw:
+            return await self._access.decide(await self._credentials.of(admission), Right.WRITE, self._home.key)
+        return decision
+
+    async def check(
+        self, updates: Sequence[RefUpdate], quarantine: Quarantine, revalidation: Revalidation
+    ) -> ProtectionVerdict:
+        """Applies branch protection and ``pre_receive``. The latter refuses a whole push, so it is then rerun for each ref."""
+        head, refusals = None, Refusals()
+        moves = [
+            each for each in updates if each not in self._allowed and (each.deletes or not each.ref.startswith(NODE_PREFIXES))
+        ]
+        for who, refs in self._moved_by.items():
+            own = [each for each in moves if each.ref in refs]
+            batches = [own[first : first + REWINDS_MAX] for first in range(0, len(own), REWINDS_MAX)]
+            while batches:
+                batch = [each for each in batches.pop() if each.ref not in refusals]
+                if not batch:
+                    continue
+                verdict = await self._protector.judge(self._home, who, lambda _: None, batch, quarantine, revalidation)
+                head = verdict.head
+                if len(batch) > 1:
+                    batches += ([each] for each in batch if each.ref in verdict.refusals)
+                else:
+                    refusals |= verdict.refusals
+        self.refusals |= refusals
+        self._allowed.update(each for each in moves if each.ref not in refusals)
+        return ProtectionVerdict(refusals, None, head)

@@ -1,0 +1,174 @@
+"""Carries refs with their objects and large files from one repository on this node to another one, by ordinary changes.
+
+This node need not vote on the target: a voter then coordinates the change (P15). Methods raise ``NodeError``.
+"""
+
+import asyncio
+from collections.abc import AsyncGenerator, Awaitable, Callable, Collection, Sequence
+from contextlib import aclosing
+from dataclasses import dataclass
+from hashlib import sha1
+from typing import Any
+
+from node.access.packs import packed
+from node.access.records import SYSTEM
+from node.maintenance.repair.read_repair import HEAL_S
+from node.outposts.decisions import Push
+from node.ports.errors import ReadUnavailable
+from node.ports.objects import EMPTY_PACK, Quarantine
+from node.ports.service import Command
+from node.protocol.consensus.outcome import Outcome, OutcomeKind
+from node.protocol.messages import INLINE_TOTAL_BYTES_MAX
+from node.protocol.model.change import PACKS_PER_REQUEST_MAX, ChangeKind, RefUpdate, Request
+from node.protocol.model.ids import Oid
+from node.protocol.model.lfs import LargeFile, LfsUpdate
+from node.protocol.model.names import RepositoryName
+from node.protocol.model.register import Register
+from node.replica.context import Context
+from node.replica.registry import Registry
+from node.replica.transfer.distribute import Distributor
+from node.replica.transfer.relay import Relays
+from node.service.write.lfs_pointers import OPTION
+from node.service.write.protection import ProtectionVerdict
+from node.service.write.push import Pushes, PushRequest
+from node.service.write.pusher import InternalPusher
+from node.service.write.revalidation import Revalidation
+from node.service.write.writes import Writes, always
+
+FILES_AT_ONCE, FILES_PER_CHANGE = 4, 64
+
+Check = Callable[[Sequence[RefUpdate], Quarantine, Revalidation], Awaitable[ProtectionVerdict]]
+
+_HEADER_BYTES, _TRAILER_BYTES = 12, 20
+
+
+@dataclass(frozen=True, slots=True)
+class _Checked(InternalPusher):
+    check: Check
+
+    async def protect(
+        self, updates: Sequence[RefUpdate], quarantine: Quarantine, revalidation: Revalidation
+    ) -> ProtectionVerdict:
+        return await self.check(updates, quarantine, revalidation)
+
+
+class Carrier:
+    """Copies refs, objects and large files between this node's repositories."""
+
+    def __init__(
+        self, context: Context, registry: Registry, distributor: Distributor, relays: Relays, writes: Writes, pushes: Pushes
+    ) -> None:
+        self._context = context
+        self._registry = registry
+        self._distributor = distributor
+        self._relays = relays
+        self._writes = writes
+        self._pushes = pushes
+
+    async def push(
+        self, push: Push, source: Register, target: Register, actor: str = SYSTEM, check: Check | None = None
+    ) -> Outcome:
+        """Pushes from ``source`` to ``target``. Quotas do not apply, because the clients' pushes are already acknowledged."""
+        options = [OPTION]
+
+        async def checked(
+            updates: Sequence[RefUpdate], quarantine: Quarantine, revalidation: Revalidation
+        ) -> ProtectionVerdict:
+            verdict = await check(updates, quarantine, revalidation) if check else ProtectionVerdict({}, None, None)
+            if source.files and not verdict.refusals:  # copy large files first, so that no pointer lacks its file (H9)
+                named = set((await quarantine.pointers()).values())
+                await self.upload([source.files[name].file for name in named if name in source.files], target)
+                if all(name in source.files for name in named):
+                    options.clear()  # keep the pointer check, to catch a file dropped while the push waits (L4)
+            return verdict
+
+        commands = [Command(update.ref, update.old, update.new) for update in push.updates]
+        async with aclosing(self._pack(push, source, target)) as pack:
+            request = PushRequest(RepositoryName.parse(target.repository), commands, pack, atomic=True, options=options)
+            return await self._pushes.take(request, _Checked(actor, always, checked))
+
+    async def _pack(self, push: Push, source: Register, target: Register) -> AsyncGenerator[bytes, None]:
+        def lacking() -> tuple[set[Oid], set[Oid]]:
+            if all(name in target.packs for name in source.packs):
+                return set(), set()
+            known = {ref.oid for ref in target.refs.values()}
+            tips = {update.new for update in push.updates if not update.deletes} - known
+            return tips - {push.receipt.oid} if push.receipt else tips, known
+
+        tips, known = await asyncio.to_thread(lacking)
+        if not tips:
+            yield packed([push.receipt.content])[0] if push.receipt else EMPTY_PACK
+            return
+        await self.place(source, target)
+        pack = self._context.store.reader.pack_between(source.name, target.name, tips, known)
+        async with aclosing(pack), aclosing(with_blob(pack, push.receipt.content) if push.receipt else pack) as pieces:
+            async for piece in pieces:
+                yield piece
+
+    async def place(self, *registers: Register) -> None:
+        """Waits until the registers' objects are on disk, because git is about to read them (F2)."""
+        for register in registers:
+            replica = await self._registry.get(register.repository)
+            if not await replica.place(register.position.version, HEAL_S, patient=True):
+                raise ReadUnavailable(f"this node cannot write the files of {register.name} now")
+
+    async def share_packs(self, source: Register, target: Register) -> None:
+        """Links the source's packs, as a fork does. A new outpost then needs no transfer and no disk space, however large."""
+        packs = tuple(pack for pack in source.needs(0).packs if pack.name not in target.packs)
+        if not 0 < len(packs) <= PACKS_PER_REQUEST_MAX:
+            return
+        await self.place(source)
+        own = (await self._registry.get(target.repository)).packs
+        problem = await own.stage(await own.link(packs, source.repository), (), source=source.repository)
+        if problem := problem or await self._distributor.on_peers(target, packs, lambda _: None, parent=source.repository):
+            raise ReadUnavailable(problem)
+        await self.change(ChangeKind.UPDATE, target, packs=packs, marked=target.marked, dropped=target.dropped)
+
+    async def upload(self, files: Collection[LargeFile], target: Register) -> None:
+        """Uploads those of the large files that the target lacks (H9)."""
+        listed = (await self._registry.get(target.repository)).register.files
+        lacking = [file for file in files if file.sha256 not in listed]
+        for first in range(0, len(lacking), FILES_PER_CHANGE):
+            batch = tuple(lacking[first : first + FILES_PER_CHANGE])
+            for at in range(0, len(batch), FILES_AT_ONCE):
+                staging = (self._stage(file, target) for file in batch[at : at + FILES_AT_ONCE] if not file.upload)
+                for error in filter(None, await asyncio.gather(*staging, return_exceptions=True)):
+                    raise error
+            await self.change(ChangeKind.UPLOAD, target, lfs=LfsUpdate(adds=batch))
+
+    async def _stage(self, file: LargeFile, target: Register) -> None:
+        context = self._context
+        if target.voters.others(context.config.me) or await context.store.files.lacking([file], durably=True):
+            async with aclosing(context.files.read(file, 0)) as pieces:
+                await self._relays.on_quorum(target, file, context.entropy.txn_id(), pieces)
+
+    async def create(self, name: RepositoryName) -> None:
+        _require(await self._writes.make(name, SYSTEM, always))
+
+    async def change(self, kind: ChangeKind, target: Register, **parts: Any) -> None:
+        """Commits a change without refs, in the node's own name."""
+        context, name = self._context, RepositoryName.parse(target.repository)
+        request = Request(context.entropy.txn_id(), SYSTEM, context.config.me, context.clock.wall_ms(), **parts)
+        alone = INLINE_TOTAL_BYTES_MAX + 1 if request.packs else 0
+        _require(await self._writes.submit(kind, name, request, always, inline_bytes=alone, after=target.deleted_at_version))
+
+
+def _require(outcome: Outcome) -> None:
+    if outcome.kind is not OutcomeKind.COMMITTED:
+        raise ReadUnavailable(outcome.reason)
+
+
+async def with_blob(pack: AsyncGenerator[bytes, None], content: bytes) -> AsyncGenerator[bytes, None]:
+    """Yields the pack with one blob appended. See gitformat-pack(5)."""
+    checksum, held, counted = sha1(usedforsecurity=False), b"", False
+    async for piece in pack:
+        held += piece
+        if not counted and len(held) >= _HEADER_BYTES:
+            held, counted = held[:8] + (int.from_bytes(held[8:12]) + 1).to_bytes(4) + held[12:], True
+        if counted and len(held) > _TRAILER_BYTES:
+            piece, held = held[:-_TRAILER_BYTES], held[-_TRAILER_BYTES:]
+            checksum.update(piece)
+            yield piece
+    entry = packed([content])[0][_HEADER_BYTES:-_TRAILER_BYTES]
+    checksum.update(entry)
+    yield entry + checksum.digest()

@@ -1,0 +1,100 @@
+"""H6: finds out from the history of ``gitquorum/access`` what has become of the credential that an outpost accepted for a push.
+
+It still exists, it has expired, or it was revoked. ``access/succession.py`` decides that for each change of its holder's
+record. Methods raise ``NodeError``.
+"""
+
+from collections.abc import AsyncGenerator
+from contextlib import aclosing
+from datetime import UTC, datetime
+from typing import NamedTuple
+
+from node.access.records import REGISTER, Record, RecordRefused, decode, name_of, tag_of
+from node.access.rules import Credential
+from node.access.succession import Held, expired, held, successor
+from node.outposts.ref_history import PAGE_MAX, Admission, history_page
+from node.protocol.model.change import RefUpdate, Request
+from node.protocol.model.ids import ZERO_OID, Oid, RefName, RepoId
+from node.protocol.model.register import Register
+from node.replica.context import Context
+from node.replica.registry import Registry
+from node.service.access.authorizer import Access
+
+
+class _RecordChange(NamedTuple):
+    before: Record | None
+    after: Record | None
+    at: datetime
+
+
+class Credentials:
+    """Traces the credentials that made the pushes to one repository's outposts."""
+
+    def __init__(self, context: Context, registry: Registry, access: Access, home: RepoId) -> None:
+        self._context = context
+        self._registry = registry
+        self._access = access
+        self._home = home
+
+    async def of(self, admission: Admission) -> Credential:
+        """What ``rules.decide`` needs for this push. If history shows no credential with its label, the present one counts."""
+        recorded, _, label = admission.actor.rpartition("/")
+        if self._access.open or recorded in ("", "operator"):
+            return Credential(actor=admission.actor)
+        snapshot = self._access.snapshot
+        holder = snapshot.lists.subject(self._home) if "/" in recorded else recorded  # no other repository's token may write
+        credential: Held | None = None
+        async with aclosing(self._changes(tag_of(recorded), admission)) as changes:
+            async for before, after, at in changes:
+                if credential is None:
+                    credential = held(before, label)
+                    if credential is None:
+                        break
+                if present := credential.within(snapshot.records.get(holder)):
+                    return Credential(actor=f"{holder}/{present.label}")
+                if ended := expired(credential, before, after, at):
+                    return Credential(actor=f"{holder}/{label}", expired=ended)
+                if (credential := successor(credential, before, after)) is None:
+                    return Credential(flaw=f"{admission.actor} was revoked")
+        return Credential(actor=f"{holder}/{credential.label if credential else label}")
+
+    async def _changes(self, tag: RefName, admission: Admission) -> AsyncGenerator[_RecordChange, None]:
+        """Those of one record since the push was admitted, oldest first. A repository's record moves with its name."""
+        register = (await self._registry.get(REGISTER.key)).applied_register
+        since = admission.access_version or await self._version_at(register, admission.at_ms)
+        while since < (last := register.position.version):
+            entries = await history_page(self._context, register, since, min(PAGE_MAX, last - since))
+            since += len(entries)
+            for request in (request for entry in entries for request in entry.change.requests):
+                if (update := next((each for each in request.updates if each.ref == tag), None)) is None:
+                    continue
+                moved = _renamed(request, update) or update
+                try:
+                    before, after = await self._read(register, tag, update.old), await self._read(register, tag, moved.new)
+                except RecordRefused:  # a damaged record, which an admin has replaced since
+                    return
+                yield _RecordChange(before, after, datetime.fromtimestamp(request.at_ms / 1000, UTC))
+                tag = moved.ref
+
+    async def _version_at(self, register: Register, at_ms: int) -> int:
+        """Below level 3, a push does not record the version of the records. Home's version at that time stands for it."""
+        low, high = 0, register.position.version
+        while low < high:
+            middle = (low + high + 1) // 2
+            (entry, *_) = await history_page(self._context, register, middle - 1, 1)
+            low, high = (middle, high) if entry.change.requests[0].at_ms <= at_ms else (low, middle - 1)
+        return low
+
+    async def _read(self, register: Register, tag: RefName, oid: Oid) -> Record | None:
+        """Raises ``RecordRefused`` for a record that is lost or damaged."""
+        if oid == ZERO_OID:
+            return None
+        blobs = await (await self._registry.get(REGISTER.key)).read_blobs(register, {oid})
+        return decode(name_of(tag), blobs.get(oid, b""))
+
+
+def _renamed(request: Request, update: RefUpdate) -> RefUpdate | None:
+    """N4: a rename deletes a repository's record and writes it under the new name, in one request."""
+    folder = tag_of("owner/name").removesuffix("owner/name")
+    others = [each for each in request.updates if each.ref.startswith(folder) and not each.deletes]
+    return others[0] if update.deletes and update.ref.startswith(folder) and len(others) == 1 else None

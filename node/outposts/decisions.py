@@ -1,0 +1,223 @@
+"""Reconciliation of an outpost with its home (H1 to H5, H7, H8, H10). Each step in ``Ends`` returns one atomic push.
+
+A ref has three values: at home, at the outpost, and the *common* one, which home last knew of the outpost. An end has moved if
+its value differs from the common one.
+
+    send     home takes the outpost's moves, or keeps them as conflict refs. The push also writes a receipt that lists them
+    record   the outpost copies home's receipt, and makes the listed values common
+    follow   the outpost takes home's value of the refs that it has not moved
+
+Every push names the receipt that its job has read, and no receipt is written twice. So a job that has written a receipt at both
+ends has fenced all earlier jobs. It does that first (``claim``), and again after each unknown outcome.
+
+``outposts/reconciler.py`` reads both ends, checks ancestry with git, and makes the pushes.
+"""
+
+from collections.abc import Callable, Collection, Iterable, Mapping
+from dataclasses import dataclass
+from enum import Enum
+from hashlib import sha1
+from typing import NamedTuple
+
+from node.protocol.model.change import RefUpdate
+from node.protocol.model.ids import ZERO_OID, Oid, RefName
+from node.protocol.model.outpost_refs import (
+    Policy,
+    common_ref,
+    conflict_refs,
+    is_kept,
+    oid_of,
+    receipt_ref,
+)
+from node.protocol.model.refs import Draft
+from node.protocol.model.register import Register
+
+Contains = Callable[[Oid, Oid], bool]
+"""Whether the first commit has the second in its history."""
+
+
+class Verdict(Enum):
+    FOLLOW = "follow"
+    """The outpost takes home's value."""
+    SEND = "send"
+    """Home takes the outpost's value."""
+    CONFLICT = "conflict"
+    """The policy decides."""
+
+
+class Values(NamedTuple):
+    """The three values of one ref. ``ZERO_OID`` means that the ref does not exist there."""
+
+    ref: RefName
+    home: Oid
+    outpost: Oid
+    common: Oid
+
+    @property
+    def equal(self) -> bool:
+        return self.home == self.outpost == self.common
+
+    @property
+    def has_ancestry(self) -> bool:
+        """Whether the two ends' values can be compared by ancestry. Tags never are, and a deletion has no history."""
+        return ZERO_OID not in (self.home, self.outpost) and not self.ref.startswith("refs/tags/")
+
+
+def compare(values: Values, contains: Contains) -> Verdict:
+    _, home, outpost, common = values
+    if outpost in (common, home):  # an end that has not moved takes the other's value (H4)
+        return Verdict.FOLLOW
+    if home == common:  # only the outpost has moved (H4)
+        return Verdict.SEND
+    if values.has_ancestry:
+        if contains(home, outpost):
+            return Verdict.FOLLOW
+        if contains(outpost, home) and (common == ZERO_OID or contains(home, common)):
+            return Verdict.SEND
+    return Verdict.CONFLICT
+
+
+class Taken(NamedTuple):
+    """An outpost's value of a ref that home has processed."""
+
+    ref: RefName
+    oid: Oid
+    at_ms: int
+    """When the value was pushed to the outpost, for ``last-writer-wins`` (H10)."""
+
+
+@dataclass(frozen=True, slots=True)
+class Receipt:
+    """The list of outpost values that home has processed, stored in the blob at ``receipt_ref``."""
+
+    number: int = 0
+    """Increases with every receipt, so a compare-and-set never mistakes a later receipt for an earlier one (H7)."""
+    job: str = ""
+    files_version: int = 0
+    """Home has all large files that clients had uploaded to the outpost up to this version (H9)."""
+    taken: tuple[Taken, ...] = ()
+
+    @property
+    def content(self) -> bytes:
+        lines = (f"{self.number} {self.job} {self.files_version}", *(f"{ref} {oid} {at_ms}" for ref, oid, at_ms in self.taken))
+        return "\n".join(lines).encode()
+
+    @property
+    def oid(self) -> Oid:
+        content = self.content
+        return Oid(sha1(b"blob %d\0%b" % (len(content), content), usedforsecurity=False).hexdigest())
+
+    @classmethod
+    def parse(cls, content: bytes) -> "Receipt":
+        (number, job, files_version), *lines = (line.split(" ") for line in content.decode().split("\n"))
+        taken = tuple(Taken(RefName(ref), Oid(oid), int(at_ms)) for ref, oid, at_ms in lines)
+        return cls(int(number), job, int(files_version), taken)
+
+
+class Push(NamedTuple):
+    """One atomic push to either end."""
+
+    updates: tuple[RefUpdate, ...]
+    receipt: Receipt | None = None
+    """The receipt that the push writes, if any."""
+
+
+@dataclass(frozen=True, slots=True)
+class Ends:
+    """The outpost and its home, as one job has read them. The job reads the outpost first."""
+
+    region: str
+    policy: Policy
+    outpost: Register
+    home: Register
+    receipt: Receipt
+    """The receipt stored at home."""
+
+    def values(self, ref: RefName) -> Values:
+        refs = self.outpost.refs
+        return Values(ref, oid_of(self.home.refs, ref), oid_of(refs, ref), oid_of(refs, common_ref(ref)))
+
+    @property
+    def receipt_ref(self) -> RefName:
+        return receipt_ref(self.outpost.repository)
+
+    @property
+    def recorded(self) -> bool:
+        """Whether the outpost has home's receipt. Until it does, the common values are stale and must not be compared (H8)."""
+        return oid_of(self.home.refs, self.receipt_ref) in (ZERO_OID, oid_of(self.outpost.refs, self.receipt_ref))
+
+    def claimed_by(self, job: str) -> bool:
+        return self.receipt.job == job
+
+    def claim(self, job: str) -> Push:
+        """Return the push to home that writes a new receipt for ``job``."""
+        return self._with_receipt((), Receipt(self.receipt.number + 1, job, self.receipt.files_version))
+
+    def record(self) -> Push:
+        """Return the push that copies home's receipt to the outpost. It leaves the branches alone, since they may have moved.
+        It names every old common value, even an unchanged one: the outpost may have followed home since it was read."""
+        refs, name = self.outpost.refs, self.receipt_ref
+        updates = (RefUpdate(common_ref(ref), self.values(ref).common, oid) for ref, oid, _ in self.receipt.taken)
+        return Push((*updates, RefUpdate(name, oid_of(refs, name), self.receipt.oid)), self.receipt)
+
+    def send(
+        self, pushed_ms: Mapping[RefName, int], home_ms: Mapping[RefName, int], refused: Collection[RefName], contains: Contains
+    ) -> Push:
+        """Return the push to home. ``pushed_ms`` maps each ref to send to when it last moved at the outpost. ``home_ms`` has
+        that time at home, for conflicts under ``last-writer-wins``. ``refused`` has the refs that home does not allow (H6)."""
+        draft = Draft(self.home.refs, self.home.head)
+        updates: list[RefUpdate] = []
+        for values in sorted(map(self.values, pushed_ms), key=lambda each: each.outpost != ZERO_OID):  # deletions first
+            ref, verdict = values.ref, compare(values, contains)
+            later = verdict is Verdict.CONFLICT and self.policy == "last-writer-wins" and pushed_ms[ref] > home_ms[ref]
+            move = RefUpdate(ref, values.home, values.outpost)  # name home's old value, so no push to home is lost (H1)
+            wins = (verdict is Verdict.SEND or later) and ref not in refused and not draft.refuses(move)
+            if wins:
+                draft.take(move)
+                updates.append(move)
+            if later or not wins:  # store the losing value in the same push (H3)
+                updates += self._keep(draft, ref, values.home if wins else values.outpost)
+        taken = tuple(Taken(ref, self.values(ref).outpost, at_ms) for ref, at_ms in pushed_ms.items())
+        return self._with_receipt(
+            updates, Receipt(self.receipt.number + 1, self.receipt.job, self.outpost.position.version, taken)
+        )
+
+    def _keep(self, draft: Draft, ref: RefName, loser: Oid) -> list[RefUpdate]:
+        for name in conflict_refs(self.region, ref, loser) if loser != ZERO_OID else ():
+            if oid_of(self.home.refs, name) == loser:
+                break
+            if not draft.refuses(update := RefUpdate(name, ZERO_OID, loser)):
+                draft.take(update)
+                return [update]
+        return []
+
+    def _with_receipt(self, updates: Iterable[RefUpdate], receipt: Receipt) -> Push:
+        name = self.receipt_ref
+        # Name the receipt that this job has read, so that the push fails if a later job has replaced it (H5).
+        return Push((*updates, RefUpdate(name, oid_of(self.home.refs, name), receipt.oid)), receipt)
+
+    def follow(self, refs: Iterable[RefName], contains: Contains) -> Push | None:
+        """Return the push that gives the outpost home's values. A ref that another ref blocks waits until that one is sent."""
+        draft = Draft(self.outpost.refs, self.outpost.head)
+        updates: list[RefUpdate] = []
+        for values in sorted(map(self.values, refs), key=lambda each: each.home != ZERO_OID):  # deletions first
+            if values.equal or compare(values, contains) is not Verdict.FOLLOW or self.holds(values, contains):
+                continue
+            move = RefUpdate(values.ref, values.outpost, values.home)  # name the old value, so no outpost push is lost (H2)
+            if not draft.refuses(move):
+                draft.take(move)
+                updates += _moving((move, RefUpdate(common_ref(values.ref), values.common, values.home)))
+        receipt = oid_of(self.outpost.refs, self.receipt_ref)
+        fence = [] if receipt == ZERO_OID else [RefUpdate(self.receipt_ref, receipt, receipt)]
+        return Push((*updates, *fence)) if updates else None
+
+    def holds(self, values: Values, contains: Contains) -> bool:
+        """Whether the outpost keeps its value until a person has merged it at home, or deleted its conflict ref."""
+        _, home, outpost, _ = values
+        if self.policy != "manual" or home == outpost or not is_kept(self.home.refs, self.region, values.ref, outpost):
+            return False
+        return not (values.has_ancestry and (contains(home, outpost) or contains(outpost, home)))
+
+
+def _moving(updates: Iterable[RefUpdate]) -> list[RefUpdate]:
+    return [update for update in updates if update.old != update.new]

@@ -1,0 +1,49 @@
+"""Copies large files between an outpost and its home (H9). ``carrier.py`` adds those that a push points to.
+
+The outpost gets all of home's. Home gets only what clients have uploaded since the last receipt, so a file that it has dropped
+(L5) does not come back. Methods raise ``NodeError``.
+"""
+
+import asyncio
+from contextlib import aclosing
+
+from node.access.records import SYSTEM
+from node.outposts.carrier import Carrier
+from node.outposts.ref_history import requests_of
+from node.protocol.model.lfs import ListedFile
+from node.protocol.model.register import Register
+from node.replica.context import Context
+
+
+class FileSync:
+    """Copies one outpost's large files. It compares the lists of files only after one of them has changed."""
+
+    def __init__(self, context: Context, carrier: Carrier) -> None:
+        self._context = context
+        self._carrier = carrier
+        self._followed = self._sent = 0, 0
+
+    async def to_outpost(self, home: Register, outpost: Register) -> None:
+        if self._followed != (sums := (home.files.sum, outpost.files.sum)):
+            await self._carrier.upload([each.file for each in await _lacking(home, outpost, 0)], outpost)
+            self._followed = sums
+
+    async def to_home(self, outpost: Register, home: Register, since: int) -> bool:
+        """Sends the files that clients uploaded after version ``since`` to home. Returns whether there were any."""
+        if self._sent == (sums := (home.files.sum, outpost.files.sum)):
+            return False
+        lacking = await _lacking(outpost, home, since)
+        files = [each.file for each in lacking if await self._is_from_client(outpost, each)]
+        await self._carrier.upload(files, home)
+        self._sent = sums
+        return bool(files)
+
+    async def _is_from_client(self, outpost: Register, listed: ListedFile) -> bool:
+        async with aclosing(requests_of(self._context, outpost, listed.version, listed.version - 1)) as requests:
+            return any([each.actor != SYSTEM and each.lfs and listed.file in each.lfs.adds async for each in requests])
+
+
+async def _lacking(source: Register, target: Register, since: int) -> list[ListedFile]:
+    return await asyncio.to_thread(
+        lambda: [each for name, each in source.files.items() if each.version > since and name not in target.files]
+    )

@@ -1,0 +1,372 @@
+"""Reconciles one outpost with its home: reads both ends, and makes the pushes that ``outposts/decisions.py`` decides on.
+
+It runs on a voter of the outpost, which also has a copy of home. Everything that must outlast it is in the two repositories, so
+it may stop anywhere. The work depends on the number of refs that differ, not on the number of pushes.
+"""
+
+import asyncio
+from collections.abc import Collection, Mapping
+from contextlib import suppress
+from dataclasses import dataclass, replace
+
+import msgspec
+import structlog
+
+from node.access.records import SYSTEM
+from node.access.snapshot import Snapshot
+from node.catalog import outpost_edits as outposts
+from node.catalog.repositories import Event, Outpost
+from node.catalog.repository_edits import Tags
+from node.outposts.ancestry import Verdicts
+from node.outposts.authors import Authors
+from node.outposts.carrier import Carrier
+from node.outposts.credentials import Credentials
+from node.outposts.decisions import Ends, Push, Receipt, Verdict, compare
+from node.outposts.differing_refs import Differing
+from node.outposts.large_files import FileSync
+from node.outposts.ref_history import Move, Moves, last_pushes
+from node.outposts.salvage import Salvage, home_was_recovered
+from node.ports.errors import NodeError, PackRefused, ReadUnavailable, RepositoryAbsent
+from node.ports.service import Consistency
+from node.protocol.consensus.outcome import Outcome, OutcomeKind
+from node.protocol.model.change import ChangeKind, Label, RefUpdate
+from node.protocol.model.ids import ZERO_OID, Oid, RefName, RepoId
+from node.protocol.model.names import CONFLICTS_PREFIX, RepositoryName
+from node.protocol.model.outpost_refs import conflict_of, is_receipt, is_unsent, receipt_ref, subject_of
+from node.protocol.model.register import Register
+from node.protocol.outpost_reports import HOME_UNREACHABLE, OutpostReport
+from node.replica.context import Context
+from node.replica.registry import Registry
+from node.service.access.authorizer import Access
+from node.service.read.reads import Reads
+from node.service.repositories.transitions import Transitions
+from node.service.write.protection import Protector
+
+PAGE = 1000
+"""The most refs in one push. With their common values they stay below the size at which a change is not batched (C1)."""
+TRIES = 3
+
+_OVERSIZED = "pack exceeds maximum allowed size"
+"""git's error message, which the quarantine also uses."""
+
+log = structlog.get_logger()
+
+
+@dataclass(frozen=True, slots=True)
+class Parts:
+    """What all reconcilers of a node share."""
+
+    context: Context
+    registry: Registry
+    access: Access
+    reads: Reads
+    carrier: Carrier
+    protector: Protector
+    transitions: Transitions
+
+
+class CutOff(ReadUnavailable):
+    """Retrying is useless until a peer comes back."""
+
+
+class TooLarge(PackRefused):
+    """One ref has gained more than ``pack_bytes_max``, so every further try fails until that setting is raised."""
+
+    def __init__(self, ref: RefName, limit_bytes: int, needed_bytes: int) -> None:
+        super().__init__(f"more than pack_bytes_max ({limit_bytes:,} bytes) must be sent at once for {ref}")
+        self.needed_bytes = needed_bytes
+
+
+class Reconciler:
+    """Reconciles one outpost with its home. Methods raise ``NodeError``."""
+
+    def __init__(self, parts: Parts, outpost: RepoId) -> None:
+        self._parts = parts
+        self._context = context = parts.context
+        self._carrier = parts.carrier
+        self._name = RepositoryName.parse(outpost)
+        self._home = RepositoryName.parse(context.catalog.lists.home_id(outpost))
+        self._job = context.entropy.txn_id()
+        self._receipt = Receipt()
+        """The last receipt that was read or written."""
+        self._unsent, self._unequal = Differing(1), Differing(2)
+        self._moves = Moves(context)
+        self._credentials = Credentials(context, parts.registry, parts.access, self._home.key)
+        self._files = FileSync(context, parts.carrier)
+        self._verdicts = Verdicts(context, parts.carrier)
+        self._page = PAGE
+        self._failed: set[tuple[str, ...]] = set()
+        """Authors whose last push failed. Their refs are sent after the others."""
+        self._refused: dict[RefName, PackRefused] = {}
+        """Refs whose objects home has refused even when sent alone. They too are sent last."""
+        self._sending = False
+        """Whether a round is sending to home. If it is still set between rounds, the last one failed while sending."""
+
+    @property
+    def refusal(self) -> PackRefused | None:
+        """Why a ref stays behind, although a round has succeeded with other refs."""
+        return next(iter(self._refused.values()), None)
+
+    async def run(self) -> bool:
+        """Returns whether there is more to do. A failure in one direction does not hold up the other."""
+        if self._sending:
+            self._sending = False
+            with suppress(NodeError):
+                await self._round(send=False)
+        return await self._round(send=True)
+
+    async def _round(self, *, send: bool) -> bool:
+        settings = self._context.catalog.lists.outpost(self._name.key)
+        if settings is None:
+            return False
+        if (home_id := self._context.catalog.lists.home_id(self._name.key)) != self._home.key:  # home was recovered
+            self._home, self._job = RepositoryName.parse(home_id), self._context.entropy.txn_id()
+            self._credentials = Credentials(self._context, self._parts.registry, self._parts.access, self._home.key)
+        outpost = await self._open(settings)
+        moves = await self._survey(outpost)
+        self._require_home()
+        home = await self._parts.reads.read(self._home, Consistency.LINEARIZABLE)
+        ends = await self._ends(settings, outpost, home)
+        if home_was_recovered(outpost, home):  # keep the pushes that a recovered home has lost (H12)
+            await Salvage(self._context, self._carrier, settings.region, outpost, home).keep_forgotten()
+            await self._claim(ends)
+            return True
+        if not ends.recorded:
+            await self._write(ends.record(), home, outpost)
+            return True
+        self._sending = send
+        uploaded = send and await self._files.to_home(outpost, home, ends.receipt.files_version)
+        if not ends.claimed_by(self._job):
+            if uploaded or moves or await self._to_follow(ends):
+                await self._claim(ends)
+                self._sending = False
+                return True
+        elif send and (page := await self._to_send(ends, moves)):
+            ends = await self._send(ends, settings, {ref: moves[ref] for ref in page})
+        elif uploaded:
+            await self._write(ends.send({}, {}, (), self._verdicts.contains), outpost, home)
+            self._sending = False
+            return True
+        self._sending = False
+        if settings.state != "removing":
+            await self._files.to_outpost(home, ends.outpost)
+        if not (ends.recorded and await self._follow(ends, settings)):
+            return True
+        outpost = await self._local(self._name)
+        return bool(await self._survey(outpost)) or not send or await self._advance(settings, home)
+
+    # ------------------------------------------------------------ reading
+
+    async def _open(self, settings: Outpost) -> Register:
+        """Reads the outpost, creating it if it is new. If it is being removed, a label first stops its pushes (H11, N5)."""
+        reads = self._parts.reads
+        try:
+            outpost = await reads.read(self._name, Consistency.LINEARIZABLE)
+        except RepositoryAbsent as absent:
+            if absent.position is not None and absent.position.version:
+                raise
+            await self._carrier.create(self._name)
+            outpost = await reads.read(self._name, Consistency.LINEARIZABLE)
+        if settings.state == "removing" and not outpost.labeled:
+            label = Label(self._context.catalog.version, Event("erased", self._name.key, self._name.key).text)
+            await self._carrier.change(ChangeKind.LABEL, outpost, label=label)
+            outpost = await reads.read(self._name, Consistency.LINEARIZABLE)
+        return outpost
+
+    async def _survey(self, outpost: Register) -> Mapping[RefName, Move]:
+        """Finds and reports the unsent moves. It needs no other region, so the report stays current during a cut."""
+        refs, own, key = outpost.refs, self._context.outposts.own, self._name.key
+        moves = await self._moves.of(outpost, await self._unsent.update(lambda ref: is_unsent(refs, ref), refs))
+        self._refused = {ref: error for ref, error in self._refused.items() if ref in moves}
+        settings = self._context.catalog.lists.outpost(key)
+        conflicts = refs.folders.get(RefName(CONFLICTS_PREFIX + settings.region), 0) if settings else 0
+        oldest_ms = min((move.first_ms for move in moves.values()), default=0)
+        own[key] = replace(own.get(key, OutpostReport(key)), unsent=len(moves), oldest_ms=oldest_ms, conflicts=conflicts)
+        return moves
+
+    def _require_home(self) -> None:
+        """Fails fast if home has no reachable majority, because waiting would hold up other outposts."""
+        voters = self._context.catalog.wanted(self._home.key)
+        if 2 * len(self._context.peers.heartbeats.unanswering.intersection(voters)) >= len(voters):
+            raise CutOff(HOME_UNREACHABLE)
+
+    async def _local(self, name: RepositoryName, outcome: Outcome | None = None) -> Register:
+        version = outcome.position.version if outcome and outcome.position else 0
+        return await self._parts.reads.read(name, Consistency.LOCAL, version)
+
+    async def _ends(self, settings: Outpost, outpost: Register, home: Register) -> Ends:
+        found = home.refs.get(receipt_ref(self._name.key))
+        if found is None:
+            self._receipt = Receipt()
+        elif found.oid != self._receipt.oid:
+            if (receipt := (await self._receipts(home, {found.oid})).get(found.oid)) is None:
+                raise ReadUnavailable(f"this node cannot read the receipt {found.oid} in {home.name}")
+            self._receipt = receipt
+        return Ends(settings.region, settings.policy, outpost, home, self._receipt)
+
+    async def _receipts(self, home: Register, oids: Collection[Oid]) -> Mapping[Oid, Receipt]:
+        blobs = await (await self._parts.registry.get(home.repository)).read_blobs(home, oids)
+        return {oid: Receipt.parse(blob) for oid, blob in blobs.items()}
+
+    # ------------------------------------------------------------ to home
+
+    async def _claim(self, ends: Ends) -> None:
+        """Claims the outpost for this job. Another job may be running, so a lost claim fails and is followed by a pause."""
+        outcome = await self._write(ends.claim(self._job), ends.outpost, ends.home)
+        if outcome.kind is not OutcomeKind.COMMITTED:
+            raise ReadUnavailable(outcome.reason)
+
+    async def _to_send(self, ends: Ends, moves: Mapping[RefName, Move]) -> list[RefName]:
+        """Returns the next page of refs to send, all moved by the same accounts, beginning with the oldest push."""
+        groups: dict[tuple[str, ...], list[RefName]] = {}
+        for ref in sorted(moves.keys() - self._refused.keys() or moves, key=lambda ref: moves[ref].first_ms):
+            groups.setdefault(moves[ref].actors, []).append(ref)
+        if self._failed >= groups.keys():
+            self._failed.clear()
+        for actors in sorted(groups, key=self._failed.__contains__):
+            if page := await self._verdicts.select(ends, groups[actors], self._page, Verdict.SEND, Verdict.CONFLICT):
+                return page
+        return []
+
+    async def _send(self, ends: Ends, settings: Outpost, moves: Mapping[RefName, Move]) -> Ends:
+        """Sends these moves to home, and returns both ends as they are afterwards."""
+        actors = next(iter(moves.values())).actors
+        self._failed.add(actors)
+        authors = Authors(self._parts.access, self._parts.protector, self._home, self._credentials)
+        if not self._parts.access.open:
+            await self._parts.access.refresh()
+        await authors.admit(moves)
+        pushed_ms, home_ms = {ref: move.last_ms for ref, move in moves.items()}, await self._home_times(ends, moves)
+        refused = -1
+        while refused != (refused := len(authors.refusals)):
+            push = ends.send(pushed_ms, home_ms, authors.refusals, self._verdicts.contains)
+            actor = SYSTEM if refused == len(moves) else actors[0]
+            try:
+                outcome = await self._write(push, ends.outpost, ends.home, actor, authors)
+            except PackRefused as error:
+                self._refused |= dict.fromkeys(moves if len(moves) == 1 else (), error)
+                raise
+        self._failed.discard(actors)
+        if outcome.kind is not OutcomeKind.COMMITTED:  # home has moved meanwhile
+            return ends
+        for update in push.updates:
+            if update.ref.startswith(CONFLICTS_PREFIX) and not update.deletes:
+                log.info("conflict kept", repository=self._home.key, ref=update.ref, reason=_reason(authors, update))
+        ends = await self._ends(settings, ends.outpost, await self._local(self._home, outcome))
+        if not ends.claimed_by(self._job):
+            raise ReadUnavailable("another node reconciles this outpost")
+        recorded = await self._write(ends.record(), ends.home, ends.outpost)
+        return replace(ends, outpost=await self._local(self._name, recorded))
+
+    async def _home_times(self, ends: Ends, refs: Collection[RefName]) -> Mapping[RefName, int]:
+        """Returns when home's conflicting refs were pushed. An outpost's receipt has that time until it is swept (H10)."""
+        if ends.policy != "last-writer-wins":
+            return {}
+        conflicts = [ref for ref in refs if compare(ends.values(ref), self._verdicts.contains) is Verdict.CONFLICT]
+        pushes = await last_pushes(self._context, ends.home, conflicts)
+        times = {ref: at_ms for ref, (at_ms, _) in pushes.items()}
+        for oid in {oid for _, oid in pushes.values() if oid}:
+            for receipt in (await self._receipts(ends.home, {oid})).values():
+                times |= {ref: at_ms for ref, _, at_ms in receipt.taken if ref in pushes and pushes[ref][1] == oid}
+        return times
+
+    # ------------------------------------------------------------ from home
+
+    async def _to_follow(self, ends: Ends, without: Collection[RefName] = ()) -> Push | None:
+        """Returns the next push that applies home's values. Deletions come first, since they may block other refs."""
+        unequal = await self._unequal.update(lambda ref: not ends.values(ref).equal, ends.home.refs, ends.outpost.refs)
+        refs = await asyncio.to_thread(sorted, unequal.difference(without), key=ends.home.refs.__contains__)
+        left = iter(refs)
+        while page := await self._verdicts.select(ends, left, self._page, Verdict.FOLLOW):
+            if push := ends.follow(page, self._verdicts.contains):
+                return push
+        return None
+
+    async def _follow(self, ends: Ends, settings: Outpost) -> bool:
+        """Applies home's refs to the outpost. Returns whether it has all that it can take from this version of home."""
+        moved: set[RefName] = set()
+        tries = 0
+        while tries < TRIES:
+            if push := await self._to_follow(ends, moved):
+                if not ends.claimed_by(self._job):
+                    return False
+                if settings.state == "starting":
+                    await self._carrier.share_packs(ends.home, ends.outpost)
+                    ends = replace(ends, outpost=await self._local(self._name))
+                outcome = await self._write(push, ends.home, ends.outpost)
+                moved.update(subject_of(ref) for ref, _ in outcome.rejections if not is_receipt(ref))
+                tries += outcome.kind is not OutcomeKind.COMMITTED
+            elif ends.outpost.head != ends.home.head and ends.home.head in ends.outpost.refs:
+                await self._carrier.change(ChangeKind.UPDATE, ends.outpost, head=ends.home.head)
+            else:
+                return not moved
+            ends = replace(ends, outpost=await self._local(self._name))
+            if not ends.recorded:  # another job has taken over
+                return False
+        return False
+
+    # ------------------------------------------------------------ both ways
+
+    async def _write(
+        self, push: Push, source: Register, target: Register, actor: str = SYSTEM, authors: Authors | None = None
+    ) -> Outcome:
+        """Makes a push. Raises unless it commits, or is rejected for a ref that has moved or that its authors may not move."""
+        job, self._job = self._job, self._context.entropy.txn_id()  # a new ID forces a new claim after an unknown outcome (H5)
+        try:
+            outcome = await self._carrier.push(push, source, target, actor, authors.check if authors else None)
+        except NodeError as error:  # nothing was written
+            self._job = job
+            if isinstance(error, PackRefused):
+                refs = _subjects(push)
+                self._page = max(1, min(self._page, len(refs)) // 2)
+                if len(refs) == 1 and _OVERSIZED in str(error):
+                    limit_bytes = self._context.config.pack_bytes_max
+                    raise TooLarge(refs.pop(), limit_bytes, _needed_bytes(source, target, limit_bytes)) from error
+            raise
+        if outcome.settled:
+            self._job = job
+        if outcome.kind is OutcomeKind.COMMITTED:
+            self._receipt, self._page = push.receipt or self._receipt, min(PAGE, 2 * self._page)
+            return outcome
+        # A rejection by the coordinator has a reason. One by the checks before it has only reasons for its refs.
+        unexplained = [each for each in outcome.rejections if not (authors and each[0] in authors.refusals)]
+        if outcome.kind is not OutcomeKind.REJECTED or not outcome.rejections or (unexplained and not outcome.reason):
+            raise ReadUnavailable(outcome.reason or ": ".join(unexplained[0]))
+        return outcome
+
+    async def _advance(self, settings: Outpost, home: Register) -> bool:
+        """Activates a new outpost, or erases one that is being removed. Called when both ends are equal."""
+        transitions, key = self._parts.transitions, self._name.key
+        if settings.state == "active":
+            return False
+        if settings.state == "removing" and (receipt := home.refs.get(name := receipt_ref(key))):
+            await self._write(Push((RefUpdate(name, receipt.oid, ZERO_OID),)), home, home)
+
+        def edit(access: Snapshot) -> Tags:
+            now, listing = access.lists.outpost(key), access.lists.get(key)
+            if now is None or listing is None or now.state != settings.state:
+                return {}
+            if now.state == "starting":
+                return outposts.changed(access.lists, self._home.key, msgspec.structs.replace(now, state="active"))
+            return outposts.erased(access, self._home.key, now, transitions.step("erased", listing, SYSTEM))
+
+        await transitions.change(SYSTEM, edit)
+        await transitions.finish(key)
+        return False
+
+
+def _subjects(push: Push) -> set[RefName]:
+    """The clients' refs that a push deals with."""
+    if push.receipt:
+        return {each.ref for each in push.receipt.taken}
+    return {subject_of(update.ref) for update in push.updates if not is_receipt(update.ref)}
+
+
+def _needed_bytes(source: Register, target: Register, limit_bytes: int) -> int:
+    """Twice the packs that only the source has: a new pack may compress less well, and more pushes may follow."""
+    own_bytes = sum(pack.size_bytes for pack in source.needs(0).packs if pack.name not in target.packs)
+    return 2 * max(own_bytes, limit_bytes)
+
+
+def _reason(authors: Authors, update: RefUpdate) -> str:
+    return authors.refusals.get(conflict_of(update.ref)[1] or update.ref, "both ends have moved it")

@@ -1,0 +1,137 @@
+"""Finds who moved a ref and when, by reading history in pages, newest first. Functions raise ``NodeError``."""
+
+import asyncio
+from collections.abc import AsyncGenerator, Collection, Mapping
+from contextlib import aclosing, suppress
+from typing import NamedTuple
+
+from node.access.records import SYSTEM
+from node.ports.errors import HistorySkipped, ReadUnavailable, TransportError
+from node.protocol.messages import History, HistoryEntry
+from node.protocol.model.change import Request
+from node.protocol.model.ids import ZERO_OID, Oid, RefName
+from node.protocol.model.outpost_refs import common_ref, is_receipt
+from node.protocol.model.register import Register
+from node.replica.context import Context
+
+PAGE_MIN, PAGE_MAX = 4, 128
+"""Page sizes start small, because most searches end within the last few changes."""
+ASK_TIMEOUT_S = 10.0
+
+
+class Admission(NamedTuple):
+    """What history records of the credential that an outpost has accepted for a push."""
+
+    actor: str
+    access_version: int
+    """The version of the access records that allowed it. It is 0 below level 3."""
+    at_ms: int
+    """The time of the push if that version is unknown, else 0."""
+
+
+class Move(NamedTuple):
+    """How a ref has got from its common value to the one that it has at the outpost."""
+
+    common: Oid
+    actors: tuple[str, ...]
+    """The accounts that moved it, most recent first."""
+    first_ms: int
+    last_ms: int
+    admissions: tuple[Admission, ...]
+    """Each actor's last and first admission, because its name may have passed to another credential in between."""
+
+
+class Moves:
+    """Finds the moves of one outpost's refs. It caches its last result, so each change is read once."""
+
+    def __init__(self, context: Context) -> None:
+        self._context = context
+        self._known: dict[RefName, Move] = {}
+        self._version = 0
+
+    async def of(self, outpost: Register, refs: Collection[RefName]) -> Mapping[RefName, Move]:
+        """Returns, for each ref that differs from its common value, the pushes since it last had that value."""
+        wanted = {ref: found.oid if (found := outpost.refs.get(common_ref(ref))) else ZERO_OID for ref in refs}
+        moves: dict[RefName, Move] = {}
+        await self._search(outpost, outpost.position.version, self._version, wanted, moves)
+        for ref in [ref for ref in wanted if ref in self._known and self._known[ref].common == wanted[ref]]:
+            del wanted[ref]
+            moves[ref] = _joined(moves.get(ref), self._known[ref])
+        await self._search(outpost, self._version, 0, wanted, moves)
+        if wanted:
+            raise ReadUnavailable(f"history does not show who has moved {min(wanted)}")
+        self._known, self._version = moves, outpost.position.version
+        return moves
+
+    async def _search(
+        self, outpost: Register, last: int, since: int, wanted: dict[RefName, Oid], moves: dict[RefName, Move]
+    ) -> None:
+        if not wanted:
+            return
+        async with aclosing(requests_of(self._context, outpost, last, since)) as requests:
+            async for request in requests:
+                for update in request.updates if request.actor != SYSTEM else ():
+                    if (common := wanted.get(update.ref)) is not None:
+                        version = request.access_version or 0
+                        admission = Admission(request.actor, version, 0 if version else request.at_ms)
+                        step = Move(common, (request.actor,), request.at_ms, request.at_ms, (admission,))
+                        moves[update.ref] = _joined(moves.get(update.ref), step)
+                        if update.old == common:
+                            del wanted[update.ref]
+                if not wanted:
+                    return
+
+
+def _joined(later: Move | None, earlier: Move) -> Move:
+    if later is None:
+        return earlier
+    both = (*later.admissions, *earlier.admissions)
+    ends = {*{each.actor: each for each in both}.values(), *{each.actor: each for each in reversed(both)}.values()}
+    return later._replace(
+        actors=tuple(dict.fromkeys((*later.actors, *earlier.actors))),
+        first_ms=earlier.first_ms,
+        admissions=tuple(dict.fromkeys(each for each in both if each in ends)),
+    )
+
+
+async def last_pushes(context: Context, home: Register, refs: Collection[RefName]) -> Mapping[RefName, tuple[int, Oid | None]]:
+    """When each ref last moved at home, and the receipt of that push if it came from an outpost."""
+    found: dict[RefName, tuple[int, Oid | None]] = dict.fromkeys(refs, (0, None))
+    wanted = set(refs)
+    if wanted:
+        async with aclosing(requests_of(context, home, home.position.version, home.deleted_at_version)) as requests:
+            async for request in requests:
+                if moved := wanted.intersection(update.ref for update in request.updates if update.old != update.new):
+                    receipt = next((update.new for update in request.updates if is_receipt(update.ref)), None)
+                    found |= dict.fromkeys(moved, (request.at_ms, receipt))
+                    if not (wanted := wanted - moved):
+                        break
+    return found
+
+
+async def requests_of(context: Context, register: Register, last: int, since: int) -> AsyncGenerator[Request, None]:
+    """Yields the requests of the versions after ``since`` up to ``last``, newest first."""
+    size = PAGE_MIN
+    while last > since:
+        first, entries = max(since, last - size), list[HistoryEntry]()
+        while first + len(entries) < last:
+            entries += await history_page(context, register, first + len(entries), last - first - len(entries))
+        for entry in reversed(entries):
+            for request in reversed(entry.change.requests):
+                yield request
+        last, size = first, min(2 * size, PAGE_MAX)
+        await asyncio.sleep(0)
+
+
+async def history_page(context: Context, register: Register, since: int, limit: int) -> tuple[HistoryEntry, ...]:
+    """Returns at least one change. If this node skipped it by taking a snapshot, it queries a voter."""
+    with suppress(HistorySkipped):
+        if entries := await context.journal.history(register.repository, since, limit):
+            return entries
+    question = History(register.repository, since, limit, with_packs=False)
+    for voter in set(register.voters.others(context.config.me)) - context.peers.silent:
+        with suppress(TransportError):
+            entries = (await context.peers.ask(voter, question, timeout_s=ASK_TIMEOUT_S)).entries
+            if entries and entries[0].change.base.version == since:
+                return entries[:limit]
+    raise ReadUnavailable(f"no reachable node has the history of {register.repository} after version {since}")

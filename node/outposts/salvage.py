@@ -1,0 +1,100 @@
+"""Keeps an outpost's values as conflict refs at home, when a recovery would otherwise drop them.
+
+That is needed in two cases. If the outpost has lost its majority, nothing can send its pushes home any more. If home was
+recovered from an older copy, the outpost would follow it back (H4). Home's own refs never move here, so no rights are checked.
+"""
+
+from collections.abc import Iterable, Sequence
+
+from node.common.offload import offloaded
+from node.outposts.carrier import Carrier
+from node.outposts.decisions import Push
+from node.ports.errors import PackRefused, ReadUnavailable
+from node.protocol.consensus.outcome import OutcomeKind
+from node.protocol.model.change import RefUpdate
+from node.protocol.model.ids import ZERO_OID, RefName
+from node.protocol.model.names import CONFLICTS_PREFIX
+from node.protocol.model.outpost_refs import conflict_refs, is_unsent, receipt_ref, visible
+from node.protocol.model.refs import Draft
+from node.protocol.model.register import Register
+from node.replica.context import Context
+
+PAGE = 1000
+
+
+def home_was_recovered(outpost: Register, home: Register) -> bool:
+    """A recovery does not copy receipts, so home lacks the one that the outpost has."""
+    receipt = receipt_ref(outpost.repository)
+    return receipt in outpost.refs and receipt not in home.refs
+
+
+async def unsent_refs(outpost: Register) -> list[RefName]:
+    """Deletions are left out, because they have no value to keep."""
+    refs = outpost.refs
+    return await offloaded(refs, lambda: [ref for ref in visible(refs) if is_unsent(refs, ref)])
+
+
+class Salvage:
+    """Both repositories must have a copy on this node. Methods can be repeated, and raise ``NodeError``."""
+
+    def __init__(self, context: Context, carrier: Carrier, region: str, outpost: Register, home: Register) -> None:
+        self._context = context
+        self._carrier = carrier
+        self._region = region
+        self._outpost = outpost
+        self._home = home
+
+    async def keep_unsent(self) -> int:
+        """Keeps the pushes that were not sent home. Returns how many conflict refs hold them."""
+        return await self._keep(await unsent_refs(self._outpost))
+
+    async def keep_forgotten(self) -> int:
+        """Keeps what home had before its recovery. Returns how many conflict refs hold that."""
+        if not home_was_recovered(self._outpost, self._home):
+            return 0
+        refs = self._outpost.refs
+        return await self._keep(await offloaded(refs, lambda: [ref for ref in visible(refs) if not is_unsent(refs, ref)]))
+
+    async def _keep(self, refs: Sequence[RefName]) -> int:
+        outpost, home = self._outpost, self._home
+        differing = await offloaded(refs, lambda: [ref for ref in refs if outpost.refs[ref] != home.refs.get(ref)])
+        lacking = [ref for ref in differing if not await self._is_contained(ref)]
+        updates = await offloaded(lacking, lambda: self._conflicts(lacking))
+        for first in range(0, len(updates), PAGE):
+            await self._push(updates[first : first + PAGE])
+        return len(lacking)
+
+    async def _is_contained(self, ref: RefName) -> bool:
+        outpost, home = self._outpost, self._home
+        if ref not in home.refs or ref.startswith("refs/tags/"):
+            return False
+        await self._carrier.place(home, outpost)
+        return await self._context.store.reader.contains(home.name, outpost.name, home.refs[ref].oid, outpost.refs[ref].oid)
+
+    def _conflicts(self, refs: Iterable[RefName]) -> list[RefUpdate]:
+        draft, updates = Draft(self._home.refs, self._home.head), list[RefUpdate]()
+        for ref in refs:
+            oid = self._outpost.refs[ref].oid
+            own = [ref] if ref.startswith(CONFLICTS_PREFIX) else []
+            for name in (*own, *conflict_refs(self._region, ref, oid)):
+                if name in self._home.refs and self._home.refs[name].oid == oid:
+                    break
+                if not draft.refuses(update := RefUpdate(name, ZERO_OID, oid)):
+                    draft.take(update)
+                    updates.append(update)
+                    break
+        return updates
+
+    async def _push(self, updates: Sequence[RefUpdate]) -> None:
+        """Halves a push whose pack is too large. Raises ``PackRefused`` if that of a single ref is."""
+        try:
+            outcome = await self._carrier.push(Push(tuple(updates)), self._outpost, self._home)
+        except PackRefused:
+            if len(updates) == 1:
+                raise
+            await self._push(updates[: len(updates) // 2])
+            await self._push(updates[len(updates) // 2 :])
+            return
+        if outcome.kind is not OutcomeKind.COMMITTED:
+            reason = outcome.reason or "; ".join(": ".join(each) for each in outcome.rejections[:1])
+            raise ReadUnavailable(f"home has not taken the outpost's refs: {reason}; try again")

@@ -1,0 +1,199 @@
+"""Decides when this node reconciles which outpost: after a change at either end, if it is the outpost's first live voter.
+
+Two nodes may both believe that for a while. That is safe (H5), and only costs time. A node without an outpost in its region
+does nothing here.
+"""
+
+import asyncio
+from collections.abc import Collection
+from dataclasses import replace
+
+import structlog
+
+from node.catalog.repositories import Outpost, key_of
+from node.common.bounded_dict import BoundedDict
+from node.common.tasks import Tasks
+from node.outposts.reconciler import CutOff, Parts, Reconciler, TooLarge
+from node.ports.errors import NodeError, ReadUnavailable
+from node.protocol.messages import SUMMARY_PAGE
+from node.protocol.model.ids import RefName, RepoId
+from node.protocol.outpost_reports import HOME_UNREACHABLE, PROBLEM_LENGTH_MAX, VOTERS_UNREACHABLE, OutpostReport
+
+TICK_S = 0.1
+RETRY_S, RETRY_S_MAX = 1.0, 8.0
+"""The maximum pause after a failure doubles from the first value to the second. It is reset when a peer comes or goes."""
+AT_ONCE = 4
+KEPT_MAX = 256
+"""The most reconcilers kept in memory. Each holds the refs of both ends."""
+
+log = structlog.get_logger()
+
+
+class Scheduler:
+    """Schedules the reconciliation of outposts on one node."""
+
+    def __init__(self, parts: Parts) -> None:
+        self.listed: dict[RepoId, Outpost] = {}
+        """All outposts of the cluster."""
+        self._parts = parts
+        self._context = context = parts.context
+        self._here: set[RepoId] = set()
+        """The outposts that this node may vote on."""
+        self._relisted = asyncio.Event()
+        self._due: dict[RepoId, None] = {}
+        self._running: set[RepoId] = set()
+        self._pauses: dict[RepoId, tuple[float, float]] = {}
+        """The end and the maximum length of each failed outpost's pause."""
+        self._reconcilers = BoundedDict[RepoId, Reconciler](KEPT_MAX)
+        self._read = 0, 0
+        """The journal's incarnation, and the sequence up to which it was read."""
+        context.catalog.listeners.append(self._on_lists)
+        context.nodes.subscribe(self._relisted.set)
+
+    def _on_lists(self, tags: Collection[RefName]) -> None:
+        entries = self._context.catalog.lists.entries
+        for key in filter(None, map(key_of, tags)):
+            if key in entries and (listing := entries[key].listing) and (listing.outposts or key in self.listed):
+                self.listed.pop(key, None)
+                self.listed |= {each.id: each for each in listing.outposts}
+                if outpost := self._context.catalog.lists.outpost(key):
+                    self.listed[key] = outpost
+                self._relisted.set()
+
+    async def run(self) -> None:
+        """Runs until cancelled."""
+        context, tasks, silent = self._context, Tasks(), None
+        try:
+            while True:
+                if self._relisted.is_set():
+                    self._relist()
+                if not self._here:
+                    await self._relisted.wait()
+                    continue
+                context.outposts.look()
+                if silent != (silent := (context.peers.silent, context.peers.heartbeats.unanswering)):
+                    self._due |= dict.fromkeys(self._here)
+                    self._pauses = dict.fromkeys(self._pauses, (0.0, RETRY_S))
+                await self._follow_journal()
+                for _ in range(min(AT_ONCE - len(tasks), len(self._due))):
+                    tasks.spawn(self._work())
+                await asyncio.sleep(TICK_S)
+        finally:
+            await tasks.end()
+            self._running.clear()
+            self._relisted.set()
+
+    def _relist(self) -> None:
+        """Recomputes the outposts that this node may vote on. The home region takes over for a region without active nodes."""
+        self._relisted.clear()
+        catalog, region = self._context.catalog, self._context.nodes.region
+        ids = [key for key in self.listed if region in (self.listed[key].region, catalog.home_of(key))]
+        self._here = set(ids)
+        self._due = dict.fromkeys(ids)
+        for key in {*self._context.outposts.own, *self._reconcilers, *self._pauses}.difference(ids):
+            self._forget(key)
+
+    def _forget(self, outpost: RepoId) -> None:
+        self._context.outposts.own.pop(outpost, None)
+        self._reconcilers.pop(outpost, None)
+        self._pauses.pop(outpost, None)
+
+    async def _follow_journal(self) -> None:
+        journal, lists = self._context.journal, self._context.catalog.lists
+        incarnation = journal.identity.incarnation
+        if self._read[0] != incarnation:
+            self._read = incarnation, journal.sequence
+            self._due |= dict.fromkeys(self._here)
+        while self._read[1] < journal.sequence:
+            try:
+                sequence, rows = await journal.changed(self._read[1], SUMMARY_PAGE)
+            except NodeError:  # the journal's failures are reported where they happen
+                return
+            for row in rows:
+                listing = lists.get(row.repository)
+                ids = (row.repository, *(each.id for each in listing.outposts)) if listing else ()
+                self._due |= {key: None for key in ids if key in self._here}
+            self._read = incarnation, sequence
+            if len(rows) < SUMMARY_PAGE:
+                return
+
+    async def _work(self) -> None:
+        """Reconciles each due outpost once. A busy one thus waits for the next tick, and its pushes are batched."""
+        done: set[RepoId] = set()
+        while self._parts.registry.open:
+            now = self._context.clock.now()
+            ready = (key for key in self._due if key not in done and self._pauses.get(key, (0, 0))[0] <= now)
+            if (outpost := next((key for key in ready if key not in self._running), None)) is None:
+                return
+            del self._due[outpost]
+            done.add(outpost)
+            self._running.add(outpost)
+            await self._attend(outpost)
+
+    async def _attend(self, outpost: RepoId) -> None:
+        try:
+            if not await self._leads(outpost):
+                self._forget(outpost)
+                return
+            reconciler = self._reconcilers.pop(outpost, None) or Reconciler(self._parts, outpost)
+            self._reconcilers[outpost] = reconciler
+            unfinished = await reconciler.run()
+            self._pauses.pop(outpost, None)
+            self._tell(outpost, reconciler.refusal)
+            if unfinished:
+                self._again(outpost)
+        except Exception as error:
+            self._failed(outpost, error)
+        finally:
+            self._running.discard(outpost)
+
+    async def _leads(self, outpost: RepoId) -> bool:
+        """Whether this is the first live voter. That one also gets forwarded pushes, so the job does not compete with them."""
+        context = self._context
+        replica = await self._parts.registry.get(outpost)
+        if not replica.votes:
+            await self._require_voter(outpost)
+        return replica.votes and context.locator.first(outpost, replica.voters.nodes) == context.config.me
+
+    async def _require_voter(self, outpost: RepoId) -> None:
+        """Raises if the outpost's real voters do not answer, on the first node that placement names. Once lost voters are
+        drained, placement names other nodes, and the lack of a report from them would mean that all pushes are home."""
+        context = self._context
+        wanted = context.catalog.wanted(outpost)
+        reports = wanted and context.locator.first(outpost, wanted) == context.config.me
+        if reports and not await context.locator.find_all((outpost,)):
+            raise ReadUnavailable(VOTERS_UNREACHABLE)
+
+    def _failed(self, outpost: RepoId, error: Exception) -> None:
+        context, problem = self._context, _problem(error)
+        if outpost not in self._pauses:
+            log.warning("outpost not reconciled", outpost=outpost, reason=problem, exc_info=not isinstance(error, NodeError))
+        again = not isinstance(error, CutOff)
+        pause_s = min(2 * self._pauses[outpost][1], RETRY_S_MAX) if again and outpost in self._pauses else RETRY_S
+        self._pauses[outpost] = context.clock.now() + context.entropy.uniform(pause_s), pause_s
+        self._tell(outpost, error)
+        if again:
+            self._again(outpost)
+
+    def _again(self, outpost: RepoId) -> None:
+        if outpost in self._here:
+            self._due[outpost] = None
+
+    def _tell(self, outpost: RepoId, error: Exception | None) -> None:
+        """Updates the outpost's report. The duration of a cut does not count towards a failure after it."""
+        own, problem = self._context.outposts.own, _problem(error) if error else ""
+        before = own.pop(outpost, OutpostReport(outpost))
+        continues = before.problem and (before.problem == HOME_UNREACHABLE) == (problem == HOME_UNREACHABLE)
+        since_ms = before.failing_since_ms if continues else self._context.peers.heartbeats.wall_ms()
+        report = replace(
+            before,
+            problem=problem[:PROBLEM_LENGTH_MAX],
+            failing_since_ms=since_ms if problem else 0,
+            pack_bytes_needed=error.needed_bytes if isinstance(error, TooLarge) else 0,
+        )
+        if report != OutpostReport(outpost) and outpost in self._here:
+            own[outpost] = report
+
+
+def _problem(error: Exception) -> str:
+    return str(error) or type(error).__name__

@@ -1,0 +1,117 @@
+"""Implements ``ports.Outposts``: adds, changes and removes outposts in the list of repositories. Their voters do the rest."""
+
+import heapq
+from collections.abc import Sequence
+from functools import partial
+
+from msgspec.structs import replace
+
+from node.access.records import SYSTEM, RecordRefused
+from node.access.rules import CLUSTER, Credential, Right
+from node.access.snapshot import Snapshot
+from node.catalog import outpost_edits as outposts
+from node.catalog.repositories import Listing, Lists, Outpost, Writes, asked_of
+from node.catalog.repository_edits import Tags
+from node.outposts.carrier import Carrier
+from node.outposts.reconciler import Parts
+from node.outposts.scheduler import Scheduler
+from node.ports.errors import RepositoryAbsent
+from node.ports.outposts import OutpostState
+from node.protocol.model.ids import RepoId
+from node.protocol.model.names import RepositoryName
+from node.protocol.model.outpost_refs import Policy
+from node.replica.context import Context
+from node.replica.registry import Registry
+from node.service.access.authorizer import Access
+from node.service.read.reads import Reads
+from node.service.repositories.transitions import Transitions
+from node.service.write.protection import Protector
+
+
+class OutpostService:
+    """Manages outposts on behalf of one node."""
+
+    def __init__(
+        self,
+        context: Context,
+        registry: Registry,
+        access: Access,
+        reads: Reads,
+        carrier: Carrier,
+        protector: Protector,
+        transitions: Transitions,
+    ) -> None:
+        self._context = context
+        self._catalog = context.catalog
+        self._access = access
+        self._transitions = transitions
+        self._scheduler = Scheduler(Parts(context, registry, access, reads, carrier, protector, transitions))
+        self.run = self._scheduler.run
+
+    async def configure(
+        self, name: RepositoryName, region: str, *, by: Credential, writes: Writes | None, policy: Policy | None
+    ) -> None:
+        catalog, admit = self._catalog, partial(self._access.require, by, Right.ADMIN, name)
+
+        def edit(access: Snapshot) -> Tags:
+            before = _live(access.lists, name).outpost_in(region)
+            if before is not None and before.state == "removing":
+                raise RecordRefused(f"the outpost in {region} is being removed; add it again afterwards")
+            outpost = before or Outpost(region, outposts.id_for(name.key, region, self._context.entropy.txn_id()))
+            outpost = replace(outpost, writes=writes or outpost.writes, policy=policy or outpost.policy)
+            if before is not None:
+                return outposts.changed(access.lists, name.key, outpost)
+            if outpost.id in access.lists.entries:
+                raise RecordRefused(f"the id {outpost.id} is in use; try again")
+            return outposts.added(access.lists, name.key, outpost, Listing(catalog.place(outpost.id, region).nodes))
+
+        actor = (await admit()).name
+        self._context.nodes.check_region(region)
+        if name.owner_id == SYSTEM:
+            raise RecordRefused(f"repositories below {SYSTEM}/ have no outposts")
+        if region == catalog.home_of(name.key):
+            raise RecordRefused(f"the home region of {asked_of(name)} is {region}; an outpost belongs in another one")
+        await catalog.enable(actor)
+        await catalog.confirm(name)
+        if not (await self._context.locator.find(name.key, fresh=True)).exists:
+            raise RepositoryAbsent(f"repository {asked_of(name)} does not exist")
+        await self._transitions.change(actor, edit, admit)
+
+    async def remove(self, name: RepositoryName, region: str, *, by: Credential, accept_loss: bool) -> None:
+        admit = partial(self._access.require, by, *((Right.OPERATOR, CLUSTER) if accept_loss else (Right.ADMIN, name)))
+
+        def edit(access: Snapshot) -> Tags:
+            by_id = access.lists.outpost(name.key) if accept_loss else None
+            if (outpost := by_id or _live(access.lists, name).outpost_in(region)) is None or outpost.region != region:
+                raise RecordRefused(f"{asked_of(name)} has no outpost in {region[:40]!r}")
+            if accept_loss:
+                return outposts.abandoned(access.lists, access.lists.home_id(name.key), outpost)
+            return outposts.changed(access.lists, name.key, replace(outpost, state="removing"))
+
+        if not self._catalog.enabled:
+            raise RecordRefused(f"{asked_of(name)} has no outposts")
+        await self._transitions.change((await admit()).name, edit, admit)
+
+    def of(self, repository: RepoId) -> Sequence[OutpostState]:
+        listing = self._catalog.get(repository)
+        return [self._state(each) for each in listing.outposts] if listing else ()
+
+    def page(self, after: str, limit: int) -> Sequence[OutpostState]:
+        listed = self._scheduler.listed
+        return [self._state(listed[key]) for key in heapq.nsmallest(limit, (key for key in listed if key > after))]
+
+    def _state(self, outpost: Outpost) -> OutpostState:
+        context, lists = self._context, self._catalog.lists
+        report = context.outposts.report(outpost.id)
+        now_ms, times = context.peers.heartbeats.wall_ms(), (report.oldest_ms, report.failing_since_ms) if report else (0, 0)
+        oldest_s, failing_s = (max(0, now_ms - at_ms) / 1000 if at_ms else 0.0 for at_ms in times)
+        home = lists.home_id(outpost.id)
+        in_use = outpost.region == context.nodes.region and context.outposts.in_use(home, outpost)
+        return OutpostState(lists.name_of(home), outpost, report, oldest_s, in_use, failing_s)
+
+
+def _live(lists: Lists, name: RepositoryName) -> Listing:
+    listing = lists.get(name.key)
+    if listing is None or listing.state != "live" or lists.id_of(asked_of(name).key) != name.key:
+        raise RepositoryAbsent(f"repository {asked_of(name)} does not exist")
+    return listing

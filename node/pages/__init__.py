@@ -1,1 +1,0 @@
-"""Renders repository content as HTML in worker processes, so that a malicious file cannot stop the node from voting."""

@@ -1,0 +1,87 @@
+"""Tracks the state of outposts, and decides when this node's clients use the one in its region.
+
+No safety rule depends on that choice: both ends may take pushes at any time.
+"""
+
+import heapq
+from dataclasses import replace
+
+from node.catalog.repositories import Outpost, Resolved
+from node.config import Config
+from node.peers.catalog import Catalog
+from node.peers.nodes import Nodes
+from node.peers.peers import Peers
+from node.ports.routing import current
+from node.protocol.model.ids import NodeId, RepoId
+from node.protocol.model.names import RepositoryName
+from node.protocol.outpost_reports import REPORTS_MAX, VOTERS_UNREACHABLE, OutpostReport
+
+SLACK_MS = 1000
+"""Nodes of one region notice at slightly different times that home is back."""
+
+
+class OutpostView:
+    """One node's view of the outposts."""
+
+    def __init__(self, config: Config, peers: Peers, nodes: Nodes, catalog: Catalog) -> None:
+        self.own: dict[RepoId, OutpostReport] = {}
+        """The reports for the outposts that this node reconciles."""
+        self.heard: dict[NodeId, tuple[OutpostReport, ...]] = {}
+        """The reports in each peer's last heartbeat."""
+        self._config = config
+        self._peers = peers
+        self._nodes = nodes
+        self._catalog = catalog
+        self._away_at_ms: dict[NodeId, int] = {}
+        """When each peer last counted as cut off. All peers count as cut off until the first check."""
+        self._first_ms = 0
+
+    @property
+    def told(self) -> tuple[OutpostReport, ...]:
+        """The reports to send in heartbeats, with the oldest unsent pushes first."""
+        if not self.own:
+            return ()
+        return tuple(heapq.nsmallest(REPORTS_MAX, self.own.values(), key=lambda each: (not each.unsent, each.oldest_ms)))
+
+    def report(self, outpost: RepoId) -> OutpostReport | None:
+        """Returns the outpost's latest report, or ``None`` if none of its voters answers."""
+        live = self._peers.others - self._peers.heartbeats.unanswering
+        heard = (each for peer in live for each in self.heard.get(peer, ()) if each.outpost == outpost)
+        if found := self.own.get(outpost) or next(heard, None):
+            return None if found.problem == VOTERS_UNREACHABLE else found
+        return None if {self._config.me, *live}.isdisjoint(self._catalog.wanted(outpost)) else OutpostReport(outpost)
+
+    def look(self) -> frozenset[NodeId]:
+        """Records and returns the peers that count as cut off. The scheduler also calls this, so that no cut goes unnoticed."""
+        heartbeats = self._peers.heartbeats
+        away, now_ms = heartbeats.unheard_for(self._config.outpost_after_s), heartbeats.wall_ms()
+        self._first_ms = self._first_ms or now_ms
+        self._away_at_ms |= dict.fromkeys(away, now_ms)
+        return away
+
+    def nearest(self, name: RepositoryName) -> RepositoryName:
+        """See ``ports.AccessControl``."""
+        if not (isinstance(name, Resolved) and name.has_outposts):
+            return name
+        listing, request = self._catalog.get(name.key), current()
+        outpost = listing.outpost_in(self._nodes.region) if listing else None
+        if outpost is None:
+            return name
+        forwarded = request is not None and request.via is not None
+        if not (request.repository == outpost.id if request and forwarded else self.in_use(name.key, outpost)):
+            return name
+        if request is not None:
+            request.outpost = outpost.region
+        return replace(name, id=outpost.id, outpost=outpost)
+
+    def in_use(self, home: RepoId, outpost: Outpost) -> bool:
+        """Whether clients use it. With ``cut-off``: while home's majority is cut off, and until those pushes are home."""
+        if outpost.state != "active" or outpost.writes == "always":
+            return outpost.state == "active"
+        voters = self._catalog.wanted(home)
+        majority = len(voters) // 2 + 1
+        if len(set(voters) - self.look()) < majority:
+            return True
+        back_ms = sorted(self._away_at_ms.get(node, self._first_ms) for node in voters)[majority - 1]
+        report = self.report(outpost.id)
+        return report is not None and report.unsent > 0 and report.oldest_ms <= back_ms + SLACK_MS

@@ -1,0 +1,1 @@
+"""Which nodes store a repository, and how it moves to them."""

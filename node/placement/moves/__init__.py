@@ -1,0 +1,1 @@
+"""Moves repositories to the voters and read replicas that placement has chosen."""

@@ -1,0 +1,136 @@
+"""The steps of one move: the new voters copy the repository, the old ones hand over, and the replaced one deletes its copy."""
+
+import asyncio
+from contextlib import suppress
+
+import structlog
+
+from node.access.records import REGISTER, SYSTEM
+from node.placement.moves.incoming_copies import ANSWER_S
+from node.ports.errors import NodeError, ReadUnavailable, TransportError
+from node.protocol.consensus.outcome import OutcomeKind
+from node.protocol.events import Submitted
+from node.protocol.messages import CheckCopy, MakeCopy, Moved, Query
+from node.protocol.model.change import ChangeKind, Request
+from node.protocol.model.handover import Handover
+from node.protocol.model.ids import NodeId, RepoId
+from node.protocol.model.quorum import VoterSet
+from node.protocol.reads.barrier import moved
+from node.protocol.repack import size_of
+from node.replica.context import Context
+from node.replica.host import ReplicaHost
+from node.replica.readiness import lost_here
+from node.replica.reads import Reader
+from node.replica.registry import Registry
+
+ASK_TIMEOUT_S = ANSWER_S + 10.0
+NEAR, ROUNDS_MAX = 8, 8
+"""The handover is proposed once a new voter is fewer than ``NEAR`` changes behind, or after ``ROUNDS_MAX`` attempts."""
+KEEP_S = 5.0
+"""How long a copy stays after it took part in a handover. By then a handover that relies on it has been proposed."""
+
+log = structlog.get_logger()
+
+
+class NotMoved(NodeError):
+    """A step of the move failed, and can be retried."""
+
+
+class Handovers:
+    """Carries out this node's handovers, and deletes its replaced copies. Methods raise ``NodeError``."""
+
+    def __init__(self, context: Context, registry: Registry) -> None:
+        self._context = context
+        self._registry = registry
+        self._reader = Reader(context)
+
+    async def current(self, repository: RepoId) -> ReplicaHost:
+        """Returns the replica once it knows the voters in force. The voters that it last knew may all have left."""
+        context, replica = self._context, await self._registry.get(repository)
+        try:
+            await self._reader.linearizable(replica)
+        except ReadUnavailable:
+            for peer in set(context.catalog.wanted(repository)) & context.peers.others:
+                with suppress(TransportError):
+                    status = await context.peers.ask(peer, Query(repository), timeout_s=ASK_TIMEOUT_S)
+                    if later := moved(replica.voters, status):
+                        replica.follow(later)
+            raise
+        return replica
+
+    async def hand_over(self, repository: RepoId, old: VoterSet, new: VoterSet, *, urgent: bool = False) -> None:
+        """Copies the repository and hands it over. It is ``urgent`` if the replaced copy is lost or on a draining node."""
+        context, config = self._context, self._context.config
+        if not context.catalog.complete:  # which implies level 2
+            raise NotMoved("the list of repositories is not complete")
+        for node in sorted(set(new.nodes) - set(old.nodes)):
+            await self._copy_to(node, repository, new, urgent)
+        request = Request(context.entropy.txn_id(), SYSTEM, config.me, context.clock.wall_ms(), handover=Handover(old, new))
+        replica = await self._registry.get(repository)
+        deadline_at = context.clock.now() + config.prepare_timeout_s
+        patient_until = deadline_at + config.prepare_timeout_s
+        outcome = await replica.submit(Submitted(ChangeKind.HANDOVER, request, deadline_at, patient_until=patient_until))
+        if outcome.kind is not OutcomeKind.COMMITTED:
+            raise NotMoved(outcome.reason)
+        context.transfers.handovers += 1
+        log.info("repository handed over", repository=repository, before=list(old.nodes), voters=list(new.nodes))
+
+    async def _copy_to(self, node: NodeId, repository: RepoId, new: VoterSet, urgent: bool) -> None:
+        context, rounds = self._context, 0
+        register = (await self._registry.get(repository)).register
+        size = sum(size_of(each.pack) for each in register.packs.values())
+        size += sum(each.file.size_bytes for each in register.files.values() if not each.file.upload)
+        holders = (context.config.me, *register.voters.others(context.config.me))
+        while rounds < ROUNDS_MAX:
+            if context.nodes.version != new.listed or register.voters.number >= new.number:
+                raise NotMoved("the nodes or the voters have changed meanwhile")
+            message = MakeCopy(repository, register.position, holders, size, urgent, await lost_here(context, register))
+            state = await context.peers.ask(node, message, timeout_s=ASK_TIMEOUT_S)
+            register = (await self._registry.get(repository)).register
+            if state.copying:
+                continue
+            if state.missing:
+                raise NotMoved(f"{node}: {state.missing}")
+            if register.position.version - state.committed.version < NEAR:
+                return
+            rounds += 1
+
+    # ------------------------------------------------------------ after a handover
+
+    def in_use(self, repository: RepoId) -> bool:
+        """Whether a client or a handover may rely on this node's copy."""
+        context, transfers = self._context, self._context.transfers
+        recent = context.clock.now() - transfers.needed_at.get(repository, -KEEP_S) < KEEP_S
+        return recent or repository in transfers.incoming or context.locator.in_use(repository)
+
+    async def release(self, repository: RepoId) -> bool:
+        """Deletes a copy that does not vote, if every voter's is complete (P13). Returns false if it is needed after all.
+
+        Every node keeps ``gitquorum/access``. For that, this only confirms that a majority no longer needs this node (P8).
+        """
+        replica = await self.current(repository)
+        register = replica.register
+        voters, kept = register.voters, repository == REGISTER.key
+        if self._context.config.me in voters.nodes:
+            return False
+        question = CheckCopy(repository, register.position, thorough=True, lost=await lost_here(self._context, register))
+        lacks = [each for each in await asyncio.gather(*(self._lack(node, question, voters) for node in voters.nodes)) if each]
+        if len(voters.nodes) - len(lacks) < (voters.majority if kept else len(voters.nodes)):
+            raise NotMoved(f"the replaced copy stays: {'; '.join(lacks)}")
+        if kept:
+            return True
+        if self.in_use(repository) or replica.readers or replica.has_clients:
+            return False
+        if dropped := await self._registry.drop(repository, Moved(register.position, voters)):
+            log.info("replaced copy deleted", repository=repository, voters=list(voters.nodes))
+        return dropped
+
+    async def _lack(self, node: NodeId, question: CheckCopy, voters: VoterSet) -> str:
+        if node not in self._context.peers.others - self._context.peers.silent:
+            return f"{node} is unreachable"
+        try:
+            state = await self._context.peers.ask(node, question, timeout_s=ASK_TIMEOUT_S)
+        except TransportError as error:
+            return str(error)
+        missing = state.missing or ("" if state.voters == voters else "it knows other voters")
+        return missing and f"{node}: {missing}"

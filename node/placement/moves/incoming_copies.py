@@ -1,0 +1,131 @@
+"""The receiving side of a move: copies a repository before this node votes on it, and reports whether a copy is complete.
+
+A copy is an ordinary catch-up (R2, K9), followed by skipped history (K10), large files (L1) and webhook marks. The sender
+repeats its request until the copy is done, so a restart of either node needs no further state.
+"""
+
+import asyncio
+from collections.abc import Awaitable, Callable, Collection
+
+from node.access.records import REGISTER
+from node.common.tasks import Tasks
+from node.ports.errors import NodeError
+from node.protocol.messages import CheckCopy, CopyState, Lost, MakeCopy
+from node.protocol.model.ids import NodeId, RepoId
+from node.replica.context import Context
+from node.replica.host import ReplicaHost
+from node.replica.readiness import lacking_files, shortfall
+from node.replica.registry import Registry
+from node.replica.transfer.moves import Incoming
+
+AT_ONCE = 2
+WAITING_MAX = 128
+ANSWER_S = 2.0
+"""The sender gets an answer after at most this time, and then repeats its request."""
+STALL_S = 120.0
+"""A copy that makes no progress for this long gives up its turn."""
+POLL_S, POLL_S_MAX = 0.02, 2.0
+
+
+class IncomingCopies:
+    """Receives copies. ``copy_marks`` fetches the webhook marks of some nodes, and returns whether one of them answered."""
+
+    def __init__(
+        self, context: Context, registry: Registry, copy_marks: Callable[[Collection[NodeId]], Awaitable[bool]], tasks: Tasks
+    ) -> None:
+        self._context = context
+        self._registry = registry
+        self._copy_marks = copy_marks
+        self._tasks = tasks
+        self._turns = asyncio.Semaphore(AT_ONCE)
+        self._copying: dict[RepoId, asyncio.Task[str]] = {}
+
+    async def make(self, message: MakeCopy) -> CopyState:
+        repository = message.repository
+        self._context.transfers.touch(repository)
+        if (task := self._copying.get(repository)) is None:
+            if len(self._copying) >= WAITING_MAX:
+                return _state(await self._registry.get(repository), "too many copies wait")
+            task = self._copying[repository] = self._tasks.spawn(self._copy(message))
+            task.add_done_callback(lambda _: self._copying.pop(repository))
+        await asyncio.wait([task], timeout=ANSWER_S)
+        replica = await self._registry.get(repository)
+        return _state(replica, task.result()) if task.done() else _state(replica, "it is being copied", copying=True)
+
+    async def check(self, sender: NodeId, message: CheckCopy) -> CopyState:
+        """Reports whether this node's copy is complete. An existing copy catches up, but no new copy is started."""
+        context, version = self._context, message.committed.version
+        if not message.thorough:
+            context.transfers.touch(message.repository)
+        replica = await self._registry.get(message.repository)
+        if version and not (replica.has_copy or replica.votes):
+            return _state(replica, "it has no copy")
+        replica.catch_up(version, (sender,), message.committed)
+        missing = await shortfall(context, replica, version, message.lost)
+        if message.thorough and not missing:
+            missing = await self._check_thoroughly(replica, message.lost)
+        return _state(replica, missing)
+
+    async def _check_thoroughly(self, replica: ReplicaHost, lost: Lost) -> str:
+        """Also checks old history and files on disk, because another copy is deleted based on this answer (P13)."""
+        if (skipped := await self._context.journal.skipped(replica.repository)) and skipped.start < lost.versions[0]:
+            return "it lacks old history that the replaced copy has"
+        if not await replica.place():
+            return "its files are not written yet"
+        register = replica.placed_register
+        if register.exists and (
+            absent := await self._context.store.checker.verify_presence(register.name, register.needs(0).packs)
+        ):
+            self._context.damage_signs.tell(register, absent[0].detail)
+            return absent[0].detail
+        accepted = replica.voter.record.in_doubt
+        return "another handover is in doubt" if accepted and accepted.handover else ""
+
+    async def _copy(self, message: MakeCopy) -> str:
+        """Copies the repository. Returns why the copy is incomplete, or an empty string."""
+        transfers, repository = self._context.transfers, message.repository
+        async with self._turns:
+            try:
+                replica = await self._registry.get(repository)
+                if not replica.has_copy and (refusal := self._no_room(message)):
+                    return refusal
+                transfers.incoming[repository] = incoming = Incoming(lambda: replica.register, message.holders)
+                replica.readers += 1
+                try:
+                    return await self._download(replica, message, incoming)
+                finally:
+                    replica.readers -= 1
+                    del transfers.incoming[repository]
+            except NodeError as error:
+                return str(error) or type(error).__name__
+
+    def _no_room(self, message: MakeCopy) -> str:
+        config, store = self._context.config, self._context.store
+        if message.repository == REGISTER.key:
+            return ""
+        if store.free_bytes() - message.size_bytes < 2 * config.free_bytes_min:
+            return "its disk has no room for it"
+        if not message.urgent and store.used_share() > config.move_disk_share_max:
+            return f"its disk is more than {config.move_disk_share_max:.0%} full (move_disk_share_max)"
+        return ""
+
+    async def _download(self, replica: ReplicaHost, message: MakeCopy, incoming: Incoming) -> str:
+        context, version = self._context, message.committed.version
+        replica.catch_up(version, message.holders, message.committed)
+        progress, progress_at, pause_s = None, 0.0, POLL_S
+        while missing := await shortfall(context, replica, version, message.lost):
+            if replica.applied >= version:
+                for file in await lacking_files(context, replica.register, message.lost):
+                    if await context.store.files.lacking([file]) and (problem := await context.files.fetch(file)):
+                        return f"large file {file.sha256[:10]} cannot be downloaded ({problem})"
+            if progress != (reached := (missing, replica.applied, incoming.received_bytes)):
+                progress, progress_at = reached, context.clock.now()
+            if replica.aside or context.clock.now() - progress_at > STALL_S:
+                return missing
+            await asyncio.sleep(pause_s)
+            pause_s = min(2 * pause_s, POLL_S_MAX)
+        return "" if await self._copy_marks(message.holders) else "it lacks the marks of webhooks"
+
+
+def _state(replica: ReplicaHost, missing: str, *, copying: bool = False) -> CopyState:
+    return CopyState(replica.voters, replica.status().committed, missing[:1000], copying)

@@ -1,0 +1,51 @@
+"""Chooses the next handover of a repository, from its voters and those that placement wants. It changes one voter (P9)."""
+
+from collections.abc import Mapping, Sequence
+from collections.abc import Set as AbstractSet
+from enum import IntEnum
+from typing import NamedTuple
+
+from node.protocol.model.ids import NodeId
+
+
+class Urgency(IntEnum):
+    """Lower values go first."""
+
+    REPAIR = 0
+    DRAIN = 1
+    BALANCE = 2
+
+
+class Step(NamedTuple):
+    """The voters after the next handover."""
+
+    nodes: frozenset[NodeId]
+    urgency: Urgency
+
+
+_URGENCIES = {"gone": Urgency.REPAIR, "removed": Urgency.REPAIR, "draining": Urgency.DRAIN}
+
+
+def next_step(
+    voters: Sequence[NodeId], wanted: Sequence[NodeId], live: AbstractSet[NodeId], states: Mapping[NodeId, str], least: int
+) -> Step | None:
+    """Returns ``None`` if no step is needed, or none is possible now. The set never shrinks below ``least`` voters."""
+
+    def urgency(node: NodeId) -> Urgency:
+        return _URGENCIES.get(states.get(node, "removed"), Urgency.BALANCE)
+
+    present = frozenset(voters)
+    coming = [node for node in wanted if node not in present and node in live]
+    leaving = sorted(present.difference(wanted), key=lambda node: (node in live, urgency(node), node))
+    if 2 * len(present & live) <= len(present):
+        return None
+    if coming and len(present) < len(wanted) and (not leaving or leaving[0] in live):
+        return Step(present.union(coming[: 2 if len(present) == 1 and len(wanted) > 2 else 1]), Urgency.REPAIR)
+    if not leaving:
+        return None
+    staying = present - {leaving[0]}
+    if coming:
+        return Step(staying | {coming[0]}, urgency(leaving[0]))
+    if len(staying) >= max(len(wanted), least) and (staying <= live or leaving[0] not in live):
+        return Step(staying, urgency(leaving[0]))
+    return None

@@ -1,0 +1,328 @@
+"""Moves repositories to the voters that placement has chosen, adds and drops read replicas, and counts the remaining work.
+
+A pass over the journal finds the work. It runs when the list, the live nodes or any voters have changed. The first live voter
+moves a repository, and the others step in if that takes long. Two nodes that try the same move do no harm: a handover names the
+set that it replaces. Nothing is stored, so a restart continues with the next pass.
+"""
+
+import asyncio
+import heapq
+import math
+from collections import Counter
+from collections.abc import AsyncIterator
+from contextlib import suppress
+from dataclasses import dataclass, field
+from typing import NamedTuple
+
+import structlog
+
+from node.access.records import REGISTER
+from node.catalog.references import reference_in
+from node.common.bounded_dict import BoundedDict
+from node.common.logs import Throttle
+from node.placement.moves.handovers import Handovers
+from node.placement.moves.plan import Step, Urgency, next_step
+from node.placement.moves.read_replicas import ReadReplicas
+from node.ports.errors import NodeError
+from node.ports.journal import Held
+from node.protocol.model.ids import ORIGIN, NodeId, RepoId
+from node.protocol.model.quorum import VoterSet
+from node.protocol.move_reports import Progress
+from node.replica.context import Context
+from node.replica.registry import Registry
+
+AT_ONCE = 2
+PAGE = 128
+QUEUE_MAX = 4096
+"""The most jobs that one pass queues. The next pass finds the rest."""
+PASS_S, IDLE_PASS_S = 1.0, 3600.0
+REST_SHARE = 20
+"""A pass is followed by a pause this many times as long as its work on the event loop."""
+BALANCE_REST_SHARE, BALANCE_REST_S_MAX = 10, 5.0
+"""While clients write, an optional move holds back the next ones this many times as long as it took."""
+STEP_IN_S, OPTIONAL_STEP_IN_S = 60.0, 600.0
+"""How long each voter leaves a move to the one before it, which may be pausing."""
+RETRY_S, RETRY_S_MAX = 1.0, 60.0
+COPIES_MIN = 3
+"""While a node is gone, voter sets keep this size, unless ``replicas`` names another."""
+
+log = structlog.get_logger()
+
+
+class _Job(NamedTuple):
+    """A repository to move. Jobs sort so that a parent precedes its forks, which link its packs."""
+
+    urgency: Urgency
+    rank: int
+    family: RepoId
+    is_fork: bool
+    repository: RepoId
+    optional: bool = False
+    """Whether it only improves the balance, because no copy is missing."""
+
+
+class _Failure(NamedTuple):
+    retry_at: float
+    pause_s: float
+    reason: str
+
+
+class _View:
+    """A snapshot of the nodes' states."""
+
+    def __init__(self, context: Context) -> None:
+        nodes, peers = context.nodes, context.peers
+        self.version = nodes.version
+        self.live = peers.others - peers.heartbeats.unanswering | {context.config.me}
+        self.states = {node: record.state for node, record in nodes.current.nodes.items()}
+        self._replicas = nodes.replicas
+        self._gone = Counter(map(nodes.region_of, nodes.current.having("gone")))
+        self._home_of = context.catalog.home_of
+
+    def least(self, repository: RepoId, wanted: int) -> int:
+        """Returns how many voters the repository needs. A gone node lowers that number only if enough are left."""
+        floor = COPIES_MIN if repository == REGISTER.key else self._replicas or COPIES_MIN
+        return max(1, wanted, min(floor, wanted + self._gone[self._home_of(repository)]))
+
+    def step(self, repository: RepoId, voters: VoterSet, wanted: tuple[NodeId, ...]) -> Step | None:
+        if voters.listed > self.version:
+            return None
+        return next_step(voters.nodes, wanted, self.live, self.states, self.least(repository, len(wanted)))
+
+
+@dataclass(slots=True)
+class _Tally:
+    """What one pass has found."""
+
+    counts: Counter[str] = field(default_factory=Counter)
+    incoming: Counter[NodeId] = field(default_factory=Counter)
+    jobs: list[_Job] = field(default_factory=list)
+    read_replicas: list[Held] = field(default_factory=list)
+    """The read replicas on the current page."""
+    followed_regions: set[str] = field(default_factory=set)
+    again_at: float = math.inf
+    problem: str = ""
+
+
+class Rebalancer:
+    """Moves this node's repositories to the voters that placement has chosen."""
+
+    def __init__(self, context: Context, registry: Registry, read_replicas: ReadReplicas) -> None:
+        self.handovers = Handovers(context, registry)
+        self._read_replicas = read_replicas
+        self._compare_at = 0.0
+        """When read replicas are next compared with their voters."""
+        self._context = context
+        self._registry = registry
+        self._queue: list[_Job] = []
+        self._queued = asyncio.Event()
+        self._working: set[RepoId] = set()
+        """The families being moved. A repository and its forks form a family, and move one at a time."""
+        self._failures = BoundedDict[RepoId, _Failure](4 * QUEUE_MAX)
+        self._warnings = Throttle("repository not moved")
+        self._listed_at = context.clock.now()
+        self._access_released: VoterSet | None = None
+        self._balance_at = 0.0
+        context.nodes.subscribe(self._nodes_changed)
+        context.catalog.listeners.append(lambda _: self.enter())
+        context.fence.components.append(self)
+
+    def enter(self) -> None:
+        self._context.transfers.changed.set()
+
+    async def leave(self, reason: str) -> None:
+        self._queue, self._context.transfers.progress = [], Progress()
+
+    def _nodes_changed(self) -> None:
+        self._listed_at = self._context.clock.now()
+        self._failures.clear()
+        self._compare_at = 0.0
+        self.enter()
+
+    async def run(self) -> None:
+        """Runs until it is cancelled."""
+        context, changed = self._context, self._context.transfers.changed
+        async with asyncio.TaskGroup() as group:
+            for _ in range(AT_ONCE):
+                group.create_task(self._work())
+            while True:
+                changed.clear()
+                again_at = math.inf
+                if self._registry.open and context.catalog.complete and context.nodes.listed:
+                    try:
+                        again_at = await self._pass()
+                    except NodeError:  # /health and the scrub report the journal's problems
+                        again_at = context.clock.now() + RETRY_S_MAX
+                with suppress(TimeoutError):
+                    async with asyncio.timeout(min(IDLE_PASS_S, again_at - context.clock.now())):
+                        await changed.wait()
+
+    # ------------------------------------------------------------ finding work
+
+    async def _pass(self) -> float:
+        """Scans for work, then pauses. Returns the time at which the next pass is due even if nothing changes."""
+        context, view, tally, busy_s = self._context, _View(self._context), _Tally(), 0.0
+        restoring, comparing, compared = context.fence.restoring, context.clock.now() >= self._compare_at, True
+        if comparing:
+            self._compare_at = context.clock.now() + RETRY_S_MAX
+        async for page in self._pages():
+            began_at = context.clock.now()
+            for held in page:
+                if held.voters is None:
+                    tally.counts["copies"] += 1
+                elif not (context.fence.unrestored(held.repository) or context.catalog.is_abandoned(held.repository)):
+                    self._inspect(held, held.voters, view, tally)
+            if len(tally.jobs) > 2 * QUEUE_MAX:
+                tally.jobs = heapq.nsmallest(QUEUE_MAX, tally.jobs)
+            busy_s += context.clock.now() - began_at
+            if comparing and tally.read_replicas:
+                compared &= await self._read_replicas.compare(tally.read_replicas)
+            tally.read_replicas.clear()
+        self._registry.check()
+        if comparing and compared and self._compare_at:
+            self._compare_at = context.clock.now() + IDLE_PASS_S
+        context.transfers.followed_regions = frozenset(tally.followed_regions)
+        if tally.followed_regions:
+            tally.again_at = min(tally.again_at, self._compare_at)
+        tally.counts.update(copies=restoring, under_replicated=restoring)
+        context.transfers.progress = Progress(
+            view.version, incoming=dict(tally.incoming), problem=tally.problem, **tally.counts
+        )
+        self._queue = heapq.nsmallest(QUEUE_MAX, tally.jobs)
+        self._queued.set()
+        await asyncio.sleep(max(PASS_S, REST_SHARE * busy_s))
+        return 0.0 if restoring else tally.again_at
+
+    async def _pages(self) -> AsyncIterator[list[Held]]:
+        """Yields this node's copies, its missing read replicas, and listed repositories for which it is a first voter but has
+        no version. Their creation may still arrive, so they must not stay on a node that leaves."""
+        journal, catalog, me = self._context.journal, self._context.catalog, self._context.config.me
+        after = ""
+        while True:
+            rows = {each.repository: each for each in await journal.held(after, PAGE)}
+            listed = catalog.ids(after, PAGE)
+            last = min((max(keys) for keys in (rows, listed) if len(keys) == PAGE), default=None)
+            page = [each for each in rows.values() if each.position.version]
+            for repository in listed:
+                row = rows.get(repository)
+                if (row and row.position.version) or (listing := catalog.get(repository)) is None:
+                    continue
+                voters = row.voters if row else None
+                if (not voters and me in listing.voters.nodes) or me in catalog.read_replicas(repository):
+                    page.append(Held(repository, ORIGIN, voters or listing.voters, False))
+            yield [each for each in page if last is None or each.repository <= last]
+            if last is None:
+                return
+            after = last
+
+    def _inspect(self, held: Held, voters: VoterSet, view: _View, tally: _Tally) -> None:
+        context, repository, counts = self._context, held.repository, tally.counts
+        me, family = context.config.me, context.catalog.placement_id(repository)
+        wanted = context.catalog.wanted(repository)
+        job = _Job(Urgency.DRAIN, 0, family, family != repository, repository)
+        if repository == REGISTER.key and voters == self._access_released:
+            return
+        if me not in voters.nodes and context.keeps_read_replica(repository):
+            self._inspect_read_replica(held, job._replace(urgency=Urgency.BALANCE), tally)
+            return
+        counts["copies"] += 1
+        counts["outgoing"] += me not in wanted
+        if me not in voters.nodes:
+            if me not in wanted:
+                self._plan(job, context.clock.now() + PASS_S * self._in_use(repository), tally)
+            return
+        live = context.locator.ranked(family, view.live.intersection(voters.nodes))
+        if held.exists:
+            counts["voting"] += repository != REGISTER.key
+            counts["without_quorum"] += len(live) < context.quorum(repository, voters)
+            counts["under_replicated"] += live[0] == me and len(live) < view.least(repository, len(wanted))
+        if live[0] == me:
+            tally.incoming.update(node for node in wanted if node not in voters.nodes)
+        rank = live.index(me)
+        if step := view.step(repository, voters, wanted):
+            optional = step.urgency is Urgency.BALANCE and len(live) == len(voters.nodes)
+            due_at = self._listed_at + rank * (OPTIONAL_STEP_IN_S if optional else STEP_IN_S)
+            self._plan(job._replace(urgency=step.urgency, rank=rank, optional=optional), due_at, tally)
+        elif len(live) < voters.majority and set(wanted) != set(voters.nodes):  # this node may have missed handovers
+            self._plan(job._replace(urgency=Urgency.BALANCE), 0.0, tally)
+
+    def _inspect_read_replica(self, held: Held, job: _Job, tally: _Tally) -> None:
+        if held.position.version:
+            tally.counts["copies"] += 1
+            tally.counts["read_replicas"] += held.exists
+            tally.read_replicas.append(held)
+            tally.followed_regions.add(self._context.catalog.home_of(held.repository))
+        elif held.repository not in self._read_replicas.uncreated:
+            tally.incoming[self._context.config.me] += 1
+            self._plan(job, 0.0, tally)
+
+    def _in_use(self, repository: RepoId) -> bool:
+        return repository != REGISTER.key and self.handovers.in_use(repository)
+
+    def _plan(self, job: _Job, due_at: float, tally: _Tally) -> None:
+        if failure := self._failures.get(job.repository):
+            due_at = max(due_at, failure.retry_at)
+            if failure.pause_s > RETRY_S:  # a first failure is usually a lost race
+                tally.problem = f"{reference_in(self._context.catalog.lists, job.repository)}: {failure.reason}"
+        if due_at <= self._context.clock.now():
+            tally.jobs.append(job)
+        else:
+            tally.again_at = min(tally.again_at, due_at)
+
+    # ------------------------------------------------------------ working
+
+    async def _work(self) -> None:
+        clock, transfers = self._context.clock, self._context.transfers
+        while True:
+            paused = (pause_s := self._balance_at - clock.now()) > 0 and transfers.clients_wait()
+            free = (each for each in self._queue if each.family not in self._working and not (paused and each.optional))
+            if (job := next(free, None)) is None:
+                self._queued.clear()
+                with suppress(TimeoutError):
+                    async with asyncio.timeout(min(pause_s, PASS_S) if paused else None):
+                        await self._queued.wait()
+                continue
+            self._queue.remove(job)
+            self._working.add(job.family)
+            began_at = clock.now()
+            try:
+                await self._do(job)
+                self._failures.pop(job.repository, None)
+                if job.optional and transfers.clients_wait():
+                    now = clock.now()
+                    until = max(self._balance_at, now) + BALANCE_REST_SHARE * (now - began_at)
+                    self._balance_at = min(until, now + BALANCE_REST_S_MAX)
+            except Exception as error:
+                self._failed(job.repository, error)
+            finally:
+                self._working.discard(job.family)
+                transfers.changed.set()
+            if job.urgency is not Urgency.REPAIR and transfers.clients_wait():
+                await asyncio.sleep(min(clock.now() - began_at, PASS_S))
+
+    async def _do(self, job: _Job) -> None:
+        """Runs one job. It decides again what to do, because the pass may be out of date."""
+        context, repository = self._context, job.repository
+        replica = await self._registry.get(repository)
+        if replica.votes:
+            voters = (await self.handovers.current(repository)).voters
+            view = _View(context)
+            if context.config.me in voters.nodes and (
+                step := view.step(repository, voters, context.catalog.wanted(repository))
+            ):
+                new = voters.successor(step.nodes, view.version)
+                await self.handovers.hand_over(repository, voters, new, urgent=step.urgency is not Urgency.BALANCE)
+        elif context.keeps_read_replica(repository):
+            if not replica.has_copy:
+                await self._read_replicas.copy(repository)
+        elif replica.has_copy and context.config.me not in context.catalog.wanted(repository):
+            voters = replica.voters
+            if await self.handovers.release(repository) and repository == REGISTER.key:
+                self._access_released = voters
+
+    def _failed(self, repository: RepoId, error: Exception) -> None:
+        earlier, ours = self._failures.get(repository), not isinstance(error, NodeError)
+        pause_s = min(2 * earlier.pause_s, RETRY_S_MAX) if earlier else RETRY_S
+        self._failures[repository] = _Failure(self._context.clock.now() + pause_s, pause_s, str(error)[:500])
+        if (earlier or ours) and self._warnings.admits():
+            log.warning("repository not moved", repository=repository, reason=str(error), exc_info=ours)

@@ -1,0 +1,187 @@
+"""Group commit: combines the requests that wait for one repository into one change, in order (C1).
+
+Requests that fail by themselves (stale old values, names, conflicts) are rejected here, before any prepare, and leave the
+batch. After the prepare the batch has one outcome. Pushes share a change, and so do uploads. Everything else gets
+one of its own.
+"""
+
+from collections.abc import Sequence
+from dataclasses import dataclass, field, replace
+
+from node.protocol.events import Submitted
+from node.protocol.messages import INLINE_TOTAL_BYTES_MAX
+from node.protocol.model.change import (
+    ADMINISTRATIVE,
+    MAINTENANCE,
+    REQUESTS_PER_CHANGE_MAX,
+    Change,
+    ChangeKind,
+    RefUpdate,
+    Request,
+)
+from node.protocol.model.ids import RefName, TxnId
+from node.protocol.model.refs import Draft
+from node.protocol.model.register import LABELED_MEANWHILE, MARKED_MEANWHILE, Register
+
+CHANGE_BYTES_MAX = 6 * 1024 * 1024
+"""The approximate limit on a batch's ref updates as JSON. A prepare, or a promise with the change, must fit in one envelope."""
+
+HEAD = RefName("HEAD")
+
+UPDATE_BYTES = 220
+"""Size of an update as JSON, without the name of the ref. A large file takes less."""
+
+_SHARED = (ChangeKind.UPDATE, ChangeKind.UPLOAD)
+
+
+@dataclass(slots=True)
+class Pending:
+    """One submitted request on its way to an outcome."""
+
+    submitted: Submitted
+    txn: TxnId
+    """Id of the current try; the first try has ``submitted.request.txn``."""
+    tries: int = 1
+    alone: bool = False
+    """Whether the request gets a change of its own, because it is large or its batch got a no vote."""
+    answered: bool = False
+    """The client has an answer already (``unknown``); the settled outcome is only recorded."""
+    rejections: tuple[tuple[RefName, str], ...] = ()
+
+    @classmethod
+    def of(cls, submitted: Submitted) -> "Pending":
+        txn, tries = submitted.request.txn, submitted.tries
+        return cls(submitted, TxnId(f"{txn}.{tries}") if tries > 1 else txn, tries)
+
+    def again(self, *, alone: bool = False) -> "Pending":
+        """Returns the same request with a new id, for a new change. The old change must be certainly aborted (C6)."""
+        tries = self.tries + 1
+        return replace(self, txn=TxnId(f"{self.submitted.request.txn}.{tries}"), tries=tries, alone=alone, rejections=())
+
+
+@dataclass(slots=True)
+class Batch:
+    """The result of ``form``: the change, the requests in it, and the requests rejected before any vote."""
+
+    change: Change | None = None
+    taken: list[Pending] = field(default_factory=list)
+    rejected: list[tuple[Pending, str]] = field(default_factory=list)
+    left: list[Pending] = field(default_factory=list)
+
+
+def form(register: Register, queue: Sequence[Pending]) -> Batch:
+    """Combine requests from ``queue`` into a change of ``register``, in order of arrival, until the change is full."""
+    batch = Batch()
+    draft = Draft(register.refs, register.head)
+    requests: list[Request] = []
+    change_bytes = inline_bytes = 0
+    kind = ChangeKind.UPDATE
+    for n, pending in enumerate(queue):
+        asked = pending.submitted
+        if asked.listed is not None and asked.listed < register.labeled:
+            batch.rejected.append((pending, LABELED_MEANWHILE))
+            continue
+        if asked.kind not in _SHARED or pending.alone:
+            if requests:
+                batch.left += queue[n:]
+                break
+            _form_alone(register, draft, pending, batch)
+            if batch.taken:
+                batch.left += queue[n + 1 :]
+                return batch
+            continue
+        change_bytes += sum(len(update.ref) + UPDATE_BYTES for update in asked.request.updates)
+        change_bytes += UPDATE_BYTES * len(asked.request.lfs.adds) if asked.request.lfs else 0
+        inline_bytes += asked.inline_bytes
+        full = len(requests) >= REQUESTS_PER_CHANGE_MAX or change_bytes > CHANGE_BYTES_MAX
+        if requests and (full or inline_bytes > INLINE_TOTAL_BYTES_MAX or asked.kind is not kind):
+            batch.left += queue[n:]
+            break
+        request = _lay(register, draft, pending, batch)
+        if request is not None:
+            kind = asked.kind
+            requests.append(request)
+            batch.taken.append(pending)
+    if requests:
+        batch.change = _change(register, kind, tuple(requests))
+    return batch
+
+
+def _change(register: Register, kind: ChangeKind, requests: tuple[Request, ...], name: str = "") -> Change:
+    """Builds a change that carries the digest of the value that it leads to (K6)."""
+    parts = register.repository, register.position, kind, requests, name, register.voters if name else None
+    return Change(*parts, register.value_after(Change(*parts)))
+
+
+def _form_alone(register: Register, draft: Draft, pending: Pending, batch: Batch) -> None:
+    asked = pending.submitted
+    request: Request | None = replace(asked.request, txn=pending.txn)
+    creates = asked.kind is ChangeKind.CREATE
+    if asked.kind in _SHARED:
+        request = _lay(register, draft, pending, batch)
+    elif creates and register.exists:
+        batch.rejected.append((pending, f"{register.name} exists"))
+        return
+    elif (creates or asked.kind is ChangeKind.DELETE) and asked.after not in (None, register.deleted_at_version):
+        batch.rejected.append((pending, "a repository of this name was deleted a moment ago, try again"))
+        return
+    elif not creates and not register.exists and asked.kind not in ADMINISTRATIVE:
+        batch.rejected.append((pending, "repository does not exist"))
+        return
+    if request is None:
+        return
+    change = _change(register, asked.kind, (request,), asked.name)
+    if (asked.kind in MAINTENANCE or asked.kind is ChangeKind.LOCK) and (reason := register.refuses(change)):
+        batch.rejected.append((pending, reason))
+    else:
+        batch.change = change
+        batch.taken.append(pending)
+
+
+def _lay(register: Register, draft: Draft, pending: Pending, batch: Batch) -> Request | None:
+    """The part of one push that the draft accepts, or ``None`` if nothing is left; the push is then in ``batch.rejected``."""
+    asked = pending.submitted
+    if not register.exists:
+        batch.rejected.append((pending, "repository does not exist"))
+        return None
+    if asked.after not in (None, register.deleted_at_version):
+        batch.rejected.append((pending, "the repository was deleted and created again meanwhile: push again"))
+        return None
+    swept = asked.request.marked != register.marked or asked.request.dropped != register.dropped
+    if swept and (asked.request.updates or asked.request.packs):
+        batch.rejected.append((pending, MARKED_MEANWHILE))
+        return None
+    fitting, refused = _sift(draft, asked.request, asked.judged_head)
+    if refused and (asked.atomic or not fitting):
+        pending.rejections = tuple(refused)
+        batch.rejected.append((pending, refused[0][1]))
+        return None
+    pending.rejections = tuple(refused)
+    for update in fitting:
+        draft.take(update)
+    head = asked.request.head if HEAD not in dict(refused) else None
+    request = replace(asked.request, txn=pending.txn, updates=tuple(fitting), head=head or draft.head_after())
+    draft.point_head(request.head)
+    return request
+
+
+def _sift(draft: Draft, request: Request, judged_head: RefName | None) -> tuple[list[RefUpdate], list[tuple[RefName, str]]]:
+    """Split one push into (what fits, what does not). Deletions go first, so that ``a/b`` can replace ``a``; HEAD last."""
+    trial = draft.copy()
+    fitting: list[RefUpdate] = []
+    refused: list[tuple[RefName, str]] = []
+    seen: set[RefName] = set()
+    unjudged = None if judged_head in (None, draft.head) else draft.head
+    for update in sorted(request.updates, key=lambda update: not update.deletes):
+        reason = "multiple updates for one ref" if update.ref in seen else trial.refuses(update)
+        seen.add(update.ref)
+        if not reason and update.ref == unjudged:
+            reason = "it has just become the default branch: push again"
+        if reason:
+            refused.append((update.ref, reason))
+        else:
+            trial.take(update)
+            fitting.append(update)
+    if reason := trial.refuses_head(request.head):
+        refused.append((HEAD, reason))
+    return fitting, refused

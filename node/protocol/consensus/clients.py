@@ -1,0 +1,259 @@
+"""The clients that wait for changes of one repository, and the answer that each of them gets.
+
+A request waits in one of three places:
+
+- In the queue, until it is part of a change. Nothing was sent yet, so it can be refused at any time.
+- In a ``Doubt``. Its change was proposed, and the outcome is uncertain. A client that has waited long enough gets ``unknown``.
+  The doubt stays until history or a blocking set determines the outcome (C5, C6).
+- In a ``PendingAnswer``. Its change is decided. The answer waits a moment so that it can name all voters.
+
+The coordinator reports what happens to a change. The only effects are answers.
+"""
+
+from collections.abc import Callable
+from dataclasses import dataclass, replace
+from typing import TypeVar
+
+from node.protocol.consensus.batch import Batch, Pending, form
+from node.protocol.consensus.outcome import OutcomeKind
+from node.protocol.consensus.proposal import Proposal, outcome, refusal, shortfall
+from node.protocol.consensus.reach import Reach
+from node.protocol.effects import Answer
+from node.protocol.events import Committed
+from node.protocol.messages import Vote
+from node.protocol.model.certificate import Certificate
+from node.protocol.model.change import Change, ChangeKind
+from node.protocol.model.ids import NodeId
+from node.protocol.model.register import Register
+from node.protocol.timing import Timing
+
+QUEUE_MAX = 1024
+"""Requests that may wait for one repository; further ones are refused at once."""
+
+T = TypeVar("T")
+
+
+@dataclass(slots=True)
+class Doubt:
+    """A change of this node whose outcome is not certain yet. It may outlive any number of ballots and owners."""
+
+    change: Change
+    pendings: list[Pending]
+    proposal: Proposal
+    """The proposal in which the change was first proposed. Clients see its votes."""
+    reason: str = ""
+    fruitless: bool = False
+    """It was given up because the quorum did not answer: trying again at once would not help."""
+
+
+@dataclass(slots=True)
+class PendingAnswer:
+    """The answer about a decided change."""
+
+    proposal: Proposal
+    pendings: list[Pending]
+    certificate: Certificate | None
+    answer_at: float
+
+    def due(self, reach: Reach, now: float) -> bool:
+        """Whether every live voter has voted, or the time for that is over."""
+        awaited = set(reach.peers) - set(self.proposal.yes) - set(self.proposal.noes)
+        return not awaited or now >= self.answer_at
+
+
+class Clients:
+    """The clients of one coordinator. Methods return the answers that are due, in order."""
+
+    def __init__(self, reach: Reach, timing: Timing) -> None:
+        self.doubt: Doubt | None = None
+        self._reach = reach
+        self._timing = timing
+        self._queue: list[Pending] = []
+        self._pending_answers: list[PendingAnswer] = []
+
+    @property
+    def queued(self) -> bool:
+        """Whether a request waits for the next change."""
+        return bool(self._queue)
+
+    @property
+    def undecided(self) -> bool:
+        """Whether a request waits for the next change, or for the outcome of the last one."""
+        return bool(self._queue or self.doubt)
+
+    @property
+    def waiting(self) -> bool:
+        """Whether any request waits, if only for its answer."""
+        return bool(self._queue or self.doubt or self._pending_answers)
+
+    # ------------------------------------------------------------ the queue
+
+    def add(self, pending: Pending) -> list[Answer]:
+        if len(self._queue) >= QUEUE_MAX:
+            return [self.refuse(pending, f"{QUEUE_MAX} requests wait for this repository already")]
+        self._queue.append(pending)
+        return []
+
+    def refuse(self, pending: Pending, reason: str, kind: OutcomeKind = OutcomeKind.ABORTED) -> Answer:
+        """Refuses a request for which nothing was sent."""
+        told = refusal(kind, pending, reason, self._reach.voters, self._reach.quorum)
+        return Answer(pending.submitted.request.txn, told)
+
+    def refuse_queue(self, reason: str) -> list[Answer]:
+        queue, self._queue = self._queue, []
+        return [self.refuse(pending, reason) for pending in queue]
+
+    def fail_fast(self) -> list[Answer]:
+        """Refuses requests that cannot reach their quorum, before anything is sent (C8). The quorum is never reduced, but a
+        handover needs only a majority (P10)."""
+        reach = self._reach
+        if reach.alive >= reach.quorum:
+            return []
+        gone = ", ".join(f"{node} unreachable" for node in reach.voters.others(reach.me) if node in reach.suspected)
+        reason = f"quorum not reachable ({reach.alive}/{reach.quorum}): {gone}; nothing was sent"
+        majority = reach.alive >= reach.voters.majority
+        self._queue, hopeless = _split(self._queue, lambda each: majority and each.submitted.kind is ChangeKind.HANDOVER)
+        return [self.refuse(pending, reason) for pending in hopeless]
+
+    def put_back(self, pending: Pending) -> None:
+        """Returns a request to the front of the queue, because its change cannot be proposed yet."""
+        self._queue.insert(0, pending)
+
+    def next_batch(self, register: Register, now: float) -> tuple[Batch, list[Answer]]:
+        """Forms the next change from the queue, and refuses requests that cannot be part of it (C1)."""
+        least_s = self._timing.prepare_s * 0.2
+        fresh, late = _split(self._queue, lambda pending: pending.submitted.deadline_at - now >= least_s)
+        answers = [self.refuse(each, "waited too long for other changes of this repository; nothing was sent") for each in late]
+        for pending in fresh:  # a batch has the earliest deadline of its requests, and a large one needs its own
+            pending.alone |= pending.submitted.request.update_count > self._timing.updates_in_time
+        batch = form(register, fresh)
+        self._queue = batch.left
+        answers += (self.refuse(pending, reason, OutcomeKind.REJECTED) for pending, reason in batch.rejected)
+        return batch, answers
+
+    # ------------------------------------------------------------ the change in doubt
+
+    def on_proposed(self, change: Change, pendings: list[Pending], proposal: Proposal) -> None:
+        self.doubt = Doubt(change, pendings, proposal)
+
+    def on_not_accepted(self) -> None:
+        """The change was never sent and never accepted, not even here: its requests can wait for the next one."""
+        if self.doubt is not None:
+            self._queue = [pending.again() for pending in self.doubt.pendings] + self._queue
+            self.doubt = None
+
+    def on_given_up(self, proposal: Proposal) -> None:
+        """Records that ``proposal`` missed its quorum. The outcome is uncertain until "no change" is accepted instead (C5)."""
+        if self.doubt is not None:
+            self.doubt.reason = shortfall(proposal, self._reach)
+            self.doubt.fruitless = True
+
+    def on_committed(self, event: Committed, counted: Proposal | None, now: float) -> list[Answer]:
+        """Settles the doubt by the change at ``history[base.version + 1]`` (C6). ``counted`` is the proposal if this node has
+        just decided it; the answer then waits for more votes."""
+        doubt = self.doubt
+        self._grant_time(self._queue, now)
+        if doubt is None or event.change.base.version < doubt.change.base.version:
+            return []
+        if event.change.base.version > doubt.change.base.version:
+            return self._skipped(doubt)
+        if event.change.position != doubt.change.position:
+            doubt.reason = doubt.reason or f"another change took its place at version {event.register.position.version}"
+            self._grant_time(doubt.pendings, now)
+            return self.on_aborted(now)
+        self.doubt = None
+        answer_at = now + self._timing.grace_s if counted and event.change.kind is not ChangeKind.HANDOVER else now
+        self._pending_answers.append(PendingAnswer(counted or doubt.proposal, doubt.pendings, event.certificate, answer_at))
+        return []
+
+    def _skipped(self, doubt: Doubt) -> list[Answer]:
+        """Answers ``unknown``: a snapshot skipped the deciding version (K9), and no later "no change" reveals the outcome."""
+        self.doubt = None
+        reason = f"this node has skipped version {doubt.change.position.version}, which tells the outcome"
+        return [self._tell(OutcomeKind.UNKNOWN, each, doubt.proposal, reason) for each in doubt.pendings if not each.answered]
+
+    def _grant_time(self, pendings: list[Pending], now: float) -> None:
+        """Restarts the deadlines, up to each client's limit: a change was decided, so the quorum works and these requests are
+        only waiting for their turn (C1)."""
+        for pending in pendings:
+            submitted = pending.submitted
+            deadline_at = min(now + self._timing.of(submitted.request).prepare_s, submitted.patient_until)
+            if deadline_at > submitted.deadline_at:
+                pending.submitted = replace(submitted, deadline_at=deadline_at)
+
+    def on_yes(self, sender: NodeId, vote: Vote) -> None:
+        """Records a further yes vote, so that the answer for an already decided change can name that voter."""
+        for answer in self._pending_answers:
+            if vote.ballot == answer.proposal.ballot:
+                answer.proposal.yes[sender] = vote
+
+    def on_aborted(self, now: float) -> list[Answer]:
+        """The change in doubt is certainly aborted. Requests that may still succeed are tried again as a new change with a new
+        id, within their deadline (C1, C6)."""
+        doubt, self.doubt = self.doubt, None
+        if doubt is None:
+            return []
+        refused_by_vote = bool(doubt.proposal.noes)
+        hopeful = not doubt.fruitless or (refused_by_vote and len(doubt.pendings) > 1)
+        again, over = _split(doubt.pendings, lambda each: hopeful and not each.answered and each.submitted.deadline_at > now)
+        self._queue = [pending.again(alone=refused_by_vote) for pending in again] + self._queue
+        return [self._tell(OutcomeKind.ABORTED, each, doubt.proposal, doubt.reason) for each in over] + self.fail_fast()
+
+    # ------------------------------------------------------------ time
+
+    def on_time(self, now: float, why_queued: Callable[[], str]) -> list[Answer]:
+        """Returns the answers that are due. ``why_queued`` describes what the queued requests are waiting for."""
+        answers = self._answer_decided(now) if self._pending_answers else []
+        if self._queue:
+            answers += self._refuse_late(now, why_queued)
+        return answers + self._admit_doubt(now) if self.doubt else answers
+
+    @property
+    def deadlines(self) -> list[float]:
+        """When ``on_time`` has something to do."""
+        times = []
+        for answer in self._pending_answers:
+            times.append(answer.answer_at)
+        for pending in self._queue:
+            times.append(pending.submitted.deadline_at)
+        for pending in self.doubt.pendings if self.doubt else ():
+            if not pending.answered:
+                times.append(pending.submitted.deadline_at + self._timing.abort_s)
+        return times
+
+    def _answer_decided(self, now: float) -> list[Answer]:
+        due, self._pending_answers = _split(self._pending_answers, lambda answer: answer.due(self._reach, now))
+        return [
+            self._tell(OutcomeKind.COMMITTED, pending, answer.proposal, "", answer.certificate)
+            for answer in due
+            for pending in answer.pendings
+        ]
+
+    def _refuse_late(self, now: float, why_queued: Callable[[], str]) -> list[Answer]:
+        late, self._queue = _split(self._queue, lambda pending: now >= pending.submitted.deadline_at)
+        return [self.refuse(pending, why_queued()) for pending in late]
+
+    def _admit_doubt(self, now: float) -> list[Answer]:
+        """Answer ``unknown`` to clients whose change may still be committed, once the time for an abort is over, too."""
+        answers: list[Answer] = []
+        if self.doubt is not None:
+            for pending in self.doubt.pendings:
+                if not pending.answered and now >= pending.submitted.deadline_at + self._timing.abort_s:
+                    pending.answered = True
+                    reason = self.doubt.reason or shortfall(self.doubt.proposal, self._reach)
+                    answers.append(self._tell(OutcomeKind.UNKNOWN, pending, self.doubt.proposal, reason))
+        return answers
+
+    def _tell(
+        self, kind: OutcomeKind, pending: Pending, proposal: Proposal, reason: str, certificate: Certificate | None = None
+    ) -> Answer:
+        told = outcome(kind, pending, proposal, self._reach, reason=reason, certificate=certificate)
+        return Answer(pending.submitted.request.txn, told)
+
+
+def _split(things: list[T], holds: Callable[[T], bool]) -> tuple[list[T], list[T]]:
+    """Splits the items into those that satisfy the predicate, and the rest."""
+    parts: tuple[list[T], list[T]] = ([], [])
+    for thing in things:
+        parts[not holds(thing)].append(thing)
+    return parts

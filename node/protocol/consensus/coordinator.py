@@ -1,0 +1,622 @@
+"""The coordinator: how this node gets changes of one repository decided (C1–C8, P1–P3, and the settling part of R1).
+
+One change is in flight at a time. While the machine owns a round (C2), it proposes a new change, a change that a claim found,
+or "no change" to abort or settle. ``coordinator_states.py`` has the transition table; only ``_move`` writes ``state``.
+
+Client requests wait in ``clients.py``, which tracks the change in doubt and decides the outcome reported to each client.
+Ownership is kept in memory only: after a restart a node owns nothing and claims a higher round.
+
+The machine tracks the newest known incarnation of each node, and ignores votes and promises from older ones. Any that it has
+already counted are dropped if the count is still open (R4).
+"""
+
+import math
+from collections.abc import Iterable
+
+from node.protocol.consensus.acceptor import Accepted, AcceptOp, AcceptorRecord, PromiseOp, WriteVerdict
+from node.protocol.consensus.batch import Pending
+from node.protocol.consensus.clients import Clients
+from node.protocol.consensus.coordinator_states import TRANSITIONS, State, Trigger
+from node.protocol.consensus.promises import Promises
+from node.protocol.consensus.proposal import Proposal, ProposalKind
+from node.protocol.consensus.reach import Reach
+from node.protocol.consensus.set_aside import SetAside
+from node.protocol.effects import Aborted, Alarm, AskReady, CatchUp, Decide, Effect, Note, Send, StageObjects, Wake, Write
+from node.protocol.events import (
+    Committed,
+    Enrolled,
+    Event,
+    ObjectsStaged,
+    Ready,
+    Received,
+    SettleNow,
+    Submitted,
+    Suspected,
+    Written,
+)
+from node.protocol.messages import Abort, Claim, Commit, Prepare, Promise, Refused, TransportRequest, Vote, VoteKind
+from node.protocol.model.certificate import Certificate
+from node.protocol.model.change import Change, ChangeKind
+from node.protocol.model.handover import Readiness, abstention
+from node.protocol.model.ids import Ballot, NodeId, Position
+from node.protocol.model.quorum import Verdict, VoterSet
+from node.protocol.model.register import Register, preferred
+from node.protocol.recovery.incarnations import FIRST, Incarnations, merged, newest
+from node.protocol.timing import Timing
+from node.protocol.unset import UNSET
+
+_BETWEEN_CLAIMS = (State.IDLE, State.WAITING)
+
+
+class Coordinator:
+    """Coordinates one repository's changes on this node. ``spread``, in [0, 1), makes its pauses differ from other nodes'."""
+
+    def __init__(
+        self,
+        me: NodeId,
+        record: AcceptorRecord,
+        register: Register,
+        timing: Timing,
+        *,
+        quorum_rule: str = "majority",
+        spread: float = 0.0,
+        aside: SetAside | None = None,
+        incarnation: int = FIRST,
+        incarnations: Incarnations = (),
+        departed: int = 0,
+    ) -> None:
+        """``incarnations`` holds the other nodes' incarnations, as stored on this node."""
+        self.me = me
+        self.state = State.SET_ASIDE if aside else State.IDLE
+        self.record = record
+        self.register = register
+        self._timing = timing
+        self._reach = Reach(me, register.voters, quorum_rule)
+        self._clients = Clients(self._reach, timing)
+        self._spread = spread
+        self._incarnation = incarnation
+        self._incarnations = incarnations
+        self._departed = departed
+        self._abstains = abstention(me, register.voters, departed)
+        self._readiness: Readiness | None = None
+        self._settling = False
+        self._ballot = record.promised
+        """The highest attempt so far in this node's round, or the last promised ballot."""
+        self._seen_round = record.promised.round
+        self._promises = Promises()
+        self._claim_deadline_at = 0.0
+        self._claim_resend_at = 0.0
+        self._resume_at = 0.0
+        self._pauses = 0
+        self._learn_to = 0
+        self._found: Accepted | None = None
+        self._proposal: Proposal | None = None
+        self._out: list[Effect] = []
+
+    def handle(self, event: Event, now: float) -> list[Effect]:
+        """Handle one event and return the effects, in order."""
+        self._out = []
+        match event:
+            case Submitted():
+                self._on_submitted(event)
+            case Received():
+                self._on_received(event, now)
+            case Written():
+                self._on_written(event, now)
+            case Committed():
+                self._on_committed(event, now)
+            case ObjectsStaged():
+                self._on_staged(event, now)
+            case SettleNow() if self._abstains is None:
+                here = event.version is not None and event.version == self.register.position.version
+                self._settling = self._settling or here or self.record.in_doubt is not None
+            case Enrolled(node, incarnation):
+                self._hear_of(((node, incarnation),))
+            case SetAside():
+                self._set_aside(str(event))
+            case Suspected():
+                self._reach.suspected = event.nodes
+                self._out += self._clients.fail_fast()
+                self._count(now)
+            case Ready(node, base) if self._readiness is not None:
+                self._readiness.confirm(node, base)
+            case _:
+                pass
+        if self.busy and self.state is not State.DECIDING:  # the decision comes next
+            self._on_time(now)
+            self._work(now)
+            self._wake(now)
+        out, self._out = self._out, []
+        return out
+
+    @property
+    def busy(self) -> bool:
+        """Whether any work is queued, in doubt or in progress. If so, this object must stay in memory."""
+        resting = self.state in (State.IDLE, State.OWNING, State.SET_ASIDE)
+        return self._clients.waiting or self._settling or not resting
+
+    def __repr__(self) -> str:
+        return f"<Coordinator {self.register.repository} {self.state.name} {self._proposal or self._ballot}>"
+
+    # ------------------------------------------------------------ work
+
+    def _on_submitted(self, event: Submitted) -> None:
+        clients, pending = self._clients, Pending.of(event)
+        if self.state is State.SET_ASIDE:
+            self._out.append(clients.refuse(pending, "this replica is set aside; another node can take the write"))
+        elif self._abstains is not None:
+            self._out.append(clients.refuse(pending, self._abstains.value))
+        else:
+            if self.state in (State.IDLE, State.OWNING) and not clients.undecided:
+                self._pauses = 0  # earlier contention is over and must not delay a new request
+            self._out += clients.add(pending)
+        self._out += clients.fail_fast()
+
+    def _work(self, now: float) -> None:
+        """If there is work, propose it in the round that this node owns, or claim a round."""
+        if self.state is State.OWNING and self._clients.queued:
+            self._issue_next(now)
+        if self.state is State.OWNING and self._settling:
+            self._issue(ProposalKind.NONE, self.register.position, None, now + self._timing.prepare_s, now)
+        if self.state not in _BETWEEN_CLAIMS:
+            return
+        wanted = self._clients.undecided or self._settling
+        if self.state is State.WAITING and now < self._pause_end():
+            return
+        if not wanted:
+            if self.state is State.WAITING:
+                self._move(Trigger.REST)
+        elif self._reach.alive >= self.register.voters.majority:
+            self._claim(now)
+        else:
+            self._resume_at = now + self._timing.resend_s
+
+    def _claim(self, now: float) -> None:
+        """Start a claim. Before sending it, this node promises itself a round above any that it has promised (C2, V1).
+        It skips one round per loss, so of two nodes that claim at once, the one that has lost more often wins (C7)."""
+        if self.state is State.IDLE or self.state is State.WAITING:
+            self._move(Trigger.WORK)
+        self._seen_round = max(self._seen_round, self.register.voters.first_round)  # each voter set has its own rounds (P11)
+        self._seen_round = max(self._seen_round, self.record.promised.round) + 1 + self._pauses
+        self._ballot = Ballot(self._seen_round, self.me, 0)
+        self._promises = Promises()
+        self._found = None
+        self._claim_deadline_at = now + self._timing.of(self.record.in_doubt).prepare_s
+        self._out.append(Write(PromiseOp(self.register.repository, self._ballot)))
+
+    def _issue_next(self, now: float) -> None:
+        """Propose one change with all waiting requests that fit into it (C1)."""
+        batch, refusals = self._clients.next_batch(self.register, now)
+        self._out += refusals
+        if batch.change is not None:
+            if (handover := batch.change.requests[0].handover) and not self._ready(batch.taken[0], handover.new, now):
+                return
+            deadline_at = min(pending.submitted.deadline_at for pending in batch.taken)
+            proposal = self._issue(ProposalKind.NEW, batch.change.base, batch.change, deadline_at, now)
+            self._clients.on_proposed(batch.change, batch.taken, proposal)
+
+    def _ready(self, pending: Pending, new: VoterSet, now: float) -> bool:
+        """Whether a majority of the new voters has the base (P3). If not, the handover briefly stays first in the queue."""
+        readiness, base = self._readiness, self.register.position
+        if readiness is None or (readiness.txn, readiness.base) != (pending.txn, base):
+            readiness = self._readiness = Readiness(pending.txn, base, new, now + self._timing.ready_s)
+            self._out.append(AskReady(new, base, self._timing.ready_s))
+        if readiness.reached:
+            return True
+        if now < readiness.deadline_at:
+            self._clients.put_back(pending)
+        else:
+            self._readiness = None
+            reason = f"too few of the new voters have caught up ({len(readiness.ready)}/{new.majority}); nothing was sent"
+            self._out.append(self._clients.refuse(pending, reason))
+            self._issue_next(now)
+        return False
+
+    def _issue(self, kind: ProposalKind, base: Position, change: Change | None, deadline_at: float, now: float) -> Proposal:
+        """Start the next attempt. This ends the count for the previous one, whose late votes are dropped (C4)."""
+        self._ballot = self._ballot.next_attempt()
+        self._move(Trigger.ISSUE)
+        position = change.position if change else base
+        resend_at = now + self._timing.resend_s
+        voters = self.register.voters
+        # A majority decides a handover, whatever the quorum (P10).
+        quorum = voters.majority if change and change.kind is ChangeKind.HANDOVER else self._reach.quorum
+        self._readiness = None
+        self._proposal = Proposal(kind, self._ballot, base, change, quorum, deadline_at, resend_at, position, voters=voters)
+        self._out.append(Write(AcceptOp(self.register.repository, self._ballot, base, change)))
+        return self._proposal
+
+    # ------------------------------------------------------------ claims
+
+    def _on_promise(self, sender: NodeId, promise: Promise, known: Incarnations, now: float) -> None:
+        if self.state is not State.CLAIMING or promise.ballot != self._ballot:
+            self._note(f"promise of {sender} at {promise.ballot} is late")
+        elif promise.voters != self.register.voters.digest:
+            self._out.append(Alarm(f"{sender} promises for another voter set"))
+        elif self._fresh(sender, promise.incarnation, known):
+            self._promises.add(sender, promise)
+            if len(self._promises) >= self.register.voters.majority:
+                self._learn(now)
+
+    def _learn(self, now: float) -> None:
+        """Catch up to the highest committed version in the promises, then examine their accepted records (C3)."""
+        highest, here = self._promises.highest(), self.register.position
+        if clash := self._promises.clash(here):
+            self._alarm(f"a voter stands at {clash}, this node at {here}")
+        elif highest.version > here.version:
+            self._learn_to = highest.version
+            self._move(Trigger.BEHIND)
+            self._out.append(CatchUp(highest.version, self._promises.at_least(highest.version), known_committed=highest))
+        else:
+            self._examine(now)
+
+    def _examine(self, now: float) -> None:
+        """Finish the highest accepted change, if any. Otherwise settle any doubt with "no change", or own the round (C3)."""
+        here = self.register.position
+        top = self._promises.top(here)
+        if top is not None and top.change is not None:
+            self._stage(top)
+        elif self._settling or self._clients.doubt or self._promises.changes_on(here):
+            self._issue(ProposalKind.NONE, here, None, now + self._timing.prepare_s, now)
+        else:
+            self._move(Trigger.CLEAR)
+
+    def _stage(self, found: Accepted) -> None:
+        assert found.change is not None
+        self._found = found
+        holders, packs = self._promises.objects_of(found.change.position.digest)
+        self._move(Trigger.FOUND)
+        self._out.append(StageObjects(found.change, tuple(node for node in holders if node != self.me), packs))
+
+    def _on_staged(self, event: ObjectsStaged, now: float) -> None:
+        found = self._found.change if self._found else None
+        if self.state is not State.STAGING or found is None or found.position.digest != event.digest:
+            return
+        if event.problem:
+            # No reachable node still has the objects, so propose nothing and claim again (C3).
+            self._note(f"objects of the found change: {event.problem}")
+            self._pause(now)
+        else:
+            self._issue(ProposalKind.FOUND, found.base, found, now + self._timing.of(found).prepare_s, now)
+
+    # ------------------------------------------------------------ votes
+
+    def _on_received(self, event: Received, now: float) -> None:
+        sender = event.sender
+        if sender not in self.register.voters.others(self.me):
+            self._note(f"{sender} is no other voter of this repository")
+            return
+        match event.message:
+            case Promise() as promise:
+                self._on_promise(sender, promise, event.known, now)
+            case Vote() as vote:
+                self._on_vote(sender, vote, event.known, now)
+            case Refused() as refused:
+                self._on_refused(sender, refused, now)
+
+    def _fresh(self, sender: NodeId, incarnation: int, known: Incarnations) -> bool:
+        """Merge ``known`` into the known incarnations, then return whether the answer comes from the sender's newest (R4)."""
+        if not known and not self._incarnations and incarnation == FIRST:
+            return True
+        self._hear_of(merged(known, ((sender, incarnation),)))
+        latest = newest(self._incarnations, sender)
+        if incarnation < latest:
+            self._note(f"{sender} answers in incarnation {incarnation}, {latest} is known")
+        return incarnation >= latest
+
+    def _hear_of(self, table: Incarnations) -> None:
+        """Record newer incarnations, and drop the promises and votes of older ones (R4)."""
+        known = merged(self._incarnations, table)
+        if known == self._incarnations:
+            return
+        self._incarnations = known
+        if self.state is State.CLAIMING:
+            self._promises.drop_older(known)
+        if self._proposal is not None and self.state in (State.PREPARING, State.ABORTING):
+            self._proposal.drop_older(self.me, self._incarnation, known)
+
+    def _on_vote(self, sender: NodeId, vote: Vote, known: Incarnations, now: float) -> None:
+        if vote.kind is VoteKind.YES and vote.incarnation >= newest(self._incarnations, sender):
+            self._clients.on_yes(sender, vote)
+        proposal = self._proposal
+        if proposal is None or vote.ballot != proposal.ballot or vote.none != (proposal.change is None):
+            self._note(f"vote of {sender} at {vote.ballot} is late")
+        elif vote.voters != self.register.voters.digest:
+            self._out.append(Alarm(f"{sender} votes for another voter set"))
+        elif not self._fresh(sender, vote.incarnation, known):
+            pass
+        elif vote.kind is VoteKind.YES:
+            if vote.position != proposal.position or vote.quorum != proposal.quorum:
+                self._out.append(Alarm(f"{sender} voted for something else at {vote.ballot}"))
+                return
+            proposal.yes[sender] = vote
+            self._count(now)
+        elif vote.kind is VoteKind.NO:
+            proposal.noes[sender] = vote.reason
+            self._count(now)
+        else:
+            proposal.others[sender] = vote.reason or vote.kind.value
+            if vote.committed.version > self.register.position.version:
+                self._out.append(CatchUp(vote.committed.version, (sender,), known_committed=vote.committed))
+
+    def _count(self, now: float) -> None:
+        """Count the votes. Decide or complete an abort if there are enough; give up a new change that cannot win (C4, C5)."""
+        proposal = self._proposal
+        if proposal is None or self.state not in (State.PREPARING, State.ABORTING):
+            return
+        verdict = proposal.verdict(self._reach)
+        if verdict is Verdict.WON and self.state is State.PREPARING:
+            assert proposal.change is not None
+            self._move(Trigger.QUORUM)
+            self._out.append(Decide(proposal.change, proposal.ballot, proposal.quorum, proposal.signed_votes(self.me)))
+        elif verdict is Verdict.WON:
+            self._blocked(now)
+        elif verdict is Verdict.LOST and proposal.kind is ProposalKind.NEW:
+            self._give_up(proposal, now)
+
+    def _give_up(self, proposal: Proposal, now: float) -> None:
+        """Abort by proposing "no change". This is allowed only if this process first proposed the change in this round (C5)."""
+        self._clients.on_given_up(proposal)
+        self._issue(ProposalKind.NONE, proposal.base, None, now + self._timing.prepare_s, now)
+
+    def _blocked(self, now: float) -> None:
+        """Handle a blocking set for "no change": every change on this base at a lower ballot is now certainly aborted."""
+        self._move(Trigger.BLOCKED)
+        self._proposal = None
+        self._settling = False
+        self._pauses = 0
+        for change in self._promises.changes_on(self.register.position):
+            self._out.append(
+                Aborted(change, f"settled by {self.me}: no change was accepted by a blocking set at {self._ballot}")
+            )
+        self._out += self._clients.on_aborted(now)
+
+    def _on_refused(self, sender: NodeId, refused: Refused, now: float) -> None:
+        if refused.ballot != self._ballot or self.state in _BETWEEN_CLAIMS:
+            self._note(f"refusal of {sender} at {refused.ballot} is late")
+        elif (moved := refused.moved) and moved.voters.number > self.register.voters.number:
+            holders = tuple(dict.fromkeys((*moved.voters.others(self.me), sender)))
+            self._out.append(CatchUp(moved.committed.version, holders, known_committed=moved.committed))
+        elif refused.promised.set_number > self.register.voters.number:
+            self._note(f"{sender} has promised for a later set")  # do not outbid another set; a resend gets ``moved`` (P11)
+        elif refused.promised > self._ballot and not refused.promised.owned_by_same(self._ballot):
+            self._seen_round = max(self._seen_round, refused.promised.round)
+            self._pause(now)
+        elif self._proposal is not None and refused.reason:
+            self._proposal.noes[sender] = refused.reason
+            self._count(now)
+        elif refused.promised.owned_by_same(self._ballot):
+            self._note(f"refusal of {sender} names an own attempt")
+        else:
+            self._note(f"{sender} promises nothing: {refused.reason}")
+
+    # ------------------------------------------------------------ completed writes
+
+    def _on_written(self, event: Written, now: float) -> None:
+        self.record = self.record.updated(event.record)
+        if event.verdict is WriteVerdict.DIVERGENT:
+            self._alarm(f"{event.op.repository}: one ballot or one version has two values")
+        elif isinstance(event.op, PromiseOp) and event.op.ballot == self._ballot and self.state is State.CLAIMING:
+            self._on_own_promise(event, now)
+        elif isinstance(event.op, AcceptOp) and self._proposal is not None and event.op.ballot == self._proposal.ballot:
+            self._on_own_acceptance(event, self._proposal, now)
+        elif isinstance(event.op, PromiseOp | AcceptOp) and event.verdict is WriteVerdict.DONE:
+            self._on_foreign(event.op.ballot, now)
+
+    def _on_foreign(self, ballot: Ballot, now: float) -> None:
+        """Pause if this node's voter has promised another node a higher round: continuing would only collect refusals (C6)."""
+        owning = self.state in (State.OWNING, State.PREPARING, State.ABORTING, State.CLAIMING, State.LEARNING, State.STAGING)
+        if ballot > self._ballot and not ballot.owned_by_same(self._ballot):
+            self._seen_round = max(self._seen_round, ballot.round)
+            if owning:
+                self._pause(now)
+
+    def _on_own_promise(self, event: Written, now: float) -> None:
+        if event.verdict is not WriteVerdict.DONE:
+            self._pause(now)
+            return
+        voters, record = self.register.voters, event.record
+        own = Promise(
+            self.register.repository,
+            voters.digest,
+            self._ballot,
+            self._incarnation,
+            record.accepted,
+            record.committed,
+            staged=True,
+        )
+        if newest(self._incarnations, self.me) > self._incarnation:
+            self._pause(now)  # a newer incarnation of this node exists: nothing from this process counts any more
+            return
+        self._promises.add(self.me, own)
+        if voters.majority == 1:
+            self._learn(now)
+            return
+        self._send_claim(now)
+
+    def _send_claim(self, now: float) -> None:
+        """Send the claim to peers that have not promised. A repeated claim gets the same promise (V1)."""
+        timing = self._timing.of(self.record.in_doubt)  # promises may carry that change
+        self._claim_resend_at = now + timing.resend_s
+        register = self.register
+        committed = register.position if register.voters.number else UNSET
+        claim = Claim(register.repository, register.voters.digest, self._ballot, timing.prepare_s, committed)
+        self._out += (Send(peer, claim) for peer in self._reach.peers if peer not in self._promises)
+
+    def _on_own_acceptance(self, event: Written, proposal: Proposal, now: float) -> None:
+        if event.verdict is WriteVerdict.MOVED:
+            return  # the commit that moved the base is about to reach ``_on_committed``
+        if event.verdict is WriteVerdict.REFUSED:
+            # If a higher promise caused the refusal, the change was never sent or accepted, even locally, so its requests can
+            # wait for the next change. If a disk error caused it, the disk may still hold the change, so the doubt remains.
+            if event.record.promised > proposal.ballot and proposal.kind is ProposalKind.NEW:
+                self._clients.on_not_accepted()
+            self._pause(now)
+            return
+        if newest(self._incarnations, self.me) <= self._incarnation:
+            proposal.yes[self.me] = None
+        self._move(Trigger.ACCEPTED_NONE if proposal.change is None else Trigger.ACCEPTED_CHANGE)
+        self._send(proposal, self._reach.peers, now)
+        self._count(now)
+
+    def _send(self, proposal: Proposal, peers: Iterable[NodeId], now: float) -> None:
+        repository, voters = self.register.repository, self.register.voters.digest
+        resend_s = self._timing.of(proposal.change).resend_s
+        left_s = max(proposal.deadline_at - now, resend_s)
+        message: TransportRequest
+        if proposal.change is None:
+            message = Abort(repository, voters, proposal.ballot, proposal.base, proposal.quorum, left_s)
+        else:
+            message = Prepare(repository, voters, proposal.ballot, proposal.change, proposal.quorum, left_s)
+        proposal.resend_at = now + resend_s
+        self._out += (Send(peer, message) for peer in peers)
+
+    def _on_committed(self, event: Committed, now: float) -> None:
+        before, self.register = self.register.voters, event.register
+        self._reach.voters = event.register.voters
+        self.record = self.record.at(event.register.position)
+        if self.record.in_doubt is None:
+            self._settling = False
+        counted, proposal = None, self._proposal
+        if proposal is not None and proposal.base.version < event.register.position.version:
+            self._proposal = None
+            if proposal.position == event.change.position and self.state is State.DECIDING:
+                counted = proposal
+                self._decided(proposal, event.certificate, before)
+            else:
+                self._pause(now)
+        elif self.state is State.OWNING:
+            self._pause(now)  # another node got a change decided: it owns a higher round
+        self._out += self._clients.on_committed(event, counted, now)
+        if event.register.voters != before:
+            self._on_other_voters(now)
+        if self.state is State.LEARNING and event.register.position.version >= self._learn_to:
+            self._examine(now)
+        elif self.state is State.STAGING and self._found is not None and self._found.base != event.register.position:
+            self._pause(now)
+
+    def _on_other_voters(self, now: float) -> None:
+        """Handle a new voter set. The old voters' promises are void, so this node no longer owns its round (P1, P2)."""
+        if self.state not in _BETWEEN_CLAIMS:
+            self._pause(now)
+            self._resume_at = now
+        self._abstains = abstention(self.me, self.register.voters, self._departed)
+        if self._abstains is not None:
+            self._settling = False
+            self._out += self._clients.refuse_queue(self._abstains.value)
+
+    def _decided(self, proposal: Proposal, certificate: Certificate | None, voters: VoterSet) -> None:
+        """Send the commit to the peers (C4). Clients wait neither for the peers nor for this node's journal (J1)."""
+        self._move(Trigger.DECIDED)
+        self._pauses = 0
+        if certificate is not None:
+            commit = Commit(self.register.repository, voters.digest, proposal.position, certificate)
+            peers = self._reach.peers
+            if voters != self.register.voters:
+                peers += (node for node in voters.others(self.me) if node not in self.register.voters.nodes)
+            self._out += (Send(peer, commit) for peer in peers)
+
+    # ------------------------------------------------------------ time
+
+    def _on_time(self, now: float) -> None:
+        self._out += self._clients.on_time(now, self._why_queued)
+        if self.state in (State.CLAIMING, State.LEARNING):
+            grace_s = self._timing.prepare_s if self.state is State.LEARNING else 0.0
+            if now >= self._claim_deadline_at + grace_s:
+                self._pause(now)
+        if self.state is State.CLAIMING and self.me in self._promises and now >= self._claim_resend_at:
+            self._send_claim(now)
+        proposal = self._proposal
+        if proposal is None or self.state not in (State.PREPARING, State.ABORTING):
+            return
+        if proposal.kind is ProposalKind.NEW and now >= proposal.deadline_at:
+            self._give_up(proposal, now)
+        else:
+            self._resend(proposal, now)
+
+    def _resend(self, proposal: Proposal, now: float) -> None:
+        """Send the identical message to peers that have not voted. A found change or an abort is never given up while this node
+        owns the round, so peers that said no (because objects were unreachable, for example) are asked again. For a new
+        change, a no is final."""
+        if now >= proposal.resend_at:
+            if now >= proposal.deadline_at:
+                proposal.deadline_at = now + self._timing.of(proposal.change).prepare_s
+            if proposal.kind is not ProposalKind.NEW:
+                proposal.noes.clear()
+            missing = [peer for peer in self._reach.peers if peer not in proposal.yes and peer not in proposal.noes]
+            self._send(proposal, missing, now)
+
+    def _why_queued(self) -> str:
+        promised, needed = len(self._promises), self.register.voters.majority
+        if self.state is State.CLAIMING:
+            return f"no majority promised this node the repository ({promised}/{needed}); nothing was sent"
+        return "waited too long for other changes of this repository, or for another node's turn; nothing was sent"
+
+    def _wake(self, now: float) -> None:
+        wishes = [*self._clients.deadlines]
+        if self._proposal is not None and self.state in (State.PREPARING, State.ABORTING):
+            new = self._proposal.kind is ProposalKind.NEW
+            wishes.append(min(self._proposal.deadline_at, self._proposal.resend_at) if new else self._proposal.resend_at)
+        if self.state is State.CLAIMING:
+            sent = self.me in self._promises
+            wishes.append(min(self._claim_deadline_at, self._claim_resend_at) if sent else self._claim_deadline_at)
+        if self.state is State.LEARNING:
+            wishes.append(self._claim_deadline_at + self._timing.prepare_s)
+        if self.state is State.WAITING:
+            wishes.append(self._pause_end())
+        if self._readiness is not None and self._clients.queued:
+            wishes.append(self._readiness.deadline_at)
+        if wishes:
+            self._out.append(Wake(max(now, min(wishes))))
+
+    def _pause(self, now: float) -> None:
+        """Back off after losing a round or a claim. Each pause is longer; the preferred voter's is shorter (C6, C7)."""
+        self._move(Trigger.LOST)
+        self._proposal = None
+        self._readiness = None
+        self._found = None
+        self._promises = Promises()
+        longest_s = min(self._timing.backoff_s * 2**self._pauses, self._timing.backoff_max_s)
+        alive = [self.me, *self._reach.peers]
+        first = preferred(self.register.repository, self.register.voters, alive) == self.me
+        draw = (self._spread + self._pauses * 0.618) % 1.0
+        self._pauses = min(self._pauses + 1, 10)
+        self._resume_at = now + longest_s * (0.25 + 0.5 * draw if first else 0.5 + draw)
+
+    def _pause_end(self) -> float:
+        """Return when the pause ends. A live rival is given time for its turn, and more if a large change is in doubt.
+        Otherwise two nodes could preempt each other forever (C7)."""
+        timing, reach, rival = self._timing, self._reach, self.record.promised.node
+        if rival == self.me or rival in reach.suspected or reach.alive < self.register.voters.majority:
+            return self._resume_at
+        extra_s = timing.of(self.record.in_doubt).prepare_s - timing.prepare_s
+        if timing.turn_s and not extra_s and self._turn_is_over():
+            return -math.inf
+        return self._resume_at + timing.turn_s + extra_s
+
+    def _turn_is_over(self) -> bool:
+        """Whether this node has accepted a change that the owner of the highest round proposed for itself (C7). A new claim
+        would then find that change, not undo it. A quorum above the majority may be slower than a claim, so wait for it."""
+        accepted, promised = self.record.accepted, self.record.promised
+        if self._reach.quorum > self.register.voters.majority and self.record.in_doubt is not None:
+            return False
+        if accepted is None or accepted.change is None or accepted.ballot != promised or promised.round < self._seen_round:
+            return False
+        return accepted.change.requests[0].node == promised.node
+
+    # ------------------------------------------------------------ helpers
+
+    def _alarm(self, reason: str) -> None:
+        self._out.append(Alarm(reason, set_aside=True))
+        self._set_aside(reason)
+
+    def _set_aside(self, reason: str) -> None:
+        self._move(Trigger.ALARM)
+        self._proposal = None
+        self._out += self._clients.refuse_queue(f"this replica is set aside: {reason}")
+
+    def _move(self, trigger: Trigger) -> None:
+        self.state = TRANSITIONS[self.state][trigger]
+
+    def _note(self, reason: str) -> None:
+        self._out.append(Note(reason))

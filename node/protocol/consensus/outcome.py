@@ -1,0 +1,88 @@
+"""The outcome that a client gets. Outcomes are values, not errors; ``unknown`` is first class and never called "failed"."""
+
+from dataclasses import dataclass
+from enum import Enum
+
+from node.protocol.model.certificate import Certificate
+from node.protocol.model.change import Change
+from node.protocol.model.handover import Abstention
+from node.protocol.model.ids import NodeId, Position, RefName, RepoId, TxnId
+
+
+class OutcomeKind(Enum):
+    """The three outcomes, and the refusal that comes before any vote."""
+
+    COMMITTED = "committed"
+    """The change is on a quorum of disks, and will not be lost."""
+    ABORTED = "aborted"
+    """The change will certainly never appear, so a retry is safe."""
+    UNKNOWN = "unknown"
+    """The change may or may not appear, and is being settled. Look up the transaction to learn the result."""
+    REJECTED = "rejected"
+    """Refused before any vote, because of the request itself: stale old values, names, conflicts."""
+
+
+@dataclass(frozen=True, slots=True)
+class VoterReport:
+    """One voter's response to a transaction, for display: ``yes``, ``no``, ``no answer``, ``lagging`` …, and the reason."""
+
+    node: NodeId
+    vote: str
+    reason: str = ""
+    after_ms: float | None = None
+    """The time from the first request to the voter's reply. The runtime adds the times (``replica/transactions/times.py``)."""
+    held_ms: float | None = None
+    """How much of ``after_ms`` the voter held the request. The rest was spent in transit."""
+    disk_ms: float | None = None
+    """How much of ``held_ms`` it waited for its journal."""
+    after_decision: bool = False
+    """Whether the reply arrived after the change was decided or abandoned."""
+
+    def __str__(self) -> str:
+        return f"{self.node} {self.vote}" + (f": {self.reason}" if self.reason else "")
+
+
+@dataclass(frozen=True, slots=True)
+class Base:
+    """The version of a repository on which a transaction was proposed. The next change determines the outcome (C6)."""
+
+    repository: RepoId
+    version: int
+
+
+@dataclass(frozen=True, slots=True)
+class Outcome:
+    """The outcome of one request."""
+
+    kind: OutcomeKind
+    txn: TxnId
+    """The transaction that has this outcome. It differs from the submitted one if the request was retried (C6)."""
+    quorum: int = 0
+    voters: int = 0
+    votes: tuple[VoterReport, ...] = ()
+    position: Position | None = None
+    """The position after the change; only if it is committed."""
+    change: Change | None = None
+    certificate: Certificate | None = None
+    reason: str = ""
+    """A short lower-case fact, for example ``quorum not reached (1/2): node-2 no answer``."""
+    rejections: tuple[tuple[RefName, str], ...] = ()
+    """Per ref, why it was refused. A committed outcome may have some, if the push was not atomic."""
+    sent: bool = True
+    """Whether anything was sent to a voter. An aborted request with False was refused at once (C8)."""
+    base: Base | None = None
+    """The base of ``txn``, if the outcome is unknown. The runtime adds it (``replica/waiting_clients.py``)."""
+
+    @property
+    def confirmed(self) -> int:
+        """The number of voters known to hold the change durably."""
+        return sum(vote.vote == "yes" for vote in self.votes)
+
+    @property
+    def moved(self) -> bool:
+        """Whether the request was aborted because this node does not vote on the repository. A voter may then take it."""
+        return not self.sent and self.reason in (Abstention.NO_VOTER.value, Abstention.SUPERSEDED.value)
+
+    @property
+    def settled(self) -> bool:
+        return self.kind is not OutcomeKind.UNKNOWN

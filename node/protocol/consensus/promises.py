@@ -1,0 +1,77 @@
+"""The promises that a claim has collected, and what the coordinator derives from them (C3).
+
+They count only once there is a majority. The coordinator checks that; this module decides nothing.
+"""
+
+from node.protocol.consensus.acceptor import Accepted
+from node.protocol.messages import InlinePack, Promise
+from node.protocol.model.change import Change
+from node.protocol.model.ids import Digest, NodeId, Position
+from node.protocol.recovery.epochs import outdated
+from node.protocol.recovery.incarnations import Incarnations, older
+
+
+class Promises:
+    """The promises at one ballot, by node."""
+
+    def __init__(self) -> None:
+        self._of: dict[NodeId, Promise] = {}
+
+    def add(self, node: NodeId, promise: Promise) -> None:
+        """Add a promise. Drop any promise whose sender has a newer epoch according to another promise (R4)."""
+        self._of[node] = promise
+        if promise.seen:
+            told = [(sender, each) for sender, held in self._of.items() for each in held.seen or ()]
+            answered = {sender: epoch for sender, (about, epoch) in told if about == sender}
+            for sender in outdated(answered, (each for _, each in told)):
+                del self._of[sender]
+
+    def drop_older(self, table: Incarnations) -> None:
+        """Drop the promises from incarnations older than those in ``table`` (R4)."""
+        for node in older(((node, promise.incarnation) for node, promise in self._of.items()), table):
+            del self._of[node]
+
+    def __len__(self) -> int:
+        return len(self._of)
+
+    def __contains__(self, node: NodeId) -> bool:
+        return node in self._of
+
+    def __repr__(self) -> str:
+        return f"<Promises of {', '.join(self._of) or 'nobody'}>"
+
+    def highest(self) -> Position:
+        """The highest committed position in the promises. There must be at least one promise."""
+        return max((promise.committed for promise in self._of.values()), key=lambda position: position.version)
+
+    def clash(self, here: Position) -> Position | None:
+        """A committed position with the same version as ``here`` but another digest, if a promise has one."""
+        committed = (promise.committed for promise in self._of.values())
+        return next((position for position in committed if position.version == here.version and position != here), None)
+
+    def at_least(self, version: int) -> tuple[NodeId, ...]:
+        """Nodes whose committed version is at least ``version``."""
+        return tuple(node for node, promise in self._of.items() if promise.committed.version >= version)
+
+    def top(self, base: Position) -> Accepted | None:
+        """Return the accepted record on ``base`` with the highest ballot (P5). It determines what must be finished (C3)."""
+        records = (promise.accepted for promise in self._of.values())
+        accepted = (record for record in records if record is not None and record.base == base)
+        return max(accepted, key=lambda record: record.ballot, default=None)
+
+    def changes_on(self, base: Position) -> tuple[Change, ...]:
+        """Every change that was accepted on ``base``, at any ballot."""
+        accepted = (promise.accepted for promise in self._of.values() if promise.accepted is not None)
+        return tuple(dict.fromkeys(a.change for a in accepted if a.change is not None and a.base == base))
+
+    def objects_of(self, digest: Digest) -> tuple[tuple[NodeId, ...], tuple[InlinePack, ...]]:
+        """Return the nodes that have staged the accepted change that leads to ``digest``, and that change's small packs."""
+        carriers = [(node, promise) for node, promise in self._of.items() if _carries(promise, digest)]
+        holders = tuple(node for node, promise in carriers if promise.staged)
+        packs = {pack.sha256: pack for _, promise in carriers for pack in promise.packs}
+        return holders, tuple(packs.values())
+
+
+def _carries(promise: Promise, digest: Digest) -> bool:
+    change = promise.accepted.change if promise.accepted is not None else None
+    return change is not None and change.position.digest == digest

@@ -1,0 +1,122 @@
+"""One ballot's proposal and its tally, and the reports that clients get about it.
+
+Votes for a ``Proposal`` count as long as its ballot is the highest that this node has issued (C4). ``clients.py`` keeps it
+longer, to report the votes.
+"""
+
+from dataclasses import dataclass, field
+from enum import Enum
+
+from node.protocol.consensus.batch import Pending
+from node.protocol.consensus.outcome import Outcome, OutcomeKind, VoterReport
+from node.protocol.consensus.reach import Reach
+from node.protocol.messages import Vote
+from node.protocol.model.certificate import Certificate, SignedVote
+from node.protocol.model.change import Change
+from node.protocol.model.ids import Ballot, NodeId, Position
+from node.protocol.model.quorum import Verdict, VoterSet, tally
+from node.protocol.recovery.incarnations import Incarnations, older
+
+
+class ProposalKind(Enum):
+    """What is proposed at a ballot, and why."""
+
+    NEW = "new"
+    """A change first proposed in this round by this process: it may be aborted at its deadline (C5)."""
+    FOUND = "found"
+    """A change found by a claim. It is never aborted, and never replaced by "no change" (C3)."""
+    NONE = "none"
+    """No change: to abort one of this node's changes, or to settle a doubt."""
+
+
+@dataclass(slots=True)
+class Proposal:
+    """The proposal at ``ballot``, and its votes."""
+
+    kind: ProposalKind
+    ballot: Ballot
+    base: Position
+    change: Change | None
+    quorum: int
+    deadline_at: float
+    resend_at: float
+    position: Position
+    yes: dict[NodeId, Vote | None] = field(default_factory=dict)
+    """Voters that accepted durably. This node's own vote is ``None``: it is signed together with the decision."""
+    noes: dict[NodeId, str] = field(default_factory=dict)
+    others: dict[NodeId, str] = field(default_factory=dict)
+    """Replies that are neither yes nor no: lagging, behind-coordinator or already-committed."""
+    voters: VoterSet | None = None
+    """The voters that were asked. They are kept because clients may be answered after a handover."""
+
+    def verdict(self, reach: Reach) -> Verdict:
+        """Tally the votes. An abort needs a blocking set, whatever the configured quorum (docs/rules.md, Terms)."""
+        needed = reach.voters.blocking if self.kind is ProposalKind.NONE else self.quorum
+        return tally(reach.voters, needed, self.yes, self.noes, reach.suspected)
+
+    def drop_older(self, me: NodeId, incarnation: int, table: Incarnations) -> None:
+        """Drop the yes votes, including this node's own, from incarnations older than those in ``table`` (R4)."""
+        answered = ((node, incarnation if node == me else vote.incarnation if vote else 0) for node, vote in self.yes.items())
+        for node in older(answered, table):
+            del self.yes[node]
+
+    def signed_votes(self, me: NodeId) -> tuple[SignedVote, ...]:
+        return tuple(
+            SignedVote(node, vote.incarnation, vote.signature)
+            for node, vote in self.yes.items()
+            if vote is not None and node != me
+        )
+
+    def reports(self, reach: Reach) -> tuple[VoterReport, ...]:
+        """Return each voter's response, for display."""
+        return tuple(self._report(node, reach.suspected) for node in (self.voters or reach.voters).nodes)
+
+    def _report(self, node: NodeId, suspected: frozenset[NodeId]) -> VoterReport:
+        if node in self.yes:
+            return VoterReport(node, "yes")
+        if node in self.noes:
+            return VoterReport(node, "refused", self.noes[node])
+        if node in self.others:
+            return VoterReport(node, "undecided", self.others[node])
+        return VoterReport(node, "no answer", "unreachable" if node in suspected else "")
+
+    def __repr__(self) -> str:
+        return f"<Proposal {self.kind.name} {self.ballot} {len(self.yes)} yes {len(self.noes)} no of {self.quorum}>"
+
+
+def shortfall(proposal: Proposal, reach: Reach) -> str:
+    """Describe a missed quorum, as in ``quorum not reached (1/2): node-2 no answer, node-3 refused: disk full``."""
+    missing = [str(report) for report in proposal.reports(reach) if report.vote != "yes"]
+    return f"quorum not reached ({len(proposal.yes)}/{proposal.quorum}): {', '.join(missing) or 'nobody refused'}"
+
+
+def refusal(kind: OutcomeKind, pending: Pending, reason: str, voters: VoterSet, quorum: int) -> Outcome:
+    """The outcome of a request that was not part of any proposal: nothing was sent."""
+    count = len(voters.nodes)
+    return Outcome(kind, pending.txn, quorum, count, reason=reason, rejections=pending.rejections, sent=False)
+
+
+def outcome(
+    kind: OutcomeKind,
+    pending: Pending,
+    proposal: Proposal,
+    reach: Reach,
+    *,
+    reason: str = "",
+    certificate: Certificate | None = None,
+) -> Outcome:
+    """The outcome of a request that was part of ``proposal``'s change."""
+    committed = kind is OutcomeKind.COMMITTED
+    change = proposal.change
+    return Outcome(
+        kind,
+        pending.txn,
+        proposal.quorum,
+        len((proposal.voters or reach.voters).nodes),
+        proposal.reports(reach),
+        position=change.position if committed and change else None,
+        change=change if committed else None,
+        certificate=certificate,
+        reason=reason,
+        rejections=pending.rejections,
+    )

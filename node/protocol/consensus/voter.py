@@ -1,0 +1,503 @@
+"""The voter: how this node answers claims, prepares, aborts and commits for one repository (V1–V6, C7, R1, P1).
+
+Each request is a session with its own phase; ``session.py`` has the transition table. The journal's transaction decides what
+becomes durable (``acceptor.py``): this machine asks for a conditional write and acts on the result. So if a claim overtakes a
+prepare that waits for objects, the prepare cannot undo the promise.
+
+It has no access to clocks, disks, sockets or keys. ``node/replica/host.py`` performs its effects, in order.
+
+Every promise and vote carries this node's incarnation (R4). A rejoining node has no ``Voter`` at all until its mark is cleared
+(``rejoin.py``).
+"""
+
+from node.protocol.consensus.acceptor import AcceptOp, AcceptorRecord, CommitOp, PromiseOp, SnapshotOp, WriteVerdict
+from node.protocol.consensus.session import Phase, VoterSession, VoterTrigger
+from node.protocol.consensus.set_aside import Cause, SetAside
+from node.protocol.effects import (
+    Aborted,
+    Alarm,
+    CatchUp,
+    CheckHistory,
+    Discard,
+    Effect,
+    Reply,
+    Settle,
+    StageObjects,
+    Wake,
+    Write,
+)
+from node.protocol.events import Committed, Decided, Event, ObjectsStaged, Requested, Suspected, Written
+from node.protocol.messages import (
+    Abort,
+    Claim,
+    Commit,
+    Moved,
+    Prepare,
+    Promise,
+    Refused,
+    Status,
+    TransportReply,
+    TransportRequest,
+    Vote,
+    VoteKind,
+)
+from node.protocol.model.change import Change
+from node.protocol.model.handover import Abstention, abstention
+from node.protocol.model.ids import ORIGIN, Ballot, Digest, NodeId, Position
+from node.protocol.model.register import Register
+from node.protocol.timing import Timing
+from node.protocol.unset import UNSET
+
+SESSIONS_MAX = 256
+"""The maximum number of pending requests per repository. Further ones get ``lagging`` at once, and are resent."""
+
+JOURNAL_REFUSED = "its journal refused the write"
+
+
+class Voter:
+    """One repository's voter on this node. ``spread`` in [0, 1) makes its timing differ from other nodes' (R1)."""
+
+    def __init__(
+        self,
+        me: NodeId,
+        incarnation: int,
+        record: AcceptorRecord,
+        register: Register,
+        timing: Timing,
+        *,
+        now: float,
+        spread: float = 0.0,
+        aside: SetAside | None = None,
+        departed: int = 0,
+    ) -> None:
+        self.me = me
+        self.record = record
+        self.register = register
+        self.aside = aside
+        self.abstains = abstention(me, register.voters, departed)
+        self._departed = departed
+        self._incarnation = incarnation
+        self._timing = timing
+        self._spread = spread
+        self._sessions: dict[int, VoterSession] = {}
+        self._staged: dict[Digest, tuple[Change, Ballot]] = {}
+        """Changes whose objects are durable on this node and that are neither committed nor given up, with the highest ballot
+        at which each was prepared. An abort gives up lower ballots only (V4): a pending write may still accept a higher one."""
+        self._suspected: frozenset[NodeId] = frozenset()
+        self._held: dict[tuple[int, NodeId], float] = {}
+        """When each round's claim is released, set on its first arrival so that a duplicate cannot pass sooner (C7)."""
+        self._accepted_at = now
+        self._settle_at = self._next_settle(now)
+        self._out: list[Effect] = []
+
+    def handle(self, event: Event, now: float) -> list[Effect]:
+        """Handle one event and return the effects, in order."""
+        self._out = []
+        match event:
+            case Requested():
+                self._on_request(event, now)
+            case Written():
+                self._on_written(event, now)
+            case Committed():
+                self._on_committed(event, now)
+            case ObjectsStaged():
+                self._on_staged(event, now)
+            case SetAside():
+                self.aside = self.aside or event
+                for session in list(self._sessions.values()):
+                    self._refuse(session, f"set aside: {self.aside}")
+            case Suspected():
+                self._suspected = event.nodes
+                self._release_held(now)
+            case _:
+                pass
+        self._on_time(now)
+        out, self._out = self._out, []
+        return out
+
+    def status(self, applied: int, set_aside: str = "") -> Status:
+        """Return the reply to a read's query (R5). A reply for a set that this node has left does not count (P7)."""
+        record, voters = self.record, self.register.voters
+        if self.abstains is Abstention.SUPERSEDED:
+            set_aside = set_aside or self.abstains.value
+        return Status(
+            self.register.repository,
+            voters.digest,
+            self._incarnation,
+            record.committed,
+            record.accepted_ballot,
+            record.accepted.base if record.accepted else record.committed,
+            record.accepted is not None and record.accepted.change is not None,
+            applied,
+            set_aside,
+            voters if voters.number else UNSET,
+        )
+
+    def __repr__(self) -> str:
+        doubt = "in doubt" if self.record.in_doubt else "settled"
+        return f"<Voter {self.register.repository} {self.register.position} promised {self.record.promised} {doubt}>"
+
+    # ------------------------------------------------------------ requests
+
+    def _on_request(self, event: Requested, now: float) -> None:
+        message = event.message
+        wait_s = self._timing.of(message.change if isinstance(message, Prepare) else None).prepare_s
+        if not isinstance(message, Commit):
+            wait_s = min(max(message.deadline_s, 0.0), wait_s)
+        session = VoterSession(event.request, event.sender, message, now + wait_s, event.obstacle)
+        self._sessions[session.request] = session
+        if self.aside:
+            self._refuse(session, f"set aside: {self.aside}")
+        elif len(self._sessions) > SESSIONS_MAX and not isinstance(message, Claim):
+            self._too_late(session, "too many requests wait here")
+        else:
+            self._look(session, now)
+
+    def _look(self, session: VoterSession, now: float) -> None:
+        if session.message.voters != self.register.voters.digest:
+            self._check_other_set(session)
+            return
+        if self.abstains is not None and not isinstance(session.message, Commit):
+            self._refuse(session, self.abstains.value)
+            return
+        match session.message:
+            case Claim():
+                self._check_claim(session, session.message, now)
+            case Prepare() | Abort():
+                self._check_prepare(session, session.message)
+            case Commit():
+                self._check_commit(session, session.message)
+
+    def _check_other_set(self, session: VoterSession) -> None:
+        """Handle a request for another voter set. A voter that is ahead answers ``moved``; one behind catches up first (P1)."""
+        message, register = session.message, self.register
+        ballot = message.certificate.ballot if isinstance(message, Commit) else message.ballot
+        committed = _committed_by(message)
+        if ballot.set_number < register.voters.number:
+            if isinstance(message, Commit):
+                self._end(session)
+            else:
+                moved = Moved(register.position, register.voters)
+                self._answer(session, Refused(message.repository, ballot, ballot, "the voters have changed", moved))
+        elif ballot.set_number == register.voters.number or committed.version <= register.position.version:
+            self._out.append(Alarm(f"{session.sender} names another voter set"))
+            self._refuse(session, "the voter set differs")
+        elif isinstance(message, Commit):  # its certificate could not be checked, so it must not be kept
+            self._lag(session, committed)
+            self._end(session)
+        elif len(self._sessions) > SESSIONS_MAX:
+            self._too_late(session, "too many requests wait here")
+        else:
+            self._grow(session, committed)
+
+    def _check_claim(self, session: VoterSession, claim: Claim, now: float) -> None:
+        """Refuse a claim or promise it (V1), possibly after a delay for a recent change (C7)."""
+        if claim.ballot < self.record.promised:
+            self._refuse(session)
+        elif (until := self._hold_until(claim.ballot)) > now:
+            session.held_until = min(until, session.deadline_at)
+            self._held[claim.ballot.round, claim.ballot.node] = until
+            session.move(VoterTrigger.HOLD)
+        else:
+            session.move(VoterTrigger.PROMISE)
+            self._out.append(Write(PromiseOp(claim.repository, claim.ballot)))
+
+    def _hold_until(self, claim: Ballot) -> float:
+        """Return until when a claim waits, once, for the change in doubt: 0 if its owner is suspected or is claiming (C7)."""
+        accepted = self.record.accepted
+        if accepted is None or self.record.in_doubt is None:
+            return 0.0
+        owner = accepted.ballot.node
+        if owner == claim.node or owner in self._suspected:
+            return 0.0
+        return self._held.get((claim.round, claim.node), self._accepted_at + self._timing.hold_s)
+
+    def _release_held(self, now: float) -> None:
+        if not self._sessions:
+            return
+        for session in self._in_phase(Phase.HELD):
+            if self.aside:
+                self._refuse(session, f"set aside: {self.aside}")
+            elif self._hold_until_passed(session, now):
+                session.move(VoterTrigger.PROMISE)
+                ballot = session.message.ballot if isinstance(session.message, Claim) else None
+                assert ballot is not None
+                self._out.append(Write(PromiseOp(self.register.repository, ballot)))
+
+    def _hold_until_passed(self, session: VoterSession, now: float) -> bool:
+        accepted = self.record.accepted
+        dead = accepted is not None and accepted.ballot.node in self._suspected
+        return self.record.in_doubt is None or dead or now >= session.held_until
+
+    def _check_prepare(self, session: VoterSession, message: Prepare | Abort) -> None:
+        """Run all checks of a prepare or abort before the write, which repeats them (V2, V4)."""
+        record, ballot = self.record, message.ballot
+        change = message.change if isinstance(message, Prepare) else None
+        base = change.base if change else message.base if isinstance(message, Abort) else record.committed
+        position = self.register.position
+        if ballot < record.promised:
+            self._refuse(session)
+        elif record.accepted is not None and ballot == record.accepted.ballot:
+            self._repeat(session, base, change)
+        elif position.version > base.version:
+            already = change is not None and change.position == position
+            self._vote(session, VoteKind.ALREADY_COMMITTED if already else VoteKind.BEHIND_COORDINATOR)
+        elif position.version == base.version and position != base:
+            self._diverged(session, f"{session.sender} stands at {base}, this node at {position}")
+        elif position.version < base.version:
+            self._grow(session, base)
+        elif change is not None and (reason := session.obstacle or self._objection(change, message.quorum)):
+            self._vote(session, VoteKind.NO, reason)
+        elif change is not None and (change.packs or change.files) and change.position.digest not in self._staged:
+            assert isinstance(message, Prepare)
+            session.move(VoterTrigger.STAGE)
+            self._out.append(StageObjects(change, (*message.holders, session.sender), message.packs))
+        elif change is not None and change.value and change.value != self.register.value_after(change):
+            # The change is also a checkpoint, so a different digest means that the replicas have diverged (K6).
+            self._out.append(Alarm(f"{session.sender} and this node have different refs or packs at version {base.version}"))
+            self._vote(session, VoteKind.NO, "its refs or packs differ")
+        else:
+            if change is not None and (staged := self._staged.get(change.position.digest)):
+                self._staged[change.position.digest] = (change, max(staged[1], ballot))
+            session.move(VoterTrigger.ACCEPT)
+            self._out.append(Write(AcceptOp(message.repository, ballot, base, change)))
+
+    def _objection(self, change: Change, quorum: int) -> str | None:
+        voters = self.register.voters
+        if not voters.majority <= quorum <= len(voters.nodes):
+            return f"a quorum of {quorum} is no majority of {len(voters.nodes)}"
+        return self.register.refuses(change)
+
+    def _repeat(self, session: VoterSession, base: Position, change: Change | None) -> None:
+        """Repeat the vote for a ballot that is already accepted. A different value at that ballot raises an alarm."""
+        held = self.record.accepted
+        assert held is not None
+        if held.base == base and held.change == change:
+            self._vote(session, VoteKind.YES)
+        else:
+            self._diverged(session, f"{session.sender} uses ballot {held.ballot} for two values")
+
+    def _grow(self, session: VoterSession, base: Position) -> None:
+        """Advance to a base that is ahead. If the accepted change leads exactly to it, the base proves it committed (V2)."""
+        own = self.record.in_doubt
+        if own is not None and own.base == self.register.position and own.position == base:
+            session.move(VoterTrigger.INFER)
+            self._out.append(Decided(own, None))
+        else:
+            self._lag(session, base)
+
+    def _check_commit(self, session: VoterSession, commit: Commit) -> None:
+        """Handle a commit (V3). The certificate's ballot need not match that of this node's accepted record."""
+        position = self.register.position
+        own = self.record.in_doubt
+        if commit.position.version <= position.version:
+            if commit.position.version == position.version and commit.position != position:
+                self._diverged(session, f"{session.sender} committed {commit.position}, this node {position}")
+                return
+            self._out.append(CheckHistory(commit.certificate))
+            self._end(session)
+        elif own is not None and own.base == position and own.position == commit.position:
+            self._out.append(Decided(own, commit.certificate))
+            self._end(session)
+        else:
+            self._lag(session, commit.position)
+
+    def _lag(self, session: VoterSession, committed: Position) -> None:
+        """Catch up to ``committed``, unless this voter was merely the slowest and is still accepting that very change."""
+        session.move(VoterTrigger.LAG)
+        for other in self._in_phase(Phase.ACCEPTING):
+            if isinstance(other.message, Prepare) and other.message.change.position == committed:
+                return
+        self._out.append(CatchUp(committed.version, (session.sender,), known_committed=committed))
+
+    # ------------------------------------------------------------ results
+
+    def _on_written(self, event: Written, now: float) -> None:
+        self.record = self.record.updated(event.record)
+        match event.op:
+            case PromiseOp():
+                self._on_promise_written(event)
+            case AcceptOp():
+                self._on_accept_written(event, event.op, now)
+            case CommitOp(change=change) | SnapshotOp(change=change) if event.verdict is WriteVerdict.DIVERGENT:
+                self._alarm(f"version {change.position.version} has two digests")
+
+    def _on_promise_written(self, event: Written) -> None:
+        assert isinstance(event.op, PromiseOp)
+        for session in self._in_phase(Phase.PROMISING):
+            if isinstance(session.message, Claim) and session.message.ballot == event.op.ballot:
+                if event.verdict is WriteVerdict.REFUSED:
+                    self._refuse(session, promised=event.record.promised)
+                else:
+                    self._promise(session, event.op.ballot, event.record)
+
+    def _on_accept_written(self, event: Written, op: AcceptOp, now: float) -> None:
+        if event.verdict is WriteVerdict.DONE:
+            self._accepted_at = now
+            self._settle_at = self._next_settle(now)
+            if op.change is None:
+                self._drop_stages(op.base, op.ballot)
+        lagging = self._in_phase(Phase.CATCHING_UP)
+        for session in self._in_phase(Phase.ACCEPTING):
+            if not isinstance(session.message, Prepare | Abort) or session.message.ballot != op.ballot:
+                continue
+            match event.verdict:
+                case WriteVerdict.DONE | WriteVerdict.REPEATED:
+                    self._vote(session, VoteKind.YES)
+                case WriteVerdict.REFUSED if event.record.promised <= op.ballot:
+                    self._vote(session, VoteKind.NO, JOURNAL_REFUSED)
+                case WriteVerdict.REFUSED:
+                    self._refuse(session, promised=event.record.promised)
+                case WriteVerdict.DIVERGENT:
+                    self._diverged(session, f"ballot {op.ballot} or version {op.base.version} has two values")
+                case WriteVerdict.MOVED if self.register.position == event.record.committed:
+                    self._again(session, now)
+                case WriteVerdict.MOVED:
+                    # History grew, and the event that says so is about to arrive: wait for it instead of trying again at once.
+                    session.move(VoterTrigger.LAG)
+        for session in lagging:
+            self._again(session, now)
+
+    def _on_committed(self, event: Committed, now: float) -> None:
+        self.record = self.record.at(event.register.position)
+        if event.register.voters != self.register.voters:
+            self.abstains = abstention(self.me, event.register.voters, self._departed)
+        self.register = event.register
+        self._staged.pop(event.change.position.digest, None)
+        own = self.record.accepted.change if self.record.accepted else None
+        if own is not None and own.base == event.change.base and own.position != event.change.position:
+            self._out.append(Aborted(own, f"another change took its place at version {event.register.position.version}"))
+        self._held.clear()
+        self._drop_stages(event.change.base)
+        self._release_held(now)
+        for session in self._in_phase(Phase.CATCHING_UP, Phase.INFERRING):
+            self._again(session, now)
+
+    def _on_staged(self, event: ObjectsStaged, now: float) -> None:
+        for session in self._in_phase(Phase.STAGING):
+            if isinstance(session.message, Prepare) and session.message.change.position.digest == event.digest:
+                if event.problem:
+                    self._vote(session, VoteKind.NO, event.problem)
+                else:
+                    known = self._staged.get(event.digest)
+                    ballot = max(known[1], session.message.ballot) if known else session.message.ballot
+                    self._staged[event.digest] = (session.message.change, ballot)
+                    self._again(session, now)
+
+    def _on_time(self, now: float) -> None:
+        """Handle deadlines: answer overdue requests with ``lagging``, release held claims, and settle a lasting doubt (R1)."""
+        doubts = not self.aside and self.record.in_doubt is not None
+        if not doubts and not self._sessions:
+            return
+        self._release_held(now)
+        for session in list(self._sessions.values()):
+            if now >= session.deadline_at and session.phase not in (Phase.HELD, Phase.PROMISING):
+                self._too_late(session, f"still {session.phase.value} at the deadline")
+        if doubts and now >= self._settle_at:
+            self._settle_at = self._next_settle(now)
+            self._out.append(Settle())
+        waiting = [session for session in self._sessions.values() if session.phase is not Phase.PROMISING]
+        wishes = [session.held_until if session.phase is Phase.HELD else session.deadline_at for session in waiting]
+        if doubts:
+            wishes.append(self._settle_at)
+        if wishes:
+            self._out.append(Wake(min(wishes)))
+
+    def _too_late(self, session: VoterSession, reason: str) -> None:
+        self._vote(session, VoteKind.LAGGING, reason)
+
+    # ------------------------------------------------------------ helpers
+
+    def _drop_stages(self, base: Position, below: Ballot | None = None) -> None:
+        """Discard the other staged changes on this base. An abort allows that (V4), and a commit makes them impossible."""
+        for digest, (change, ballot) in list(self._staged.items()):
+            if change.base.version <= base.version and (below is None or ballot < below):
+                del self._staged[digest]
+                self._out.append(Discard(change))
+
+    def _next_settle(self, now: float) -> float:
+        return now + self._timing.of(self.record.in_doubt).prepare_s + self._spread * self._timing.doubt_jitter_s
+
+    def _in_phase(self, *phases: Phase) -> list[VoterSession]:
+        return [session for session in self._sessions.values() if session.phase in phases] if self._sessions else []
+
+    def _again(self, session: VoterSession, now: float) -> None:
+        session.move(VoterTrigger.LOOK_AGAIN)
+        if self.aside:
+            self._refuse(session, f"set aside: {self.aside}")
+        else:
+            self._look(session, now)
+
+    def _answer(self, session: VoterSession, reply: TransportReply) -> None:
+        self._end(session)
+        self._out.append(Reply(session.request, reply))
+
+    def _end(self, session: VoterSession) -> None:
+        session.move(VoterTrigger.ANSWER)
+        del self._sessions[session.request]
+
+    def _promise(self, session: VoterSession, ballot: Ballot, record: AcceptorRecord) -> None:
+        """Send the promise. It names the claim's voter set, even if a handover was committed during the write (P1)."""
+        self._answer(
+            session,
+            Promise(
+                self.register.repository,
+                session.message.voters,
+                ballot,
+                self._incarnation,
+                record.accepted,
+                record.committed,
+                staged=False,
+            ),
+        )
+
+    def _vote(self, session: VoterSession, kind: VoteKind, reason: str = "") -> None:
+        message = session.message
+        if not isinstance(message, Prepare | Abort):
+            self._refuse(session, reason)
+            return
+        none = isinstance(message, Abort)
+        position = message.base if isinstance(message, Abort) else message.change.position
+        self._answer(
+            session,
+            Vote(
+                message.repository,
+                message.voters,
+                message.ballot,
+                message.quorum,
+                kind,
+                position,
+                self.register.position,
+                self._incarnation,
+                none,
+                reason,
+            ),
+        )
+
+    def _refuse(self, session: VoterSession, reason: str = "", promised: Ballot | None = None) -> None:
+        message = session.message
+        if isinstance(message, Commit):
+            self._end(session)  # a commit has no reply (V3)
+        else:
+            self._answer(session, Refused(message.repository, message.ballot, promised or self.record.promised, reason))
+
+    def _diverged(self, session: VoterSession, reason: str) -> None:
+        self._alarm(reason)
+        self._refuse(session, f"set aside: {reason}")
+
+    def _alarm(self, reason: str) -> None:
+        self.aside = SetAside(Cause.HISTORY, reason)
+        self._out.append(Alarm(reason, set_aside=True))
+
+
+def _committed_by(message: TransportRequest) -> Position:
+    """The position that a request proves committed."""
+    match message:
+        case Claim():
+            return message.committed or ORIGIN
+        case Prepare():
+            return message.change.base
+        case Abort():
+            return message.base
+        case Commit():
+            return message.position

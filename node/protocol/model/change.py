@@ -1,0 +1,316 @@
+"""A change: one atomic transition of one repository's register, and the digest that chains it to its base.
+
+A change names its base, so it fits one place in history only. Requests of several clients for one repository can share a change
+(group commit); each keeps its own ``TxnId``. A change names its packs by checksum only. The digest covers these names, so two
+voters at one position have the same set of packs.
+"""
+
+import json
+from dataclasses import dataclass
+from enum import Enum
+
+from node.protocol.model.handover import Handover
+from node.protocol.model.ids import ZERO_OID, Digest, NodeId, Oid, Position, RefName, RepoId, TxnId, digest_of
+from node.protocol.model.lfs import LargeFile, LfsUpdate
+from node.protocol.model.names import (
+    RepositoryName,
+    check_digest,
+    check_node_id,
+    check_oid,
+    check_repo_id,
+    check_stored_ref,
+    check_txn_id,
+    check_writable_ref,
+)
+from node.protocol.model.quorum import VoterSet
+from node.protocol.unset import UNSET, Unset
+
+PACKS_PER_REQUEST_MAX = 2048
+"""The limit is high because a fork names all its packs at once: a subset would lack the objects that it refers to."""
+UPDATES_PER_REQUEST_MAX = 25_000
+REQUESTS_PER_CHANGE_MAX = 64
+REPLACED_MAX = 2048
+
+
+class ChangeKind(Enum):
+    """What a change does to the register."""
+
+    CREATE = "create"
+    """Creates an empty repository that never existed or was deleted."""
+    UPDATE = "update"
+    """Updates refs atomically."""
+    DELETE = "delete"
+    """Writes a tombstone, so that a deletion is a version rather than an absence."""
+    PACK = "pack"
+    """Replaces packs with new ones, without moving a ref (K1)."""
+    MARK = "mark"
+    """Begins a sweep. Of the packs that are listed now, only reachable objects will be kept (K3)."""
+    SWEEP = "sweep"
+    """Replaces all marked packs with one that holds the kept objects (K3)."""
+    UPLOAD = "upload"
+    """Adds large files (L1)."""
+    DROP = "drop"
+    """Removes large files (L5)."""
+    LOCK = "lock"
+    """Locks or unlocks a path."""
+    HANDOVER = "handover"
+    """Replaces the voters that decide the following changes (P1)."""
+    LABEL = "label"
+    """Records that the repository's name or state has changed in the list of repositories (N5)."""
+
+
+ADMINISTRATIVE = frozenset({ChangeKind.HANDOVER, ChangeKind.LABEL})
+"""Changes that need level 2. They touch no file, and a deleted repository takes them too."""
+MAINTENANCE = ADMINISTRATIVE | frozenset({ChangeKind.PACK, ChangeKind.MARK, ChangeKind.SWEEP, ChangeKind.DROP})
+"""Changes that nodes make for themselves. They move no ref."""
+LFS = frozenset({ChangeKind.UPLOAD, ChangeKind.DROP, ChangeKind.LOCK})
+REPLACING = frozenset({ChangeKind.PACK, ChangeKind.SWEEP})
+
+
+@dataclass(frozen=True, slots=True)
+class RefUpdate:
+    """One ref from ``old`` to ``new``; ``peeled`` is what an annotated tag finally points at, for advertisements."""
+
+    ref: RefName
+    old: Oid
+    new: Oid
+    peeled: Oid | None = None
+
+    def __post_init__(self) -> None:
+        check_stored_ref(self.ref)
+        check_oid(self.old)
+        check_oid(self.new)
+        if self.peeled is not None:
+            check_oid(self.peeled)
+
+    @property
+    def deletes(self) -> bool:
+        return self.new == ZERO_OID
+
+
+@dataclass(frozen=True, slots=True)
+class PackRef:
+    """The claim check for one pack and its index: identifies them on whichever node they are downloaded from."""
+
+    name: str
+    """``pack-<sha1>``, as git named it."""
+    sha256: Digest
+    size_bytes: int
+    index_sha256: Digest
+    index_size_bytes: int
+
+    def __post_init__(self) -> None:
+        if not self.name.startswith("pack-"):
+            raise ValueError(f"{self.name!r} is not the name of a pack")
+        check_oid(self.name.removeprefix("pack-"))
+        check_digest(self.sha256)
+        check_digest(self.index_sha256)
+        if self.size_bytes < 32 or self.index_size_bytes < 32:
+            raise ValueError("a pack and its index are never that small")
+
+
+@dataclass(frozen=True, slots=True)
+class Label:
+    """The ``version`` of the list that changed this repository's name or state (N5). The register keeps only the version."""
+
+    version: int
+    text: str = ""
+    """What has changed, for webhooks and history."""
+
+    def __post_init__(self) -> None:
+        if self.version < 1 or len(self.text) > 1024:
+            raise ValueError("a label has a version, and a text of at most 1024 characters")
+
+
+@dataclass(frozen=True, slots=True)
+class Request:
+    """One client's push, upload, creation or deletion, or a node's own maintenance request such as a repack."""
+
+    txn: TxnId
+    actor: str
+    """The user; ``anonymous`` until accounts exist."""
+    node: NodeId
+    """The node that received the request."""
+    at_ms: int
+    """Time by that node's clock, in milliseconds since 1970. For people; no safety rule uses it."""
+    updates: tuple[RefUpdate, ...] = ()
+    head: RefName | None = None
+    """The new target of HEAD; ``None`` leaves it unchanged. An update needs no refs to move it."""
+    packs: tuple[PackRef, ...] = ()
+    key: str | None = None
+    """The client's ``Idempotency-Key``. It is part of history, so every node can recognise a repeated request."""
+    replaces: tuple[str, ...] = ()
+    """The names of the packs that a repack or a sweep replaces."""
+    marked: int = 0
+    """The value of ``Register.marked`` when its objects were examined (K3)."""
+    keeps_from: int = 0
+    """For a mark, the version from which objects are kept: all that a ref has reached then or later."""
+    dropped: int = 0
+    """The value of ``Register.dropped`` when its pointers were examined (L5)."""
+    lfs: LfsUpdate | None = None
+    parent: str = ""
+    """The parent repository, set in the changes that create a fork."""
+    handover: Handover | Unset = UNSET
+    label: Label | Unset = UNSET
+    access_version: int | Unset = UNSET
+    """The version of the access records in which ``actor`` names its credential. Set in outpost pushes from level 3 (H6)."""
+
+    def __post_init__(self) -> None:
+        check_txn_id(self.txn)
+        check_node_id(self.node)
+        if self.head is not None:
+            check_writable_ref(self.head)
+        if len(self.updates) > UPDATES_PER_REQUEST_MAX or len(self.packs) > PACKS_PER_REQUEST_MAX:
+            raise ValueError("too many ref updates or packs in one request")
+        if self.replaces and (self.updates or self.head or not self.packs or len(self.replaces) > REPLACED_MAX):
+            raise ValueError("a bounded number of packs is replaced by at least one, and no ref moves")
+        if self.lfs and (self.updates or self.head or self.packs):
+            raise ValueError("a request for large files or locks changes neither refs nor packs")
+        if self.parent:
+            check_repo_id(self.parent)
+        if len(self.actor) > 256 or (self.key is not None and len(self.key) > 256):
+            raise ValueError("actor and idempotency key are at most 256 characters long")
+
+    @property
+    def update_count(self) -> int:
+        return len(self.updates)
+
+
+@dataclass(frozen=True, slots=True)
+class Needs:
+    """The packs that a node needs to reach ``position``. A ``Change`` has the same three attributes."""
+
+    repository: RepoId
+    position: Position
+    packs: tuple[PackRef, ...]
+
+
+class _Remembered:
+    """Cached values of a ``Change``, which are not part of its ``==``, ``hash``, ``repr`` or encoding."""
+
+    __slots__ = ("_packs", "_position")
+    _position: Position
+    _packs: tuple[PackRef, ...]
+
+
+@dataclass(frozen=True, slots=True)
+class Change(_Remembered):
+    """One atomic transition of ``repository`` from ``base``."""
+
+    repository: RepoId
+    base: Position
+    kind: ChangeKind
+    requests: tuple[Request, ...]
+    name: str = ""
+    """``owner/name`` as its creator wrote it; set by a creation only."""
+    voters: VoterSet | None = None
+    """The voter set; set by a creation only, kept through deletion and re-creation."""
+    value: str = ""
+    """``Register.value`` after this change (K6). A coordinator always sets it; a change without one proves no snapshot."""
+
+    def __post_init__(self) -> None:
+        check_repo_id(self.repository)
+        if not 1 <= len(self.requests) <= REQUESTS_PER_CHANGE_MAX:
+            raise ValueError("a change carries at least one request, and a bounded number")
+        creates = self.kind is ChangeKind.CREATE
+        if creates != (self.voters is not None) or creates != bool(self.name):
+            raise ValueError("a creation, and nothing else, carries a name and a voter set")
+        if creates and RepositoryName.parse(self.name).key != self.repository:
+            raise ValueError("the name belongs to another register")
+        replacing, marks = self.kind in REPLACING, self.kind is ChangeKind.MARK
+        for request in self.requests:
+            if replacing != bool(request.replaces) or ((replacing or marks) and len(self.requests) > 1):
+                raise ValueError("a join or a sweep, and nothing else, replaces packs; like a mark, it has one request")
+            if marks != (request.keeps_from > 0) or (marks and (request.updates or request.head or request.packs)):
+                raise ValueError("a mark, and nothing else, says what is kept; it changes neither refs nor packs")
+            if (request.lfs or self.kind in LFS) and _kind_of(request.lfs) is not self.kind:
+                raise ValueError("the kind of a change says what it does to large files and locks")
+            if request.lfs and not request.lfs.adds and len(self.requests) > 1:
+                raise ValueError("a drop or a lock has one request")
+            hands_over, labels = request.handover is not UNSET, request.label is not UNSET
+            if hands_over != (self.kind is ChangeKind.HANDOVER) or labels != (self.kind is ChangeKind.LABEL):
+                raise ValueError("the kind of a change says whether it carries a handover or a label")
+            if (hands_over or labels) and (len(self.requests) > 1 or request.updates or request.head or request.packs):
+                raise ValueError("a handover or a label has one request, and changes neither refs nor packs")
+
+    @property
+    def handover(self) -> Handover | None:
+        return self.requests[0].handover or None
+
+    def voters_before(self, after: VoterSet) -> VoterSet:
+        """Returns the voters that decided this change, given those in force after it (P12)."""
+        return handover.old if (handover := self.handover) else after
+
+    def voters_after(self, before: VoterSet) -> VoterSet:
+        return handover.new if (handover := self.handover) else self.voters or before
+
+    @property
+    def position(self) -> Position:
+        """The position after this change: ``digest[v] = H(digest[v-1], change)``.
+
+        Computed once: every step of the protocol needs it, and a change may have thousands of refs.
+        """
+        try:
+            return self._position
+        except AttributeError:
+            position = Position(self.base.version + 1, self._digest())
+            object.__setattr__(self, "_position", position)
+            return position
+
+    @property
+    def txns(self) -> tuple[TxnId, ...]:
+        return tuple(request.txn for request in self.requests)
+
+    @property
+    def update_count(self) -> int:
+        return sum(len(request.updates) for request in self.requests)
+
+    @property
+    def packs(self) -> tuple[PackRef, ...]:
+        """Every pack this change needs, each once, in order."""
+        try:
+            return self._packs
+        except AttributeError:
+            packs = tuple(dict.fromkeys(pack for request in self.requests for pack in request.packs))
+            object.__setattr__(self, "_packs", packs)
+            return packs
+
+    @property
+    def files(self) -> tuple[LargeFile, ...]:
+        """The large files that a voter needs on its disk (L1)."""
+        adds = (file for request in self.requests if request.lfs for file in request.lfs.adds)
+        return tuple(dict.fromkeys(file for file in adds if not file.upload))
+
+    def _digest(self) -> Digest:
+        lines = ["gitquorum-change-v1", self.base.digest, str(self.base.version), self.repository, self.kind.value, self.name]
+        lines.append(" ".join(self.voters.nodes) if self.voters else "-")
+        if self.voters and self.voters != VoterSet(self.voters.nodes):
+            lines.append(f"voters {self.voters.digest}")
+        for request in self.requests:
+            quoted = json.dumps([request.actor, request.key])
+            lines.append(f"request {request.txn} {request.node} {request.at_ms} {request.head or '-'} {quoted}")
+            lines += (f"ref {u.ref} {u.old} {u.new} {u.peeled or '-'}" for u in request.updates)
+            lines += (f"pack {p.name} {p.sha256} {p.size_bytes} {p.index_sha256} {p.index_size_bytes}" for p in request.packs)
+            if request.replaces:
+                lines.append(f"replaces {json.dumps(request.replaces)}")
+            if request.marked or request.keeps_from:
+                lines.append(f"marked {request.marked} {request.keeps_from}")
+            if request.dropped or request.parent:
+                lines.append(f"dropped {request.dropped} parent {request.parent}")
+            if request.lfs:
+                lines += request.lfs.lines()
+            if request.handover:
+                lines.append(f"handover {request.handover.old.digest} {request.handover.new.digest}")
+            if request.label:
+                lines.append(f"label {json.dumps([request.label.version, request.label.text])}")
+            if request.access_version is not UNSET:
+                lines.append(f"access {request.access_version}")
+        if self.value:
+            lines.append(f"value {self.value}")
+        return digest_of(*lines)
+
+
+def _kind_of(update: LfsUpdate | None) -> ChangeKind | None:
+    if update is None:
+        return None
+    return ChangeKind.UPLOAD if update.adds else ChangeKind.DROP if update.drops else ChangeKind.LOCK

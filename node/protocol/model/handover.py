@@ -1,0 +1,65 @@
+"""Handovers: which voter sets may follow each other (P9), when a handover may be proposed (P3), and who may vote (P7, P15).
+
+A handover is the last change that the old voters decide. Each set runs the protocol with fixed voters, and only history passes
+from one set to the next (Malkhi, Lamport and Zhou, "Stoppable Paxos", 2008).
+"""
+
+from dataclasses import dataclass
+from enum import Enum
+
+from node.protocol.model.ids import NodeId, Position, TxnId
+from node.protocol.model.quorum import VoterSet
+
+
+@dataclass(frozen=True, slots=True)
+class Handover:
+    """``old`` decides this change, and ``new`` the following ones."""
+
+    old: VoterSet
+    new: VoterSet
+
+    def objection(self, in_force: VoterSet) -> str | None:
+        """Return why the voters ``in_force`` cannot decide this handover, or ``None`` if they can."""
+        if self.old != in_force or self.new.number != in_force.number + 1:
+            return "the voters have changed meanwhile"
+        if self.new.listed < in_force.listed:
+            return f"it was computed from version {self.new.listed} of the node list, the present voters from {in_force.listed}"
+        old, new = set(self.old.nodes), set(self.new.nodes)
+        added_max = 2 if len(old) == 1 and old < new else 1
+        if len(new - old) > added_max or len(old - new) > 1:
+            return "a handover adds, removes or replaces one voter"
+        return None
+
+
+@dataclass(slots=True)
+class Readiness:
+    """Tracks which new voters have confirmed the base of the handover that is next in the queue (P3)."""
+
+    txn: TxnId
+    base: Position
+    voters: VoterSet
+    deadline_at: float
+    ready: frozenset[NodeId] = frozenset()
+
+    def confirm(self, node: NodeId, base: Position) -> None:
+        if base == self.base and node in self.voters.nodes:
+            self.ready |= {node}
+
+    @property
+    def reached(self) -> bool:
+        return len(self.ready) >= self.voters.majority
+
+
+class Abstention(Enum):
+    """Why a replica neither promises, votes, claims nor counts for reads. It still learns history."""
+
+    NO_VOTER = "this node is no voter of the repository; a voter can take the write"
+    SUPERSEDED = "this node has not caught up with the repository's last handover"
+
+
+def abstention(me: NodeId, voters: VoterSet, departed: int) -> Abstention | None:
+    """Return why this node must abstain, or ``None``. After dropping or losing its record, a node keeps ``departed``, the
+    number of a set in force without it. A new copy passes through earlier sets, whose promises it has forgotten (P7)."""
+    if me not in voters.nodes:
+        return Abstention.NO_VOTER
+    return Abstention.SUPERSEDED if voters.number < departed else None

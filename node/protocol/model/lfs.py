@@ -1,0 +1,123 @@
+"""Large files and locks of Git LFS, as parts of a repository's value (L1 to L5).
+
+A *file* is what Git LFS calls an object; its name is the SHA-256 of its bytes. A *pointer* is the small blob that names it in
+git. Like packs, files travel outside the vote.
+"""
+
+import json
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass
+from typing import Self
+
+from node.protocol.model.ids import Digest
+from node.protocol.model.names import BadIdentifier, check_digest, check_txn_id
+from node.protocol.model.table import Table
+
+FILES_PER_REQUEST_MAX = 2000
+LOCKS_MAX = 10_000
+PATH_BYTES_MAX = 1024
+
+
+@dataclass(frozen=True, slots=True)
+class LargeFile:
+    """A reference to one large file, whose content travels separately (a claim check)."""
+
+    sha256: Digest
+    size_bytes: int
+    upload: str = ""
+    """The ID of the upload that put the file in the bucket, if it is there. No voter then needs a copy."""
+
+    def __post_init__(self) -> None:
+        check_digest(self.sha256)
+        if self.upload:
+            check_txn_id(self.upload)
+        if not 0 <= self.size_bytes < 2**62:
+            raise BadIdentifier("the size of a file is a number of bytes")
+
+    def __str__(self) -> str:
+        return f"{self.sha256} {self.size_bytes} {self.upload or '-'}"
+
+
+@dataclass(frozen=True, slots=True)
+class ListedFile:
+    """A file of the repository, and the version of the last change that added it (L3)."""
+
+    file: LargeFile
+    version: int
+
+    def __str__(self) -> str:
+        return f"{self.file} {self.version}"
+
+
+class FileTable(Table[Digest, ListedFile]):
+    """A repository's large files. ``size_bytes`` is their total size."""
+
+    __slots__ = ("size_bytes",)
+
+    def __init__(self, files: Mapping[Digest, ListedFile] | None = None) -> None:
+        super().__init__(files)
+        self.size_bytes = sum(map(_size, self.values()))
+
+    def changed(self, changes: Mapping[Digest, ListedFile | None]) -> Self:
+        more = sum(_size(new) - _size(self.get(name)) for name, new in changes.items())
+        twin = super().changed(changes)
+        twin.size_bytes = self.size_bytes + more
+        return twin
+
+
+def _size(listed: ListedFile | None) -> int:
+    return listed.file.size_bytes if listed else 0
+
+
+@dataclass(frozen=True, slots=True)
+class Lock:
+    """An advisory lock on a path that a user is editing. git-lfs respects it; nodes do not enforce it."""
+
+    id: str
+    path: str
+    holder: str
+    at_ms: int
+
+    def __post_init__(self) -> None:
+        check_txn_id(self.id)
+        control = any(letter < " " or "\x7f" <= letter <= "\x9f" or "\ud800" <= letter <= "\udfff" for letter in self.path)
+        if control or not 0 < len(self.path.encode()) <= PATH_BYTES_MAX:
+            raise BadIdentifier(f"a path is 1 to {PATH_BYTES_MAX} bytes of UTF-8, without control characters")
+
+    def __str__(self) -> str:
+        return json.dumps([self.id, self.path, self.holder, self.at_ms])
+
+
+NO_FILES = FileTable()
+NO_LOCKS = Table[str, Lock]()
+
+
+@dataclass(frozen=True, slots=True)
+class LfsUpdate:
+    """One request's update of files or locks. It either adds files, drops files, locks a path or unlocks one."""
+
+    adds: tuple[LargeFile, ...] = ()
+    drops: tuple[Digest, ...] = ()
+    searched: int = 0
+    """The version at which the search found no pointer to any file in ``drops`` (L5)."""
+    locks: Lock | None = None
+    unlocks: Lock | None = None
+
+    def __post_init__(self) -> None:
+        if sum(map(bool, (self.adds, self.drops, self.locks, self.unlocks))) != 1:
+            raise ValueError("a request adds files, drops files, locks or unlocks")
+        if max(len(self.adds), len(self.drops)) > FILES_PER_REQUEST_MAX:
+            raise ValueError("too many files in one request")
+
+    def files_after(self, version: int) -> dict[Digest, ListedFile | None]:
+        """Return the entries that change at ``version``. ``None`` marks a deletion."""
+        return {**{file.sha256: ListedFile(file, version) for file in self.adds}, **dict.fromkeys(self.drops)}
+
+    def locks_after(self) -> dict[str, Lock | None]:
+        lock = self.locks or self.unlocks
+        return {lock.path: self.locks} if lock else {}
+
+    def lines(self) -> Iterator[str]:
+        """Yield the lines that this update contributes to the digest of its change."""
+        yield from (f"file {file}" for file in self.adds)
+        yield f"lfs {json.dumps(self.drops)} {self.searched} {self.locks} {self.unlocks}"

@@ -1,0 +1,265 @@
+"""Validation of repository names, refs, object names and node IDs. All input (HTTP, AMQP, command line) is checked here.
+
+References: git-check-ref-format(1); a repository's name becomes a path, so it is much stricter than a ref.
+
+    NameRefused
+    ├── BadRepositoryName
+    ├── BadRefName
+    └── BadIdentifier
+"""
+
+import re
+from dataclasses import dataclass, field
+from functools import lru_cache
+
+from node.protocol.levels import LOWEST, too_low
+from node.protocol.model.ids import Digest, NodeId, Oid, OwnerId, RefName, RepoId, TxnId
+
+STANDARD_NAMESPACES = ("refs/heads/", "refs/tags/", "refs/notes/")
+"""All other namespaces need cluster level 2."""
+
+REFUSED_NAMESPACES = {
+    "replace": "replacement refs change what other commits appear to contain",
+    **dict.fromkeys(("remotes", "prefetch", "stash", "bisect", "rewritten", "worktree"), "it is local to one clone"),
+    "original": "it holds the history that git filter-branch removed",
+    **dict.fromkeys(("pull", "merge-requests", "changes", "for"), "it belongs to another server's code review"),
+    **dict.fromkeys(("home", "conflicts"), "it is reserved for gitquorum"),
+}
+"""Maps each refused ``refs/NAME/`` (ignoring case) to the reason. Stored changes are checked too, so it must not grow (U1)."""
+
+HIDDEN_PREFIX, CONFLICTS_PREFIX = NODE_PREFIXES = "refs/home/", "refs/conflicts/"
+"""From level 2, nodes write these for outposts (``outpost_refs.py``)."""
+
+REF_NAME_LENGTH_MAX = 1024
+_HIDDEN_LENGTH_MAX = REF_NAME_LENGTH_MAX + 16
+
+RESTORE_KEY_PREFIX = "restore-"
+"""The idempotency key prefix of creations by ``gitquorum restore``, which may use any name that a release has ever allowed."""
+
+_SEGMENT = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,63}")
+_REPOSITORY = re.compile(r"[A-Za-z0-9._][A-Za-z0-9._-]{0,63}")
+"""An owner cannot begin with a dot: the data directory keeps its own folders beside those of owners."""
+_NODE_ID = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,63}")
+_TOKEN_NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,63}~?")
+_TXN_ID = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,127}")
+_OID = re.compile(r"[0-9a-f]{40}")
+_DIGEST = re.compile(r"[0-9a-f]{64}")
+_REF_FORBIDDEN = re.compile(r"[\x00-\x20\x7f~^:?*\[\\]|\.\.|@\{|//")
+_REF_PART = re.compile(r"/\.|\.lock(?:/|\Z)")
+_SURROGATE = re.compile("[\ud800-\udfff]")
+
+
+class NameRefused(ValueError):
+    """An invalid name. Nothing was changed, and a retry with the same name cannot help."""
+
+
+class BadRepositoryName(NameRefused):
+    """The name is not of the form ``owner/name``, or has invalid characters."""
+
+
+class BadRefName(NameRefused):
+    """git would not accept the ref name, or it is in a refused namespace."""
+
+
+class BadIdentifier(NameRefused):
+    """A node ID, transaction ID, oid, digest or token name is malformed."""
+
+
+@dataclass(frozen=True, slots=True)
+class RepositoryName:
+    """``owner/name`` as its creator wrote it; ``key`` is the register's id."""
+
+    owner: str
+    name: str
+    key: RepoId = field(init=False, repr=False, compare=False)
+
+    def __post_init__(self) -> None:
+        object.__setattr__(self, "key", f"{self.owner}/{self.name}".lower())
+
+    @classmethod
+    @lru_cache(maxsize=1024)
+    def parse(cls, text: str) -> "RepositoryName":
+        """Parse ``owner/name``.
+
+        Raises:
+            BadRepositoryName: the message says which rule was broken.
+        """
+        owner, slash, name = text.partition("/")
+        if not slash or "/" in name:
+            raise BadRepositoryName("a repository is named owner/name, with exactly one slash")
+        _check_segment("owner", owner)
+        _check_repository(name)
+        return cls(owner, name)
+
+    @classmethod
+    def new(cls, text: str) -> "RepositoryName":
+        """Parse the name of a new repository. Unlike existing names, it may not end in a dot, which was once allowed."""
+        found = cls.parse(text)
+        for what, part in (("owner", found.owner), ("repository", found.name)):
+            _check_last(what, part)
+        return found
+
+    @property
+    def owner_id(self) -> OwnerId:
+        return OwnerId(self.owner.lower())
+
+    def __str__(self) -> str:
+        return f"{self.owner}/{self.name}"
+
+
+def check_owner(text: str) -> OwnerId:
+    """Validate the name of an account or a group.
+
+    Raises:
+        BadRepositoryName: it cannot be the first half of a register's key.
+    """
+    _check_segment("name", text)
+    _check_last("name", text)
+    if text != text.lower():
+        raise BadRepositoryName(f"accounts and groups are named in lower case: {text.lower()}")
+    return OwnerId(text)
+
+
+def _check_segment(what: str, text: str) -> None:
+    if not _SEGMENT.fullmatch(text):
+        raise BadRepositoryName(f"{what} must be 1 to 64 letters, digits, '.', '_' or '-', and begin with a letter or digit")
+    _check_dots(what, text)
+
+
+def _check_repository(text: str) -> None:
+    if not _REPOSITORY.fullmatch(text):
+        raise BadRepositoryName("repository must be 1 to 64 letters, digits, '.', '_' or '-', and not begin with '-'")
+    _check_dots("repository", text)
+    if text.startswith((".", "_")):
+        _check_last("repository", text)
+
+
+def _check_dots(what: str, text: str) -> None:
+    if ".." in text:
+        raise BadRepositoryName(f"{what} must not contain '..'")
+    if text.lower().endswith((".git", ".lock")):
+        raise BadRepositoryName(f"{what} must not end in .git or .lock")
+
+
+def _check_last(what: str, text: str) -> None:
+    """Reject a trailing dot. Access rights are stored in a ref with this name, and a ref cannot end in a dot."""
+    if text.endswith("."):
+        raise BadRepositoryName(f"{what} must not end in a dot")
+
+
+@lru_cache(maxsize=1024)
+def check_repo_id(text: str) -> RepoId:
+    """Validate a register's key, in the form that nodes exchange.
+
+    Raises:
+        BadRepositoryName: if it is not a valid name in lower case.
+    """
+    key = RepositoryName.parse(text).key
+    if key != text:
+        raise BadRepositoryName("a register's key is in lower case")
+    return key
+
+
+def check_ref_format(text: str, length_max: int = REF_NAME_LENGTH_MAX) -> RefName:
+    """Validate a full ref name according to git-check-ref-format(1).
+
+    Raises:
+        BadRefName: if git would refuse it.
+    """
+    if not text.startswith("refs/") or text.count("/") < 2:
+        raise BadRefName("a ref is named refs/<kind>/<name>")
+    if len(text.encode("utf-8", "surrogatepass")) > length_max:
+        raise BadRefName(f"a ref name is at most {length_max} bytes long")
+    if _REF_FORBIDDEN.search(text) or text.endswith(("/", ".")):
+        raise BadRefName("git-check-ref-format refuses this ref name")
+    if _REF_PART.search(text):
+        raise BadRefName("no part of a ref name may begin with '.' or end in '.lock'")
+    if _SURROGATE.search(text):
+        raise BadRefName("a ref name must be UTF-8")
+    return RefName(text)
+
+
+def check_writable_ref(text: str) -> RefName:
+    """Validate a ref that a client wants to write, assuming the highest cluster level.
+
+    Raises:
+        BadRefName: if it is malformed or in one of the ``REFUSED_NAMESPACES``.
+    """
+    ref = check_ref_format(text)
+    if ref.startswith(STANDARD_NAMESPACES):
+        return ref
+    namespace = ref.split("/")[1]
+    folded = namespace.casefold()
+    if reason := REFUSED_NAMESPACES.get(folded):
+        raise BadRefName(f"refs/{namespace}/ cannot be written: {reason}")
+    if f"refs/{folded}/" in STANDARD_NAMESPACES:
+        raise BadRefName(f"refs/{namespace}/ cannot be written: on macOS and Windows it is the same as refs/{folded}/")
+    return ref
+
+
+def check_stored_ref(text: str) -> RefName:
+    """Return the ref if a client or a node may write it. Raises ``BadRefName`` otherwise."""
+    return check_ref_format(text, _HIDDEN_LENGTH_MAX) if text.startswith(NODE_PREFIXES) else check_writable_ref(text)
+
+
+def check_deletable_ref(text: str) -> RefName:
+    """Return the ref if a client may delete it. Raises ``BadRefName`` otherwise."""
+    return check_ref_format(text) if text.startswith(CONFLICTS_PREFIX) else check_writable_ref(text)
+
+
+def level_of_ref(ref: str) -> int:
+    """The cluster level that a writable ref needs."""
+    return LOWEST if ref.startswith(STANDARD_NAMESPACES) else 2
+
+
+def level_of_name(name: str) -> int:
+    """The cluster level that a valid ``owner/name`` needs."""
+    return 2 if "/." in name or "/_" in name else LOWEST
+
+
+def check_ref_level(ref: str, level: int) -> None:
+    """Raises ``BadRefName`` if a cluster at ``level`` cannot store this ref."""
+    if (needed := level_of_ref(ref)) > level:
+        raise BadRefName(too_low("a ref other than a branch, tag or note", needed, level))
+
+
+def check_name_level(name: str, level: int) -> None:
+    """Raises ``BadRepositoryName`` if a cluster at ``level`` cannot store this name."""
+    if (needed := level_of_name(name)) > level:
+        raise BadRepositoryName(too_low("a name that begins with '.' or '_'", needed, level))
+
+
+def check_node_id(text: str) -> NodeId:
+    if not _NODE_ID.fullmatch(text):
+        raise BadIdentifier("a node id is 1 to 64 letters, digits, '.', '_' or '-'")
+    return NodeId(text)
+
+
+def check_token_name(text: str) -> str:
+    """Validate a token name, such as ``laptop`` in ``ada/laptop``. ``laptop~`` is the token that ``laptop`` has replaced."""
+    if not _TOKEN_NAME.fullmatch(text):
+        raise BadIdentifier("a token's name is 1 to 64 letters, digits, '.', '_' or '-'")
+    return text
+
+
+def check_txn_id(text: str) -> TxnId:
+    if not _TXN_ID.fullmatch(text):
+        raise BadIdentifier("a transaction id is 1 to 128 letters, digits, '.', '_' or '-'")
+    return TxnId(text)
+
+
+def looks_like_txn(text: str) -> bool:
+    """Whether ``text`` looks like a transaction ID generated by a node: a date, 80 bits, and an optional try number."""
+    return bool(re.fullmatch(r"[0-9]{8}-[0-9a-f]{20}(\.[0-9]{1,3})?", text))
+
+
+def check_oid(text: str) -> Oid:
+    if not _OID.fullmatch(text):
+        raise BadIdentifier("an object name is 40 hexadecimal digits in lower case")
+    return Oid(text)
+
+
+def check_digest(text: str) -> Digest:
+    if not _DIGEST.fullmatch(text):
+        raise BadIdentifier("a digest is 64 hexadecimal digits in lower case")
+    return Digest(text)

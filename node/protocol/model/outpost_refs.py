@@ -1,0 +1,99 @@
+"""The refs that only nodes write, for outposts. They are refs so that they change atomically with branches, and keep their
+objects through a sweep (K3).
+
+    refs/home/3/heads/main                      at the outpost: the value of refs/heads/main that home last knew
+    refs/home/receipts/1a2b3c4d                 at both ends: what home last took from that outpost
+    refs/conflicts/eu/heads/main/1a2b3c4d5e     at home, and so at every outpost: a value that lost
+
+The number is the depth of the ref. It lets ``a`` and ``a/b`` both have a common value while one replaces the other. Clients
+never see ``refs/home/``.
+"""
+
+from bisect import bisect_left
+from collections.abc import Iterable, Iterator, Sequence
+from typing import Literal
+
+from node.protocol.model.ids import ZERO_OID, Oid, RefName
+from node.protocol.model.names import CONFLICTS_PREFIX, HIDDEN_PREFIX, REF_NAME_LENGTH_MAX
+from node.protocol.model.refs import RefTable
+
+Policy = Literal["keep-both", "last-writer-wins", "manual"]
+"""How a conflict between an outpost and its home is decided."""
+
+RECOVERED_PREFIX = "refs/recovered/"
+"""Clients cannot write conflict refs, so a restore, an import or a mirror push puts its copies of them here."""
+KEPT_PREFIXES = CONFLICTS_PREFIX, RECOVERED_PREFIX
+
+_RECEIPTS = f"{HIDDEN_PREFIX}receipts/"
+_UNNAMED = "conflicts"
+
+
+def common_ref(ref: str) -> RefName:
+    return RefName(f"{HIDDEN_PREFIX}{ref.count('/') + 1}{ref.removeprefix('refs')}")
+
+
+def receipt_ref(outpost: str) -> RefName:
+    """Returns the receipt ref of an outpost, which is named after the random suffix of its ID."""
+    return RefName(_RECEIPTS + outpost.rpartition("-")[2])
+
+
+def is_receipt(ref: str) -> bool:
+    return ref.startswith(_RECEIPTS)
+
+
+def subject_of(ref: RefName) -> RefName:
+    """The ref whose common value this is, or else the ref itself."""
+    return RefName(f"refs/{ref.split('/', 3)[3]}") if ref.startswith(HIDDEN_PREFIX) else ref
+
+
+def conflict_ref(region: str, ref: str, oid: Oid) -> RefName:
+    return RefName(f"{CONFLICTS_PREFIX}{region}{ref.removeprefix('refs')}/{oid[:10]}")
+
+
+def conflict_refs(region: str, ref: str, oid: Oid) -> Iterator[RefName]:
+    """Yields names for a losing value, best first. The last one is never too long, and conflicts with no other ref."""
+    if len((name := conflict_ref(region, ref, oid)).encode()) <= REF_NAME_LENGTH_MAX:
+        yield name
+    yield RefName(f"{CONFLICTS_PREFIX}{region}/{_UNNAMED}/{oid}")
+
+
+def conflict_of(name: str) -> tuple[str, RefName | None]:
+    """The region of a conflict ref, and the ref that it is about, if its name tells that."""
+    region, _, rest = name.removeprefix(CONFLICTS_PREFIX).partition("/")
+    ref = rest.rpartition("/")[0]
+    return region, None if ref.partition("/")[0] == _UNNAMED else RefName(f"refs/{ref}")
+
+
+def recovered_ref(ref: str) -> RefName:
+    """The name for a copy of a conflict ref. Any other ref keeps its name."""
+    return RefName(RECOVERED_PREFIX + ref.removeprefix(CONFLICTS_PREFIX) if ref.startswith(CONFLICTS_PREFIX) else ref)
+
+
+def is_kept_ref(ref: str, oid: Oid) -> bool:
+    """Whether this is a conflict ref or a copy of one. Its name ends in its value, unlike a ref that a user has named."""
+    return ref.startswith(KEPT_PREFIXES) and ref.rpartition("/")[2] in (oid[:10], oid)
+
+
+def is_kept(refs: RefTable, region: str, ref: RefName, oid: Oid) -> bool:
+    """Whether this value of a ref has a conflict ref."""
+    return oid != ZERO_OID and oid_of(refs, conflict_ref(region, ref, oid)) == oid
+
+
+def is_unsent(outpost: RefTable, ref: RefName) -> bool:
+    return oid_of(outpost, ref) != oid_of(outpost, common_ref(ref))
+
+
+def oid_of(refs: RefTable, ref: RefName) -> Oid:
+    return found.oid if (found := refs.get(ref)) else ZERO_OID
+
+
+def visible(refs: Iterable[RefName]) -> list[RefName]:
+    """The names that clients see, sorted."""
+    names = sorted(refs)
+    del names[below(names, HIDDEN_PREFIX)]
+    return names
+
+
+def below(names: Sequence[RefName], prefix: str) -> slice:
+    """The part of sorted ``names`` that begins with ``prefix``, which ends in a slash."""
+    return slice(bisect_left(names, prefix), bisect_left(names, prefix[:-1] + "0"))  # "0" follows "/"

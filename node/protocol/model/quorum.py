@@ -1,0 +1,153 @@
+"""How many votes are enough: the voter set, its majority, its blocking set, and the tally of votes against a quorum.
+
+The tally is three-valued: WON as soon as a quorum said yes, LOST as soon as a quorum can no longer be reached, else PENDING.
+Counting ``ceil(N/2) - 1`` peers would be wrong: with 4 or 6 nodes that is not a majority, and two halves could both commit.
+``docs/protocol.md`` has the table for N = 1…7, generated from this file.
+"""
+
+from collections.abc import Collection, Iterable
+from enum import Enum
+from functools import lru_cache
+
+from node.protocol.model.ids import ROUNDS_PER_SET, Digest, NodeId, digest_of
+from node.protocol.model.names import check_node_id
+from node.protocol.unset import Struct
+
+
+class QuorumRefused(ValueError):
+    """A quorum below a majority, or above the number of voters; the message says why."""
+
+
+class Verdict(Enum):
+    """The result of a tally."""
+
+    PENDING = "pending"
+    """No quorum of yes votes yet, but it is still possible."""
+    WON = "won"
+    """A quorum said yes."""
+    LOST = "lost"
+    """Too many noes (or voters that cannot answer) for a quorum of yes votes."""
+
+
+class VoterSet(Struct, frozen=True, omit_defaults=True):
+    """The voters of one repository, as its creation or last handover names them; down nodes never shrink it.
+
+    Invariant: sorted, without duplicates, not empty.
+    """
+
+    nodes: tuple[NodeId, ...]
+    number: int = 0
+    """The number of handovers that led to this set."""
+    listed: int = 0
+    """The version of the node list that this set was computed from (P16)."""
+
+    def __post_init__(self) -> None:
+        if not self.nodes or list(self.nodes) != sorted(set(self.nodes)):
+            raise ValueError("a voter set is sorted, without duplicates and not empty")
+        for node in self.nodes:
+            check_node_id(node)
+        if self.number < 0 or self.listed < 0:
+            raise ValueError("a voter set has no negative numbers")
+
+    @classmethod
+    def of(cls, nodes: Iterable[NodeId]) -> "VoterSet":
+        return cls(tuple(sorted(set(nodes))))
+
+    def successor(self, nodes: Iterable[NodeId], listed: int) -> "VoterSet":
+        """The set that a handover to these nodes names."""
+        return VoterSet(tuple(sorted(set(nodes))), self.number + 1, listed)
+
+    def may_follow(self, earlier: "VoterSet") -> bool:
+        """Whether this set can be in force at a later version of a repository that had the ``earlier`` set (P12)."""
+        return self == earlier or self.number > earlier.number
+
+    @property
+    def first_round(self) -> int:
+        """The round above which all claims for this set lie (P11)."""
+        return self.number * ROUNDS_PER_SET
+
+    def others(self, me: NodeId) -> tuple[NodeId, ...]:
+        return _others(self.nodes, me)
+
+    @property
+    def digest(self) -> Digest:
+        return _digest(self)
+
+    @property
+    def majority(self) -> int:
+        return majority(len(self.nodes))
+
+    @property
+    def blocking(self) -> int:
+        return blocking(len(self.nodes))
+
+    def quorum(self, rule: str = "majority") -> int:
+        """Yes votes that a change needs under ``rule``: ``majority``, ``all`` or a number of voters.
+
+        The setting is validated against all members. A repository may have another number of voters, so a number is kept
+        between their majority and all of them.
+        """
+        if rule.isdecimal():
+            return min(max(int(rule), self.majority), len(self.nodes))
+        return quorum(len(self.nodes), rule)
+
+
+@lru_cache(maxsize=4096)
+def _digest(voters: VoterSet) -> Digest:
+    """Return the set's digest. It is cached, because every message carries it."""
+    if voters == VoterSet(voters.nodes):
+        return digest_of("gitquorum-voters-v1", *voters.nodes)
+    return digest_of("gitquorum-voters-v2", f"{voters.number} {voters.listed}", *voters.nodes)
+
+
+@lru_cache(maxsize=256)
+def _others(nodes: tuple[NodeId, ...], me: NodeId) -> tuple[NodeId, ...]:
+    return tuple(node for node in nodes if node != me)
+
+
+def majority(voters: int) -> int:
+    """Return the size of a majority. Any two majorities overlap."""
+    return voters // 2 + 1
+
+
+def blocking(voters: int) -> int:
+    """Return the size of a blocking set. It overlaps every majority, so it can prevent any other decision."""
+    return voters - majority(voters) + 1
+
+
+def quorum(voters: int, rule: str) -> int:
+    """Raises ``QuorumRefused`` if the rule names fewer than a majority or more than all."""
+    least = majority(voters)
+    if rule == "majority":
+        return least
+    if rule == "all":
+        return voters
+    if not rule.isdecimal():
+        raise QuorumRefused(f"quorum {rule!r} is not 'majority', 'all' or a number")
+    wanted = int(rule)
+    if wanted < least:
+        raise QuorumRefused(
+            f"a quorum of {wanted} of {voters} is no majority: two halves could both commit; use at least {least}"
+        )
+    if wanted > voters:
+        raise QuorumRefused(f"a quorum of {wanted} can never be reached by {voters} voters")
+    return wanted
+
+
+def tally(
+    voters: VoterSet,
+    needed: int,
+    yes: Collection[NodeId],
+    no: Collection[NodeId] = (),
+    unreachable: Collection[NodeId] = (),
+) -> Verdict:
+    """Count votes. ``unreachable`` voters that have not voted are not waited for, but never lower ``needed``.
+
+    A voter outside the set does not count. A yes counts even if the voter is also in ``no`` or ``unreachable``.
+    """
+    members = set(voters.nodes)
+    ayes = members.intersection(yes)
+    if len(ayes) >= needed:
+        return Verdict.WON
+    open_votes = members - ayes - set(no) - set(unreachable)
+    return Verdict.PENDING if len(ayes) + len(open_votes) >= needed else Verdict.LOST

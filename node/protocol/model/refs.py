@@ -1,0 +1,135 @@
+"""A repository's refs, and a draft of them for building or checking a change. Neither reads refs that it does not change.
+
+A draft says why an update is not possible (old values, directory/file conflicts), in git's own words.
+"""
+
+from collections import Counter
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass
+from typing import Self
+
+from node.protocol.model.change import RefUpdate
+from node.protocol.model.ids import ZERO_OID, Oid, RefName
+from node.protocol.model.table import Table
+
+
+@dataclass(frozen=True, slots=True)
+class Ref:
+    """Where a ref points, and what that peels to if it is an annotated tag."""
+
+    oid: Oid
+    peeled: Oid | None = None
+
+    def __str__(self) -> str:
+        return f"{self.oid} {self.peeled or '-'}"
+
+
+class RefTable(Table[RefName, Ref]):
+    """A repository's refs. ``folders`` counts the refs below each folder, and ``branches`` those below ``refs/heads``."""
+
+    __slots__ = ("branches", "folders")
+
+    def __init__(self, refs: Mapping[RefName, Ref] | None = None) -> None:
+        super().__init__(refs)
+        self.branches = sum(ref.startswith("refs/heads/") for ref in self)
+        self.folders = Table[RefName, int](Counter(parent for ref in self for parent in _parents(ref)))
+
+    def changed(self, changes: Mapping[RefName, Ref | None]) -> Self:
+        counts: dict[RefName, int] = {}
+        branches = self.branches
+        for ref, value in changes.items():
+            if more := (value is not None) - (ref in self):
+                branches += more * ref.startswith("refs/heads/")
+                for parent in _parents(ref):
+                    counts[parent] = counts.get(parent, self.folders.get(parent, 0)) + more
+        twin = super().changed(changes)
+        twin.folders = self.folders.changed({name: count or None for name, count in counts.items()}) if counts else self.folders
+        twin.branches = branches
+        return twin
+
+
+EMPTY = RefTable()
+
+
+class Draft:
+    """A tentative view of the refs and HEAD, to which requests are applied one after another."""
+
+    def __init__(self, refs: RefTable, head: RefName) -> None:
+        self.head = head
+        self._refs = refs
+        self._changes: dict[RefName, Ref | None] = {}
+        self._more_below: dict[RefName, int] = {}
+
+    def copy(self) -> "Draft":
+        """Return an independent copy, on which updates can be tried."""
+        twin = Draft(self._refs, self.head)
+        twin._changes, twin._more_below = {**self._changes}, {**self._more_below}
+        return twin
+
+    def refuses(self, update: RefUpdate) -> str | None:
+        """Return why this update cannot be applied, or ``None`` if it can."""
+        current = self._get(update.ref)
+        if update.old != (current.oid if current else ZERO_OID):
+            return _stale(update, current)
+        if update.deletes:
+            return "deletion of the current branch prohibited" if current and update.ref == self.head else None
+        return None if current else self._conflict(update.ref)
+
+    def take(self, update: RefUpdate) -> None:
+        """Apply ``update``, which must have passed ``refuses``."""
+        if more := (update.new != ZERO_OID) - (update.old != ZERO_OID):
+            for parent in _parents(update.ref):
+                self._more_below[parent] = self._more_below.get(parent, 0) + more
+        self._changes[update.ref] = value_of(update)
+
+    def refuses_head(self, head: RefName | None) -> str | None:
+        """Return why HEAD cannot point to ``head``, or ``None``. HEAD may name a missing branch only while there are none."""
+        if head is None or (self._get(head) and head.startswith("refs/heads/")):
+            return None
+        return f"{head} is no branch here: push it first"
+
+    def point_head(self, head: RefName | None) -> None:
+        """Move HEAD, if the request says so."""
+        self.head = head or self.head
+
+    def head_after(self) -> RefName | None:
+        """What HEAD should become if it names no branch while branches exist (a first push of ``master``)."""
+        if self._get(self.head) or not (self._refs.branches or any(ref.startswith("refs/heads/") for ref in self._changes)):
+            return None
+        usual = (RefName("refs/heads/main"), RefName("refs/heads/master"))
+        return next(filter(self._get, usual), None) or min(self._below("refs/heads"), default=None)
+
+    def _get(self, ref: RefName) -> Ref | None:
+        return self._changes[ref] if ref in self._changes else self._refs.get(ref)
+
+    def _below(self, folder: str) -> Iterable[RefName]:
+        """Return the refs below ``folder``. This scans all refs."""
+        start = f"{folder}/"
+        return (ref for ref in (*self._refs, *self._changes) if ref.startswith(start) and self._get(ref))
+
+    def _conflict(self, ref: RefName) -> str | None:
+        """Return why ``ref`` conflicts with an existing ref, if it does. A name cannot be both a directory and a file."""
+        for parent in _parents(ref):
+            if self._get(parent):
+                return f"cannot create '{ref}': '{parent}' exists"
+        if not self._refs.folders.get(ref, 0) + self._more_below.get(ref, 0):
+            return None
+        return f"cannot create '{ref}': '{next(iter(self._below(ref)))}' exists"
+
+
+def value_of(update: RefUpdate) -> Ref | None:
+    return None if update.new == ZERO_OID else Ref(update.new, update.peeled)
+
+
+def _stale(update: RefUpdate, current: Ref | None) -> str:
+    if current is None:
+        return "reference does not exist"
+    if update.old == ZERO_OID:
+        return f"reference already exists, fetch first (it is at {current.oid[:10]})"
+    return f"fetch first (stale: it is at {current.oid[:10]}, not {update.old[:10]})"
+
+
+def _parents(ref: RefName) -> Iterable[RefName]:
+    """``refs/heads/a/b`` → ``refs/heads/a``; the namespaces themselves are not refs and are left out."""
+    parts = ref.split("/")
+    return (RefName("/".join(parts[:n])) for n in range(3, len(parts))) if len(parts) > 3 else ()

@@ -1,0 +1,215 @@
+"""The register's value (refs, HEAD, packs, large files, locks, "deleted"), and pure functions of it.
+
+``refuses`` says why a change is not possible. ``applied`` is the value after a change. Both depend on the value alone, so all
+voters at one base give the same answer: no voter can refuse a found change for a reason that another does not have.
+"""
+
+from collections.abc import Iterable
+from dataclasses import dataclass, field, replace
+
+from node.protocol.model.change import LFS, MAINTENANCE, REPLACED_MAX, Change, ChangeKind, Needs, PackRef, Request
+from node.protocol.model.ids import ORIGIN, Digest, NodeId, Position, RefName, RepoId, digest_of
+from node.protocol.model.lfs import LOCKS_MAX, NO_FILES, NO_LOCKS, FileTable, LfsUpdate, Lock
+from node.protocol.model.quorum import VoterSet
+from node.protocol.model.refs import EMPTY, Draft, Ref, RefTable, value_of
+from node.protocol.model.table import Table
+
+DEFAULT_HEAD = RefName("refs/heads/main")
+
+MARKED_MEANWHILE = "a sweep of the repository has begun meanwhile: try again"
+LABELED_MEANWHILE = "the repository was renamed, deleted or undeleted meanwhile: try again"
+LABELED_ALREADY = "the repository has this label or a newer one"
+
+
+@dataclass(frozen=True, slots=True)
+class Listed:
+    """A pack of the repository, and the version of the last change that added it (K1)."""
+
+    pack: PackRef
+    version: int
+
+    def __str__(self) -> str:
+        pack = self.pack
+        return f"{pack.sha256} {pack.size_bytes} {pack.index_sha256} {pack.index_size_bytes} {self.version}"
+
+
+NO_PACKS = Table[str, Listed]()
+
+
+@dataclass(frozen=True, slots=True)
+class Register:
+    """The committed value of one repository at ``position``."""
+
+    repository: RepoId
+    voters: VoterSet
+    """The voters named by the last handover or the creation. Before the creation, these are the first voters."""
+    position: Position = ORIGIN
+    exists: bool = False
+    name: str = ""
+    head: RefName = DEFAULT_HEAD
+    refs: RefTable = field(default_factory=lambda: EMPTY)
+    deleted_at_version: int = 0
+    """Version of the last deletion: packs of changes up to it are gone, and not needed."""
+    packs: Table[str, Listed] = field(default_factory=lambda: NO_PACKS)
+    """The packs, by name. They hold every object that is reachable from the refs."""
+    marked: int = 0
+    """The version of the last mark. Packs added before it are waiting for the sweep (K3)."""
+    files: FileTable = field(default_factory=lambda: NO_FILES)
+    """The repository's large files, by name (L3)."""
+    dropped: int = 0
+    """The version of the last change that dropped large files (L5)."""
+    locks: Table[str, Lock] = field(default_factory=lambda: NO_LOCKS)
+    """The Git LFS locks, by path."""
+    labeled: int = 0
+    """The ``Label.version`` of the last label. It survives a deletion (N5)."""
+
+    @property
+    def value(self) -> Digest:
+        """A digest of everything except the position (K6)."""
+        facts = f"{self.exists} {self.name} {self.head} {self.deleted_at_version} {self.refs.sum:x} {self.packs.sum:x}"
+        if self.files.count or self.dropped or self.locks.count:
+            facts += f" lfs {self.files.sum:x} {self.dropped} {self.locks.sum:x}"
+        if self.labeled:
+            facts += f" labeled {self.labeled}"
+        return digest_of(
+            "gitquorum-value-v1", self.repository, self.voters.digest, f"{facts} {self.marked}" if self.marked else facts
+        )
+
+    @property
+    def pack_bytes(self) -> int:
+        return sum(each.pack.size_bytes for each in self.packs.values())
+
+    @property
+    def marked_packs(self) -> tuple[str, ...]:
+        """The sorted names of the packs that are waiting for the sweep (K3)."""
+        return tuple(sorted(name for name, each in self.packs.items() if each.version < self.marked)) if self.marked else ()
+
+    def needs(self, since: int) -> Needs:
+        """The packs that came after version ``since``, the oldest first."""
+        newer = sorted((each for each in self.packs.values() if each.version > since), key=lambda each: each.version)
+        return Needs(self.repository, self.position, tuple(each.pack for each in newer))
+
+    def applied(self, change: Change) -> "Register":
+        """The value after ``change``, whose base must be this position."""
+        if change.base != self.position:
+            raise ValueError(f"{change.base} is not where {self.repository} stands ({self.position})")
+        return self._after(change, change.position)
+
+    def value_after(self, change: Change) -> Digest:
+        """Return the digest of the value after ``change``, which ``change.value`` must equal (K6)."""
+        return self._after(change, self.position).value
+
+    def _after(self, change: Change, at: Position) -> "Register":
+        version = change.base.version + 1
+        if change.kind is ChangeKind.CREATE:
+            assert change.voters is not None
+            head = change.requests[0].head or DEFAULT_HEAD
+            return Register(
+                self.repository,
+                change.voters,
+                at,
+                True,
+                change.name,
+                head,
+                EMPTY,
+                self.deleted_at_version,
+                labeled=self.labeled,
+            )
+        if change.kind is ChangeKind.DELETE:
+            return Register(self.repository, self.voters, at, False, self.name, self.head, EMPTY, version, labeled=self.labeled)
+        if handover := change.requests[0].handover:
+            return replace(self, position=at, voters=handover.new)
+        if label := change.requests[0].label:
+            return replace(self, position=at, labeled=label.version)
+        if change.kind is ChangeKind.MARK:
+            return replace(self, position=at, marked=version)
+        if change.kind in LFS:
+            return self._after_lfs([request.lfs for request in change.requests if request.lfs], at, version)
+        head = self.head
+        refs: dict[RefName, Ref | None] = {}
+        packs: dict[str, Listed | None] = {}
+        for request in change.requests:
+            head = request.head or head
+            for update in request.updates:
+                refs[update.ref] = value_of(update)
+            for name in request.replaces:
+                packs[name] = None
+            for pack in request.packs:
+                packs[pack.name] = Listed(pack, version)
+        table, listed = self.refs.changed(refs), self.packs.changed(packs)
+        rest = self.marked, self.files, self.dropped, self.locks, self.labeled
+        return Register(
+            self.repository, self.voters, at, self.exists, self.name, head, table, self.deleted_at_version, listed, *rest
+        )
+
+    def _after_lfs(self, updates: list[LfsUpdate], at: Position, version: int) -> "Register":
+        files = self.files.changed({name: new for update in updates for name, new in update.files_after(version).items()})
+        dropped, locks = version if updates[0].drops else self.dropped, self.locks.changed(updates[0].locks_after())
+        return replace(self, position=at, files=files, dropped=dropped, locks=locks)
+
+    def refuses(self, change: Change) -> str | None:
+        """Why ``change`` cannot follow this value, or ``None``. A voter checks this before its yes (V2)."""
+        if change.kind is ChangeKind.CREATE:
+            if self.exists:
+                return f"{self.name} exists"
+            known = self.position.version > 0
+            return "a creation never changes the voter set" if known and change.voters != self.voters else None
+        if handover := change.requests[0].handover:
+            return handover.objection(self.voters)
+        if (label := change.requests[0].label) and self.position.version:
+            return None if label.version > self.labeled else LABELED_ALREADY
+        if not self.exists:
+            return "repository does not exist"
+        if lfs := change.requests[0].lfs:
+            return self._refuses_lfs(lfs)
+        if change.kind in MAINTENANCE:
+            return self._refuses_maintenance(change.kind, change.requests[0])
+        draft = Draft(self.refs, self.head)
+        for request in change.requests:
+            if (request.marked != self.marked or request.dropped != self.dropped) and (request.updates or request.packs):
+                return MARKED_MEANWHILE
+            for update in request.updates:
+                if reason := draft.refuses(update):
+                    return f"{update.ref}: {reason}"
+                draft.take(update)
+            if reason := draft.refuses_head(request.head):
+                return reason
+            draft.point_head(request.head)
+        return None
+
+    def _refuses_lfs(self, update: LfsUpdate) -> str | None:
+        if update.locks:
+            full = f"the repository has {LOCKS_MAX:,} locks: unlock some" if len(self.locks) >= LOCKS_MAX else None
+            return "it is locked already" if update.locks.path in self.locks else full
+        if update.unlocks:
+            return None if self.locks.get(update.unlocks.path) == update.unlocks else "there is no such lock"
+        if not update.drops:
+            return None
+        if any(each.version > update.searched for each in self.packs.values()):
+            return "a pack has come that was not searched for pointers"
+        if any(name not in self.files or self.files[name].version > update.searched for name in update.drops):
+            return "a file has come or gone since the search for pointers"
+        return None
+
+    def _refuses_maintenance(self, kind: ChangeKind, request: Request) -> str | None:
+        if request.marked != self.marked:
+            return MARKED_MEANWHILE
+        if kind is ChangeKind.MARK:
+            if not self.deleted_at_version < request.keeps_from <= self.position.version:
+                return f"{request.keeps_from} is no version of this repository"
+            return f"it has more than {REPLACED_MAX} packs: wait for a repack" if len(self.packs) > REPLACED_MAX else None
+        if kind is ChangeKind.SWEEP:
+            return None if request.replaces == self.marked_packs else "other packs wait for the sweep by now"
+        if gone := [name for name in request.replaces if name not in self.packs]:
+            return f"{gone[0]} is no pack of this repository any more"
+        waiting = [name for name in request.replaces if self.packs[name].version < self.marked]
+        return f"{waiting[0]} waits for the sweep" if waiting else None
+
+    def __repr__(self) -> str:
+        return f"<Register {self.repository} {self.position} {'exists' if self.exists else 'absent'} {len(self.refs)} refs>"
+
+
+def preferred(repository: RepoId, voters: VoterSet, alive: Iterable[NodeId]) -> NodeId | None:
+    """Return the preferred writer, which is the first live voter by rendezvous hash (C7). Safety never depends on it."""
+    candidates = sorted(set(alive).intersection(voters.nodes), key=lambda node: digest_of(repository, node))
+    return candidates[0] if candidates else None

@@ -1,0 +1,1 @@
+"""When a node may serve a read: linearizable, or with bounded staleness."""

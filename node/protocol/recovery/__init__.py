@@ -1,0 +1,1 @@
+"""How a node catches up, rejoins after a lost disk, and tells its cluster from another."""

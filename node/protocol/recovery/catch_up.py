@@ -1,0 +1,99 @@
+"""Catch-up (R2): which changes in a peer's history can be trusted, and which of their objects are needed.
+
+Objects come first, and the digest chain and the certificates are verified before a change is trusted. Only a higher committed
+version is ever taken: "different" is not "newer". ``promised`` and ``accepted`` never change, see ``acceptor.CommitOp``.
+A node that is far behind takes a snapshot (``snapshot.py``), and learns the history before it later, backwards.
+"""
+
+from collections.abc import Callable, Collection, Sequence
+from dataclasses import dataclass
+
+from node.protocol.messages import HistoryEntry, HistoryPage
+from node.protocol.model.certificate import Certificate
+from node.protocol.model.change import Change
+from node.protocol.model.ids import Position, RepoId
+from node.protocol.model.quorum import VoterSet
+from node.protocol.model.register import Register
+
+
+class HistoryRefused(Exception):
+    """A peer's history does not continue this node's, or proves nothing. ``divergent`` means an alarm."""
+
+    def __init__(self, reason: str, *, divergent: bool = False) -> None:
+        super().__init__(reason)
+        self.divergent = divergent
+
+
+@dataclass(frozen=True, slots=True)
+class Step:
+    """One change to learn. ``needs_objects`` is false if a later deletion removed its objects."""
+
+    change: Change
+    certificate: Certificate | None
+    needs_objects: bool
+
+
+def steps(
+    here: Position,
+    page: HistoryPage,
+    flaw: Callable[[Change, Certificate], str | None],
+    known_committed: Collection[Position] = (),
+) -> list[Step]:
+    """The proven prefix of ``page``. The chain proves every change up to a certified one, or up to a position that a verified
+    claim, prepare, vote or status named as committed (``known_committed``). Without these positions, some changes could never
+    be learned: those that one voter knows only by inference (V2), because the certificate was lost with the coordinator.
+
+    Raises:
+        HistoryRefused: if the chain does not start at ``here``, or a certificate is flawed.
+    """
+    position = here
+    out: list[Step] = []
+    proved = 0
+    for entry in page.entries:
+        if entry.change.position.version <= here.version:
+            _same_as_ours(here, entry)
+            continue
+        if entry.change.base != position:
+            divergent = entry.change.base.version == position.version
+            raise HistoryRefused(f"a peer's change stands on {entry.change.base}, not on {position}", divergent=divergent)
+        position = entry.change.position
+        out.append(Step(entry.change, entry.certificate, position.version > page.deleted_at_version))
+        if entry.certificate is not None:
+            if entry.certificate.position != position:
+                raise HistoryRefused(f"the certificate of version {position.version} names another digest", divergent=True)
+            if reason := flaw(entry.change, entry.certificate):
+                raise HistoryRefused(f"the certificate of version {position.version} is worthless: {reason}")
+            proved = len(out)
+        elif position in known_committed:
+            proved = len(out)
+    return out[:proved]
+
+
+def deciders(here: Register, entries: Sequence[HistoryEntry]) -> dict[Position, VoterSet]:
+    """Returns the voters in force at the base of each change after ``here`` (P12). Version 1 names the first voters itself."""
+    found: dict[Position, VoterSet] = {}
+    voters = here.voters
+    for change in (entry.change for entry in entries if entry.change.base.version >= here.position.version):
+        if not change.base.version:
+            voters = change.voters or change.voters_before(voters)
+        found[change.base] = voters
+        voters = handover.new if (handover := change.handover) else voters
+    return found
+
+
+def leading_to(repository: RepoId, last: Position, entries: Sequence[HistoryEntry]) -> list[HistoryEntry]:
+    """Returns ``entries`` if they are a chain that ends at the committed ``last`` (K10). Raises ``HistoryRefused``."""
+    if not entries:
+        raise HistoryRefused(f"it does not have version {last.version}")
+    for entry in reversed(entries):
+        proof = entry.certificate or entry.change
+        if (entry.change.repository, entry.change.position, proof.position) != (repository, last, last):
+            raise HistoryRefused(f"its history does not lead to {last}")
+        last = entry.change.base
+    return list(entries)
+
+
+def _same_as_ours(here: Position, entry: HistoryEntry) -> None:
+    position = entry.change.position
+    if position.version == here.version and position != here:
+        raise HistoryRefused(f"a peer committed {position}, this node {here}", divergent=True)

@@ -1,0 +1,145 @@
+"""Journal epochs, which detect lost writes, and a journal's membership state: new, member or rejoining (R4).
+
+A ``JournalEpoch`` describes a journal's progress, so that a peer can compare it with what it has seen before. A journal cannot
+detect by itself that its disk was lost, restored from an old copy or cloned. With every ping, nodes therefore exchange their
+own epochs and those that they have seen of each other. ``behind`` compares them.
+
+A new journal does not count until its cluster is founded (``founding.py``). If the cluster was founded without this journal,
+the node has lost an earlier one, and rejoins (``rejoin.py``).
+
+A rolled-back disk is detected only if a reachable node remembers a newer epoch of it.
+"""
+
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass, replace
+from enum import Enum
+from functools import reduce
+
+from node.protocol.model.ids import NodeId
+
+
+@dataclass(frozen=True, slots=True)
+class JournalEpoch:
+    """A journal's identity and progress. Within one incarnation, ``boot``, ``writes`` and ``writes_at_boot`` only grow."""
+
+    incarnation: int
+    journal: str
+    """The journal's UUID, generated when it is created."""
+    boot: int
+    """How many times a process has opened the journal. It is persisted before the node sends anything."""
+    boot_id: str
+    """A random ID for this start. It distinguishes two processes on copies of one disk, which have the same ``boot``."""
+    writes: int
+    """The number of durable writes to acceptor records (promises, acceptances and commits)."""
+    writes_at_boot: int = 0
+    """The value of ``writes`` at this start. If an earlier start reported more, the disk was rolled back."""
+    lost: bool = False
+    """Whether two of the node's starts contradict each other (``merge_epochs``). If so, nothing from this incarnation counts
+    any more. Only peers set this, never the node itself."""
+
+    def behind(self, seen: "JournalEpoch") -> str:
+        """Return why this epoch is older than ``seen``, a previously seen epoch of the same node, or "" if it is not."""
+        if seen.incarnation != self.incarnation:
+            newer = seen.incarnation > self.incarnation
+            return f"incarnation {seen.incarnation} of it is known, this one is {self.incarnation}" if newer else ""
+        if seen.journal != self.journal:
+            return f"incarnation {seen.incarnation} was journal {seen.journal}, not {self.journal}"
+        if seen.lost or self.lacks(seen):
+            return (
+                f"{seen.writes} writes of its journal were seen before its start {self.boot}, which found {self.writes_at_boot}"
+            )
+        if seen.writes > self.writes:
+            return f"{seen.writes} writes of its journal were seen, it holds {self.writes}"
+        if seen.boot > self.boot:
+            return f"start {seen.boot} of its journal was seen, this is start {self.boot}"
+        if seen.boot == self.boot and seen.boot_id != self.boot_id:
+            return f"another process counted start {seen.boot} of the same journal"
+        return ""
+
+    def lacks(self, earlier: "JournalEpoch") -> bool:
+        """Whether this start found less in the journal than an earlier start had reported: the disk was rolled back."""
+        same = (earlier.incarnation, earlier.journal) == (self.incarnation, self.journal)
+        return same and earlier.boot < self.boot and earlier.writes > self.writes_at_boot
+
+    def answers_behind(self, seen: "JournalEpoch") -> str:
+        """Like ``behind``, but for a reply. A delayed reply from the same start shows fewer writes, and is still valid."""
+        same = (seen.incarnation, seen.journal, seen.boot, seen.boot_id) == (
+            self.incarnation,
+            self.journal,
+            self.boot,
+            self.boot_id,
+        )
+        return "" if same and not seen.lost else self.behind(seen)
+
+    def later(self, other: "JournalEpoch | None") -> "JournalEpoch":
+        """The newer of two epochs of one node."""
+        if other is None or (other.incarnation, other.boot, other.writes) <= (self.incarnation, self.boot, self.writes):
+            return self
+        return other
+
+
+def merge_epochs(known: JournalEpoch | None, heard: JournalEpoch) -> tuple[bool, JournalEpoch]:
+    """Return whether replies from the epoch ``heard`` count, and the epoch to remember for that node.
+
+    A late message from an earlier start does not count, but may prove that the disk was rolled back before the later start.
+    The node then remains ``lost``, whatever it writes, until it has a newer incarnation.
+    """
+    if known is None:
+        return True, heard
+    if known.lacks(heard) or heard.lacks(known):
+        later = heard.later(known)
+        return False, replace(later, writes=max(known.writes, heard.writes), lost=True)
+    if heard.answers_behind(known):
+        return False, known
+    return True, heard.later(known)
+
+
+def together(*epochs: JournalEpoch) -> JournalEpoch:
+    """Merge the epochs that several nodes have seen of one node. Merging goes oldest first, so no contradiction is missed.
+
+    Two processes with the same start count are also a contradiction, because no node can tell which one is later.
+    """
+    return reduce(_both, sorted(epochs, key=lambda epoch: (epoch.incarnation, epoch.boot, epoch.writes)))
+
+
+def _both(known: JournalEpoch, heard: JournalEpoch) -> JournalEpoch:
+    _, newest = merge_epochs(known, heard)
+    twice = (known.incarnation, known.journal, known.boot) == (heard.incarnation, heard.journal, heard.boot)
+    if twice and known.boot_id != heard.boot_id:
+        return replace(newest, writes=max(known.writes, heard.writes), lost=True)
+    return newest
+
+
+def outdated(answered: Mapping[NodeId, JournalEpoch], seen: Iterable[tuple[NodeId, JournalEpoch]]) -> frozenset[NodeId]:
+    """Return the nodes whose answers came from an older epoch than other nodes have ``seen`` of them."""
+    known = {node: [epoch] for node, epoch in answered.items()}
+    for node, epoch in seen:
+        if node in known:
+            known[node].append(epoch)
+    return frozenset(node for node, epoch in answered.items() if not merge_epochs(together(*known[node]), epoch)[0])
+
+
+class MemberState(Enum):
+    """A journal's membership state, which determines whether it may take part in the protocol."""
+
+    NEW = "new"
+    """The journal is newly created and empty. It becomes a member's journal only when the cluster is founded."""
+    MEMBER = "member"
+    """The node promises, votes and answers queries."""
+    REJOINING = "rejoining"
+    """The journal may have lost promises and votes. Until they are restored, the node answers nothing for any repository."""
+
+
+@dataclass(frozen=True, slots=True)
+class MemberRecord:
+    """The durable record of a journal's cluster membership. Each journal has one."""
+
+    state: MemberState
+    founders: tuple[str, ...] = ()
+    """The journals that identify its cluster (``founding.py``). The list only grows."""
+    reason: str = ""
+    """Why the node is rejoining."""
+    since_ms: int = 0
+    """When the node entered this state, by its own clock."""
+    tried: int = 0
+    """The highest incarnation that the node has ever requested."""

@@ -1,0 +1,97 @@
+"""Founding a cluster, and telling two foundings apart (I1 to I4 in ``docs/rules.md``).
+
+A journal's UUID is random, and a journal takes part in one founding only. The founders' journals therefore identify a cluster:
+every node that joins or rejoins copies them, and two nodes belong to the same cluster if their ``founders`` overlap. They need
+not be equal, because earlier releases added the journal of each node that rejoined. Nodes of one cluster merge their lists, so
+they all arrive at the same ID without a vote.
+"""
+
+from collections.abc import Collection, Mapping
+from dataclasses import dataclass
+from hashlib import sha256
+
+from node.protocol.model.ids import NodeId
+from node.protocol.recovery.epochs import JournalEpoch, MemberRecord, MemberState
+from node.protocol.recovery.incarnations import FIRST
+
+Founders = tuple[str, ...]
+"""The journals that identify a cluster, sorted. A journal that belongs to no cluster yet has none."""
+
+EMPTIED = "its data directory is empty, but it was a member of cluster"
+RESET = "it was reset, or no longer knows which cluster it belongs to"
+"""The reasons for which a node with a new journal rejoins rather than founds (I3)."""
+
+
+def foreign(own: Founders, other: Founders) -> bool:
+    """Whether these are known to be two different clusters (I1)."""
+    return bool(own and other) and set(own).isdisjoint(other)
+
+
+def merge_founders(own: Collection[str], other: Collection[str]) -> Founders:
+    return tuple(sorted({*own, *other}))
+
+
+def cluster_id(founders: Founders) -> str:
+    """The name of a cluster in messages and reports. No decision depends on it."""
+    return sha256(min(founders).encode()).hexdigest()[:16] if founders else ""
+
+
+def has_been_member(epoch: JournalEpoch, record: MemberRecord) -> bool:
+    """Whether this journal may have voted, so that its peers must remember its epoch (I4).
+
+    An empty journal proves nothing about its node's real disk, which may still be mounted later.
+    """
+    if record.state is MemberState.REJOINING:
+        return epoch.incarnation > FIRST or epoch.journal in record.founders
+    return record.state is MemberState.MEMBER
+
+
+@dataclass(frozen=True, slots=True)
+class Found:
+    """The cluster is founded, and this journal now belongs to a member."""
+
+    founders: Founders
+
+
+@dataclass(frozen=True, slots=True)
+class Lost:
+    """The cluster was founded without this journal, so the node has lost its earlier promises and votes."""
+
+    reason: str
+
+
+@dataclass(frozen=True, slots=True)
+class Undecided:
+    """Other members must answer first."""
+
+    waits_for: tuple[NodeId, ...]
+
+
+def founding(
+    journal: str, own: Founders, others: tuple[NodeId, ...], heard: Mapping[NodeId, tuple[str, MemberRecord]]
+) -> Found | Lost | Undecided:
+    """Decides whether a new ``journal`` founds a cluster (I2).
+
+    ``own`` identifies the cluster that the journal knows of, if any. ``heard`` has the journals and records of the members that
+    have answered. While ``own`` is empty, the caller must query them all again, and get the same verdict.
+    """
+    members = {
+        node: record
+        for node, (_, record) in heard.items()
+        if record.state is MemberState.MEMBER and not foreign(own, record.founders)
+    }
+    for node, record in sorted(members.items()):
+        if journal not in record.founders:
+            return Lost(f"{node} belongs to a cluster that was founded without this journal")
+    if members:
+        return Found(members[min(members)].founders)
+    if journal in own:
+        return Found(own)  # the founding was confirmed, and then interrupted
+    missing = tuple(node for node in others if node not in heard or not _is_unused(heard[node][1]))
+    if missing or own:
+        return Undecided(missing)
+    return Found(tuple(sorted((journal, *(heard[node][0] for node in others)))))
+
+
+def _is_unused(record: MemberRecord) -> bool:
+    return record.state is MemberState.NEW and not record.founders

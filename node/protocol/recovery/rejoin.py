@@ -1,0 +1,458 @@
+"""How a node that lost its journal, or may have, becomes a member again (R4). ``rejoin_states.py`` has the transition table.
+
+The rejoin mark is durable before this machine is created. While the mark exists, the node answers nothing for any repository:
+it has no ``Voter`` and no ``Coordinator``. The machine therefore recovers at least all of the node's promises and votes.
+
+The contract with its host (``node/membership/rejoin.py``, or a simulated node):
+
+    events     Begin            once; after that, a Tick whenever a Wake is due
+               Answered         a verified Enrolment or AcceptorPage of a member; late and duplicate ones do no harm
+               Kept             the number in Keep is durable, and ``life`` is a random name for this attempt
+               Restored         the result of a Restore: ``problem`` is empty if the record is durable on this node
+               Cleared          the result of a Clear
+    effects    Ask              one question to one member; the answer is Answered, or never comes
+               Keep             make the number durable (``ports.Epochs.keep_attempt``), and choose ``life``
+               Restore          catch up to ``committed``, stage the accepted change's objects, write ``RejoinOp``. Restores may
+                                run in any order and be repeated. Nothing is ever lowered, and no vote is sent
+               Clear            remove the mark and take the incarnation, in one write
+               Wake, Note       as for the other machines
+
+After a crash at any point, the mark still exists, and the host creates a new machine with the durable ``tried``. A wiped disk
+loses even that number, but the members remember it.
+
+Only members that stored this attempt's incarnation *before* they answered are asked for records. Their answers count only while
+none of them knows a newer incarnation of another (``incarnations.py``), or has seen a newer epoch of it (``epochs.py``). In
+the latter case that member's disk was rolled back, and it does not know that yet.
+"""
+
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass
+
+from node.protocol.consensus.acceptor import Accepted
+from node.protocol.effects import Note, Wake
+from node.protocol.events import Tick
+from node.protocol.messages import AcceptorPage, AcceptorRecords, Enrol, Enrolment, HeldRecord
+from node.protocol.model.ids import NO_BALLOT, Ballot, NodeId, Position, RepoId
+from node.protocol.model.quorum import VoterSet
+from node.protocol.recovery.epochs import outdated
+from node.protocol.recovery.incarnations import FIRST, Incarnations, merged, older
+from node.protocol.recovery.rejoin_states import TRANSITIONS, RejoinStep, RejoinTrigger
+
+ANSWER_S = 3.0
+"""How long one step of an attempt waits for the members after the last new answer."""
+RESEND_S = 0.5
+PAUSE_S = 0.2
+PAUSE_S_MAX = 5.0
+"""The pause between attempts doubles up to this limit. Two processes with one identity must not retry in lockstep."""
+RECORDS_PAGE = 64
+RESTORES_MAX = 4
+"""The maximum number of repositories that are restored concurrently."""
+TRIES_MAX = 8
+"""How many times one repository is tried before the whole attempt starts over."""
+
+
+@dataclass(frozen=True, slots=True)
+class Begin:
+    """The mark is durable."""
+
+
+@dataclass(frozen=True, slots=True)
+class Answered:
+    sender: NodeId
+    message: Enrolment | AcceptorPage
+
+
+@dataclass(frozen=True, slots=True)
+class Kept:
+    """The result of a ``Keep``. ``problem`` says why the journal write failed, if it did."""
+
+    incarnation: int
+    epoch: str
+    problem: str = ""
+
+
+@dataclass(frozen=True, slots=True)
+class Restored:
+    repository: RepoId
+    problem: str = ""
+
+
+@dataclass(frozen=True, slots=True)
+class Cleared:
+    problem: str = ""
+
+
+@dataclass(frozen=True, slots=True)
+class Ask:
+    to: NodeId
+    message: Enrol | AcceptorRecords
+
+
+@dataclass(frozen=True, slots=True)
+class Keep:
+    incarnation: int
+
+
+@dataclass(frozen=True, slots=True)
+class Restore:
+    """Restore one repository from what the members have recorded about it."""
+
+    repository: RepoId
+    voters: VoterSet
+    promised: Ballot
+    """The highest promised ballot."""
+    accepted: Accepted | None
+    """The accepted record with the highest ballot."""
+    committed: Position
+    """The highest committed position."""
+    holders: tuple[NodeId, ...]
+    """Nodes at that committed position, then those with that accepted record, then the others."""
+
+
+@dataclass(frozen=True, slots=True)
+class Clear:
+    incarnation: int
+    incarnations: Incarnations
+    """The other nodes' incarnations, as the sources know them. They include those that this node granted before its loss."""
+    by_repository: bool = False
+    """If set, nothing is restored yet, and the host must first fence each listed repository (``rejoin_repository.py``)."""
+
+
+RejoinEvent = Begin | Answered | Kept | Restored | Cleared | Tick
+RejoinEffect = Ask | Keep | Restore | Clear | Wake | Note
+
+
+class Rejoin:
+    """Rejoins one node. ``spread``, in [0, 1), makes its pauses differ from those of another process of the same node."""
+
+    def __init__(
+        self,
+        me: NodeId,
+        members: VoterSet,
+        *,
+        incarnation: int = FIRST,
+        tried: int = 0,
+        spread: float = 0.0,
+        sources: frozenset[NodeId] | None = None,
+    ) -> None:
+        """``incarnation`` is the journal's current one, and ``tried`` the highest it ever requested. If ``sources`` is set,
+        an operator has decided that these members, however few, have all the data that is left (``--accept-loss``)."""
+        self.me = me
+        self.step = RejoinStep.WAITING
+        self.incarnation = 0
+        """The incarnation that this attempt requests."""
+        self._members = members
+        self._others = members.others(me)
+        self._highest = max(incarnation, tried)
+        self._spread = spread
+        self._sources = sources
+        self._epoch = ""
+        self._wanted: frozenset[NodeId] = frozenset()
+        """Voters without which some repository has no majority: the next attempt waits for them."""
+        self._answered: set[NodeId] = set()
+        """Members that have answered (ASKING) or stored the incarnation (ENROLLING). Later, only the latter count."""
+        self._pages: dict[NodeId, AcceptorPage] = {}
+        self._held: dict[NodeId, dict[RepoId, HeldRecord]] = {}
+        self._cursor: dict[NodeId, str] = {}
+        """Members that have more pages, and the repository after which the next page begins."""
+        self._to_restore: list[Restore] = []
+        self._restoring: dict[RepoId, Restore] = {}
+        self._tries: dict[RepoId, int] = {}
+        self._learned = 0
+        self._attempts = 0
+        self._ended = ""
+        """How the last attempt ended, for display."""
+        self._until = 0.0
+        self._resend_at = 0.0
+        self._out: list[RejoinEffect] = []
+
+    def handle(self, event: RejoinEvent, now: float) -> list[RejoinEffect]:
+        """Handle one event and return the effects, in order."""
+        self._out = []
+        match event:
+            case Begin() if self.step is RejoinStep.WAITING:
+                self._ask(now)
+            case Answered(sender, message) if sender in self._others:
+                self._on_answer(sender, message, now)
+            case Kept() if self.step is RejoinStep.KEEPING and event.incarnation == self.incarnation:
+                self._on_kept(event, now)
+            case Restored() if self.step is RejoinStep.LEARNING:
+                self._on_restored(event, now)
+            case Cleared(problem) if self.step is RejoinStep.CLEARING:
+                self._again(problem, now) if problem else self._move(RejoinTrigger.CLEARED)
+            case _:
+                pass
+        self._on_time(now)
+        self._wake(now)
+        out, self._out = self._out, []
+        return out
+
+    @property
+    def waits_for(self) -> str:
+        """A description of what the current step is waiting for."""
+        match self.step:
+            case RejoinStep.ASKING | RejoinStep.ENROLLING:
+                open_ = [node for node in self._others if node not in self._answered]
+                if self._sources is not None:
+                    return f"{', '.join(sorted(self._sources)) or 'nobody'}, as an operator decided"
+                return f"{self._members.majority} other members, {len(self._answered)} have answered; no answer from " + (
+                    ", ".join(open_) or "nobody"
+                )
+            case RejoinStep.LISTING:
+                return f"what {', '.join(sorted(self._cursor))} holds"
+            case RejoinStep.LEARNING:
+                left = len(self._to_restore) + len(self._restoring)
+                return f"{left} of {left + self._learned} repositories"
+            case RejoinStep.DONE:
+                return ""
+            case RejoinStep.WAITING if self._ended:
+                return f"its next attempt; the last one ended {self._ended}"
+            case _:
+                return f"the next step ({self.step.value})"
+
+    def __repr__(self) -> str:
+        return f"<Rejoin {self.me} {self.step.name} incarnation {self.incarnation} attempt {self._attempts}>"
+
+    # ------------------------------------------------------------ 1: a new incarnation
+
+    def _ask(self, now: float) -> None:
+        self._attempts += 1
+        self._move(RejoinTrigger.RESUME)
+        self._answered = set()
+        self._patience(now)
+        self._out += (Ask(node, Enrol(0, "")) for node in self._others)
+        self._go_on(now)
+
+    def _on_answer(self, sender: NodeId, message: Enrolment | AcceptorPage, now: float) -> None:
+        if isinstance(message, AcceptorPage):
+            if self.step is RejoinStep.LISTING and sender in self._cursor:
+                self._on_page(sender, message, now)
+            return
+        self._highest = max(self._highest, message.newest)
+        if self.step is RejoinStep.ASKING or (
+            self.step is RejoinStep.ENROLLING and message.granted and message.newest == self.incarnation
+        ):
+            self._answered.add(sender)
+            self._go_on(now)
+        elif self.step is RejoinStep.ENROLLING and message.newest > self.incarnation:
+            # Another process of this node enrolled it, or an earlier attempt did before the disk was wiped.
+            self._again(f"{sender} knows incarnation {message.newest} already", now)
+
+    def _enough(self) -> bool:
+        """Whether a majority of the members has answered, not counting this node. With chosen sources, all others must."""
+        if self._sources is not None:
+            return self._answered >= set(self._others)
+        return len(self._answered) >= self._members.majority and self._answered >= self._wanted
+
+    def _go_on(self, now: float, *, late: bool = False) -> None:
+        """Advance if enough members have answered. After the step's deadline (``late``), an operator's sources are enough."""
+        chosen = late and self._sources is not None and self._answered >= self._sources
+        if not (self._enough() or chosen):
+            return
+        if self.step is RejoinStep.ASKING:
+            self._move(RejoinTrigger.KNOWN)
+            self.incarnation = self._highest = self._highest + 1
+            self._out.append(Keep(self.incarnation))
+        else:
+            self._move(RejoinTrigger.GRANTED)
+            self._list(now)
+
+    def _on_kept(self, kept: Kept, now: float) -> None:
+        if kept.problem:
+            self._again(kept.problem, now)
+            return
+        self._move(RejoinTrigger.KEPT)
+        self._epoch = kept.epoch
+        self._answered = set()
+        self._patience(now)
+        self._out += (Ask(node, Enrol(self.incarnation, self._epoch)) for node in self._others)
+        self._go_on(now)
+
+    # ------------------------------------------------------------ 2: listing the members' records
+
+    def _list(self, now: float) -> None:
+        sources = self._answered if self._sources is None else self._answered & self._sources
+        self._pages = {}
+        self._held = {node: {} for node in sorted(sources)}
+        self._cursor = dict.fromkeys(sorted(sources), "")
+        self._patience(now)
+        self._out += (self._page_after(node) for node in self._cursor)
+        self._listed(now)
+
+    def _page_after(self, node: NodeId) -> Ask:
+        return Ask(node, AcceptorRecords(self.incarnation, self._epoch, self._cursor[node]))
+
+    def _on_page(self, sender: NodeId, page: AcceptorPage, now: float) -> None:
+        if not page.granted:
+            self._again(f"{sender} does not know this attempt", now)
+            return
+        after = self._cursor[sender]
+        if page.records and page.records[0].repository <= after:
+            return  # a repeated page
+        self._pages[sender] = page
+        self._held[sender].update((record.repository, record) for record in page.records)
+        self._patience(now)
+        if page.more and page.records:
+            self._cursor[sender] = page.records[-1].repository
+            self._out.append(self._page_after(sender))
+        else:
+            del self._cursor[sender]
+            self._listed(now)
+
+    def _listed(self, now: float) -> None:
+        if self._cursor:
+            return
+        if stale := self._stale():
+            self._again(f"{', '.join(sorted(stale))} answered in an older incarnation", now)
+            return
+        if self._sources is None and (behind := self._behind()):
+            self._again(f"{', '.join(sorted(behind))} answered in an older life than another member has seen", now)
+            return
+        restores = [] if self._by_repository else [self._gathered(repository) for repository in self._repositories()]
+        if missing := self._uncovered(restores):
+            self._wanted = missing
+            self._again(f"a majority of some repository's voters needs {', '.join(sorted(missing))} too", now)
+            return
+        self._move(RejoinTrigger.LISTED)
+        self._to_restore, self._restoring, self._tries, self._learned = restores, {}, {}, 0
+        self._restore_more()
+
+    def _stale(self) -> frozenset[NodeId]:
+        return superseded_sources(self._pages)
+
+    def _behind(self) -> frozenset[NodeId]:
+        return rolled_back_sources(self._pages)
+
+    @property
+    def _by_repository(self) -> bool:
+        return any(page.by_repository for page in self._pages.values())
+
+    def _repositories(self) -> list[RepoId]:
+        return sorted({repository for records in self._held.values() for repository in records})
+
+    def _gathered(self, repository: RepoId) -> Restore:
+        held = {node: records[repository] for node, records in self._held.items() if repository in records}
+        return combined(repository, held)
+
+    def _uncovered(self, restores: Iterable[Restore]) -> frozenset[NodeId]:
+        """Return the voters that are not among the sources, for each repository in which the sources are not a majority."""
+        if self._sources is not None:
+            return frozenset()
+        sources = set(self._held)
+        short = [
+            restore.voters
+            for restore in restores
+            if self.me in restore.voters.nodes and len(sources.intersection(restore.voters.nodes)) < restore.voters.majority
+        ]
+        return frozenset(node for voters in short for node in voters.nodes if node in self._others and node not in sources)
+
+    # ------------------------------------------------------------ 3, 4: restoring the repositories
+
+    def _restore_more(self) -> None:
+        while self._to_restore and len(self._restoring) < RESTORES_MAX:
+            restore = self._to_restore.pop(0)
+            self._restoring[restore.repository] = restore
+            self._out.append(restore)
+        if not (self._to_restore or self._restoring):
+            self._move(RejoinTrigger.LEARNED)
+            known = merged(*(page.incarnations for page in self._pages.values()))
+            others = tuple((node, number) for node, number in known if node != self.me)
+            self._out.append(Clear(self.incarnation, others, self._by_repository))
+
+    def _on_restored(self, restored: Restored, now: float) -> None:
+        restore = self._restoring.pop(restored.repository, None)
+        if restore is None:
+            return
+        if restored.problem:
+            self._note(f"{restored.repository}: {restored.problem}")
+            tries = self._tries[restored.repository] = self._tries.get(restored.repository, 0) + 1
+            if tries >= TRIES_MAX:
+                self._again(f"{restored.repository}: {restored.problem}", now)
+                return
+            self._to_restore.append(restore)
+        else:
+            self._learned += 1
+        self._restore_more()
+
+    # ------------------------------------------------------------ time
+
+    def _on_time(self, now: float) -> None:
+        if self.step is RejoinStep.WAITING and self._attempts and now >= self._until:
+            self._ask(now)
+        if self.step in (RejoinStep.ASKING, RejoinStep.ENROLLING) and now >= self._until:
+            self._go_on(now, late=True)
+        if self.step not in (RejoinStep.ASKING, RejoinStep.ENROLLING, RejoinStep.LISTING):
+            return
+        if now >= self._until:
+            self._again(f"still {self.step.value}: {self.waits_for}", now)
+        elif now >= self._resend_at:
+            self._resend_at = now + RESEND_S
+            self._out += self._questions()
+
+    def _questions(self) -> list[RejoinEffect]:
+        """Return the current step's requests for the members that have not answered."""
+        if self.step is RejoinStep.LISTING:
+            return [self._page_after(node) for node in self._cursor]
+        message = Enrol(0, "") if self.step is RejoinStep.ASKING else Enrol(self.incarnation, self._epoch)
+        return [Ask(node, message) for node in self._others if node not in self._answered]
+
+    def _patience(self, now: float) -> None:
+        self._until = now + ANSWER_S
+        self._resend_at = now + RESEND_S
+
+    def _again(self, reason: str, now: float) -> None:
+        """Abandon this attempt. After a pause, the next one starts at step 1 with a higher incarnation."""
+        self._note(reason)
+        self._ended = reason
+        self._move(RejoinTrigger.AGAIN)
+        longest_s = min(PAUSE_S * 2 ** min(self._attempts, 10), PAUSE_S_MAX)
+        self._until = now + longest_s * (0.5 + (self._spread + self._attempts * 0.618) % 1.0 / 2)
+
+    def _wake(self, now: float) -> None:
+        if self.step is RejoinStep.WAITING and self._attempts:
+            self._out.append(Wake(self._until))
+        elif self.step in (RejoinStep.ASKING, RejoinStep.ENROLLING, RejoinStep.LISTING):
+            self._out.append(Wake(max(now, min(self._until, self._resend_at))))
+
+    def _move(self, trigger: RejoinTrigger) -> None:
+        """Make a transition. Nothing else writes ``step``."""
+        self.step = TRANSITIONS[self.step][trigger]
+
+    def _note(self, reason: str) -> None:
+        self._out.append(Note(reason))
+
+
+def combined(repository: RepoId, held: Mapping[NodeId, HeldRecord]) -> Restore:
+    """Combine the sources' records of one repository.
+
+    History comes only from replicas that are not set aside. The committed position of a set-aside replica may be wrong, and
+    must not keep this node from rejoining. Even so, no decided change is missed: the quorum that accepted it includes at least
+    one source, which reports that change or a later one as accepted, even if it is set aside. An accepted record is ignored if
+    no source can provide its base (``RejoinOp``).
+    """
+    giving = {node: record for node, record in held.items() if not record.set_aside} or held
+    committed = max((record.committed for record in giving.values()), key=lambda position: position.version)
+    accepted = max(
+        (record.accepted for record in held.values() if record.accepted is not None),
+        key=lambda record: record.ballot,
+        default=None,
+    )
+    promised = max((record.promised for record in held.values()), default=NO_BALLOT)
+    # Only a created register names its voters. For others, each node reports the members that it knows.
+    voters = max(giving.values(), key=lambda record: record.committed.version).voters
+    first = [node for node, record in giving.items() if record.committed == committed]
+    second = [node for node, record in held.items() if record.accepted == accepted]
+    holders = tuple(dict.fromkeys((*first, *second, *held)))
+    return Restore(repository, voters, promised, accepted, committed, holders)
+
+
+def superseded_sources(pages: Mapping[NodeId, AcceptorPage]) -> frozenset[NodeId]:
+    """Sources that answered in an older incarnation than another source knows."""
+    table = merged(*(page.incarnations for page in pages.values()))
+    return older(((node, page.incarnation) for node, page in pages.items()), table)
+
+
+def rolled_back_sources(pages: Mapping[NodeId, AcceptorPage]) -> frozenset[NodeId]:
+    """Return the sources whose disks were rolled back, judging by the epochs that the other sources have seen."""
+    answered = {node: page.life for node, page in pages.items() if page.life is not None}
+    return outdated(answered, (each for page in pages.values() for each in page.seen))

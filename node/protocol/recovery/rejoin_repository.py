@@ -1,0 +1,76 @@
+"""Decides when a node that has lost its journal knows enough about one repository to answer for it again (P14).
+
+The sources are a majority of the voters in force, not counting this node. Each has stored the new incarnation before it
+answered, and has its own record intact (P6). Like a read (P4), the node waits while a handover is in doubt. Every later set is
+therefore decided after the loss, so one restore covers them all.
+"""
+
+from collections.abc import Mapping
+from dataclasses import dataclass, replace
+
+from node.protocol.messages import AcceptorPage, HeldRecord
+from node.protocol.model.change import ChangeKind
+from node.protocol.model.ids import NO_BALLOT, ORIGIN, NodeId, RepoId
+from node.protocol.model.quorum import VoterSet
+from node.protocol.recovery.rejoin import Restore, combined, rolled_back_sources, superseded_sources
+
+
+@dataclass(frozen=True, slots=True)
+class Wait:
+    """The answers so far are not sufficient, so the caller must ask again later."""
+
+    reason: str
+
+
+def decide(
+    me: NodeId, repository: RepoId, first_voters: VoterSet, pages: Mapping[NodeId, AcceptorPage], *, accept_loss: bool = False
+) -> Restore | Wait:
+    """Return what to restore, given other nodes' answers. If this node is not among the resulting voters, it needs no copy, but
+    must never again answer for an earlier set (P7). With ``accept_loss``, an operator has waived the majority."""
+    pages = {node: page for node, page in pages.items() if page.granted and repository not in (page.unrestored or ())}
+    held = {node: record for node, page in pages.items() for record in page.records if record.repository == repository}
+    found = combined(repository, held) if held else Restore(repository, first_voters, NO_BALLOT, None, ORIGIN, ())
+    voters = found.voters if found.committed.version else first_voters
+    found = replace(found, voters=voters, holders=tuple(sorted(found.holders, key=lambda node: node not in voters.nodes)))
+    if missing := _missing(me, voters, pages):
+        return found if accept_loss else Wait(missing)
+    if _overtaken(found):
+        return found if accept_loss else Wait("no answer from a node with its latest history")
+    if _handover_in_doubt(found):
+        return Wait("a handover is in doubt")
+    if me not in voters.nodes and not accept_loss and not _taken_over(voters, _sources(me, voters, pages), held):
+        return Wait("a majority of its new voters is behind")
+    return found
+
+
+def _sources(me: NodeId, voters: VoterSet, pages: Mapping[NodeId, AcceptorPage]) -> set[NodeId]:
+    """The other voters whose answers count."""
+    answers = {node: pages[node] for node in voters.others(me) if node in pages}
+    return answers.keys() - superseded_sources(answers) - rolled_back_sources(answers)
+
+
+def _missing(me: NodeId, voters: VoterSet, pages: Mapping[NodeId, AcceptorPage]) -> str:
+    """Return why the sources are not a majority, or "" if they are."""
+    sources = _sources(me, voters, pages)
+    if len(sources) >= voters.majority:
+        return ""
+    absent = ", ".join(node for node in voters.others(me) if node not in sources)
+    return f"no usable answer from {absent}" if absent else "its other voters are no majority"
+
+
+def _overtaken(found: Restore) -> bool:
+    """Whether a source knows of a later set (P11) or version, without having its history."""
+    later_version = found.accepted is not None and found.accepted.base.version > found.committed.version
+    return later_version or found.promised.set_number > found.voters.number
+
+
+def _taken_over(voters: VoterSet, sources: set[NodeId], held: Mapping[NodeId, HeldRecord]) -> bool:
+    """Whether a majority of these voters has the handover that names them (P8). A replica that is set aside counts, because
+    it may stay set aside, and waiting would not help it."""
+    having = sum(held[node].voters.number >= voters.number for node in sources if node in held)
+    return not voters.number or having >= voters.majority
+
+
+def _handover_in_doubt(found: Restore) -> bool:
+    change = found.accepted.change if found.accepted else None
+    return change is not None and change.kind is ChangeKind.HANDOVER and change.base == found.committed

@@ -1,0 +1,117 @@
+"""Snapshots, for nodes that are far behind. A snapshot is a node's current value, with the last change as its proof (K6).
+
+The certificate proves the change, and the change carries the digest of the value, so any node that has the value may supply it.
+The value is sent in pages.
+"""
+
+from collections.abc import Callable, Collection, Sequence
+from dataclasses import dataclass
+from itertools import islice
+
+from node.protocol.messages import HistoryEntry, Outline, SnapshotPage
+from node.protocol.model.certificate import Certificate
+from node.protocol.model.ids import Position, RepoId
+from node.protocol.model.lfs import FileTable
+from node.protocol.model.names import check_stored_ref
+from node.protocol.model.quorum import VoterSet
+from node.protocol.model.refs import Ref, RefTable
+from node.protocol.model.register import Register
+from node.protocol.model.table import Table
+from node.protocol.recovery.catch_up import HistoryRefused
+from node.protocol.unset import UNSET
+
+REFS_PER_PAGE = 5000
+PACKS_PER_PAGE = 128
+
+FAR = 256
+REFS_PER_CHANGE = 50
+"""Fetching one change costs about as much as copying this many refs."""
+PACKS_MAX = 2048
+"""With more packs than this, history is preferred: it delivers them page by page, while a snapshot must hold them all."""
+
+
+@dataclass(frozen=True, slots=True)
+class Snapshot:
+    """A committed value, ``register``, and the history entry of the change that led to it."""
+
+    register: Register
+    entry: HistoryEntry
+
+    def page(self, number: int) -> SnapshotPage:
+        value = self.register
+        start, end = number * REFS_PER_PAGE, (number + 1) * REFS_PER_PAGE
+        refs = islice(value.refs.items(), start, end)
+        files, locks = tuple(islice(value.files.values(), start, end)), tuple(islice(value.locks.values(), start, end))
+        listed = islice(value.packs.values(), number * PACKS_PER_PAGE, (number + 1) * PACKS_PER_PAGE)
+        more = _entries(value) > end or len(value.packs) > (number + 1) * PACKS_PER_PAGE
+        outline = Outline(
+            self.entry,
+            value.voters,
+            value.exists,
+            value.name,
+            value.head,
+            value.deleted_at_version,
+            value.marked,
+            value.dropped,
+            value.labeled or UNSET,
+        )
+        rows = tuple((name, ref.oid, ref.peeled) for name, ref in refs)
+        return SnapshotPage(value.position.version, None if number else outline, rows, tuple(listed), more, (), files, locks)
+
+
+def is_shorter(register: Register, since: int) -> bool:
+    """Whether a snapshot of ``register`` is less work than its history after version ``since``."""
+    behind = register.position.version - since
+    return behind > FAR + _entries(register) // REFS_PER_CHANGE and len(register.packs) <= PACKS_MAX
+
+
+def _entries(register: Register) -> int:
+    return max(len(register.refs), len(register.files), len(register.locks))
+
+
+def proved(
+    repository: RepoId,
+    pages: Sequence[SnapshotPage],
+    flaw: Callable[[VoterSet, Certificate], str | None],
+    known_committed: Collection[Position] = (),
+) -> Snapshot:
+    """Assemble and verify a snapshot. As in ``catch_up.steps``, a known committed position can replace a certificate.
+
+    Raises:
+        HistoryRefused: the snapshot cannot be verified.
+    """
+    outline = pages[0].outline
+    if outline is None or outline.entry.change.repository != repository:
+        raise HistoryRefused(f"it is no snapshot of {repository}")
+    change, certificate = outline.entry.change, outline.entry.certificate
+    position = change.position
+    if certificate is None and position not in known_committed:
+        raise HistoryRefused(f"nothing proves version {position.version}")
+    if certificate is not None:
+        foreign = (certificate.repository, certificate.position) != (repository, position)
+        if reason := "it is of another change" if foreign else flaw(change.voters_before(outline.voters), certificate):
+            raise HistoryRefused(f"the certificate of version {position.version} is worthless: {reason}")
+    try:
+        refs = RefTable({check_stored_ref(name): Ref(oid, peeled) for page in pages for name, oid, peeled in page.refs})
+    except ValueError as error:
+        raise HistoryRefused(f"a snapshot has a bad ref: {error}") from error
+    packs = Table({each.pack.name: each for page in pages for each in page.listed})
+    register = Register(
+        repository,
+        outline.voters,
+        position,
+        outline.exists,
+        outline.name,
+        outline.head,
+        refs,
+        outline.deleted_at_version,
+        packs,
+        outline.marked,
+        FileTable({each.file.sha256: each for page in pages for each in page.files}),
+        outline.dropped,
+        Table({lock.path: lock for page in pages for lock in page.locks}),
+        outline.labeled or 0,
+    )
+    if register.value != change.value:
+        raise HistoryRefused(f"the snapshot is not the value of version {position.version}")
+    return Snapshot(register, outline.entry)

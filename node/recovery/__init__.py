@@ -1,0 +1,1 @@
+"""Recovers repositories that have lost a majority of their voters."""

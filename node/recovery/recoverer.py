@@ -1,0 +1,292 @@
+"""Recovers a repository that has lost a majority of its voters, from this node's copy.
+
+No quorum could sign a handover, so the old ID is abandoned. Returning voters know nothing of what takes its place:
+
+    live, trash             The copy continues under a new ID (``successor.py``), with the same name, state and outposts.
+    outpost                 Its unsent pushes become conflict refs at home (``outpost_salvage.py``). If this node cannot write
+                            them there, the copy continues as a repository of its own.
+    any other, or no copy   Nothing is kept.
+
+A repository whose history no node has any more can be recovered in the same way, although it has a majority.
+
+The last step is one write of the list of repositories. No label can be written (N5). The new ID follows from the copy's
+position, so a repeated request continues the work. The old copies stay on their disks.
+"""
+
+from collections.abc import Callable
+from contextlib import suppress
+from dataclasses import dataclass, replace
+
+import structlog
+
+from node.access.records import REGISTER
+from node.access.snapshot import Snapshot
+from node.catalog import recovery_edits as edits
+from node.catalog.references import reference_in
+from node.catalog.repositories import Event, Listing, Lists
+from node.catalog.repository_edits import Tags
+from node.common.offload import offloaded
+from node.outposts.carrier import Carrier
+from node.outposts.salvage import Salvage, unsent_refs
+from node.ports.errors import PackRefused, ReadUnavailable, RepositoryAbsent
+from node.ports.recovery import RecoveryRefused, RecoveryReport, Stored
+from node.ports.service import Consistency
+from node.protocol.consensus.outcome import OutcomeKind
+from node.protocol.model.change import ChangeKind, Label, Request
+from node.protocol.model.ids import RepoId
+from node.protocol.model.lfs import LargeFile
+from node.protocol.model.names import RepositoryName
+from node.protocol.model.outpost_refs import visible
+from node.protocol.model.quorum import VoterSet
+from node.protocol.model.register import Register
+from node.recovery.successor import Successors
+from node.recovery.survey import Survey, recover_command
+from node.replica.context import Context
+from node.replica.registry import Registry
+from node.service.access.authorizer import Access
+from node.service.admin.lists import ListWriter
+from node.service.read.reads import Reads
+from node.service.write.writes import Writes, always
+
+REFS_SHOWN = 20
+NAMESAKES_SHOWN = 8
+
+log = structlog.get_logger()
+
+
+@dataclass(frozen=True, slots=True)
+class _Job:
+    """One request, after its checks."""
+
+    actor: str
+    accept_loss: bool
+    stored: Stored
+    listing: Listing
+    source: Register
+    """The copy that is kept. It does not exist if there is none."""
+    missing: frozenset[LargeFile]
+    report: RecoveryReport
+    """The plan of a recovery that keeps nothing."""
+
+
+class RecoveryService:
+    """Implements ``ports.Recovery``."""
+
+    def __init__(
+        self,
+        context: Context,
+        registry: Registry,
+        access: Access,
+        reads: Reads,
+        writes: Writes,
+        writer: ListWriter,
+        carrier: Carrier,
+    ) -> None:
+        self._context = context
+        self._catalog = context.catalog
+        self._registry = registry
+        self._access = access
+        self._reads = reads
+        self._writes = writes
+        self._writer = writer
+        self._carrier = carrier
+        self._successors = Successors(context, registry, writes, writer)
+        self._survey = Survey(context, registry)
+        self.stranded, self.stored = self._survey.stranded, self._survey.stored
+
+    async def recover(self, actor: str, name: RepositoryName, *, accept_loss: bool, by_id: bool = False) -> RecoveryReport:
+        repository, listing = await self._find(name, by_id)
+        stored = await self._survey.examine(repository, silent_too=True)
+        if listing.state == "abandoned":
+            return replace(_empty_report(stored), state="done")
+        if stored.has_majority:
+            if listing.state not in ("live", "trash") or repository not in self._context.transfers.unfilled:
+                answering, hint = ", ".join(stored.answering), "" if by_id else self._namesakes(repository)
+                raise RecoveryRefused(f"a majority of its voters answers ({answering}), so it needs no recovery{hint}")
+            stored = await self._frozen(actor, stored, listing, accept_loss)
+        if accept_loss and (first := await self._survey.prerequisite(stored)):
+            raise RecoveryRefused(f"{first.reference} must be recovered first: {recover_command(first)}")
+        if listing.state not in ("live", "trash", "outpost"):
+            nothing = Register(repository, listing.voters)
+            return await self._give_up(_Job(actor, accept_loss, stored, listing, nothing, frozenset(), _empty_report(stored)))
+        if stored.has_majority and stored.source is None:
+            raise RecoveryRefused("no usable copy of it answers; try again")
+        successor = None if stored.source else await self._survey.best_successor(repository)
+        job = await self._job(actor, accept_loss, stored, listing, successor)
+        if successor and successor.has_majority:
+            return await self._continue(job, successor.id)
+        if listing.state == "outpost" and not successor and (report := await self._salvage(job)):
+            return report
+        if not (job.source.exists or listing.outposts):  # outposts need a home for their refs, even an empty one (H11)
+            self._check_drained(stored)
+            return await self._give_up(job)
+        return await self._continue(job, None)
+
+    # ------------------------------------------------------------ checks
+
+    async def _find(self, name: RepositoryName, by_id: bool) -> tuple[RepoId, Listing]:
+        catalog = self._catalog
+        if not catalog.complete or name.key == REGISTER.key:
+            raise RecoveryRefused(f"every node stores {name}: start the lost nodes with empty disks, and use gitquorum rejoin")
+        try:
+            await catalog.refresh()
+        except ReadUnavailable as error:
+            raise ReadUnavailable(f"{REGISTER}: {error}; if its voters are lost for good, use --all") from error
+        listing = catalog.get(repository := name.key if by_id else catalog.id_of(name.key))
+        if listing is None and by_id:
+            raise RepositoryAbsent(f"no repository has the ID {repository}")
+        if listing is None or (not by_id and listing.state in ("abandoned", "recovering")):
+            raise RepositoryAbsent(f"repository {name} does not exist")
+        return repository, listing
+
+    def _check_drained(self, stored: Stored) -> None:
+        """Refuses while a silent voter has not been drained: it may have the last copy and only be restarting."""
+        context = self._context
+        silent = context.peers.heartbeats.unanswering.intersection(stored.voters)
+        if active := ", ".join(sorted(node for node in silent if context.nodes.state(node) == "active")):
+            raise RecoveryRefused(f"no copy of it answers: start {active}, or run 'gitquorum node drain' for each first")
+
+    async def _frozen(self, actor: str, stored: Stored, listing: Listing, accept_loss: bool) -> Stored:
+        """Makes sure that a repository with a majority takes no more pushes, and that this node has all that it took.
+
+        A label makes every node judge later pushes by rights that include the archived flag (N5).
+        """
+        context, name = self._context, RepositoryName.parse(stored.id)
+        if not self._is_frozen(self._access.snapshot, listing):
+            way = f"move it to the trash first; see: gitquorum repo trash, and gitquorum repo delete {listing.name}"
+            if not self._access.open:
+                way = f"archive it first: gitquorum repo edit {listing.name} --archived"
+            raise RecoveryRefused(f"it has lost history, but still takes pushes, which its copy would miss; {way}")
+        if accept_loss and not self._survey.successors(stored.id):
+            label = Label(self._catalog.version, Event("erased", listing.name, listing.name).text)  # webhooks ignore this one
+            request = Request(context.entropy.txn_id(), actor, context.config.me, context.clock.wall_ms(), label=label)
+            outcome = await self._writes.submit(ChangeKind.LABEL, name, request, always)
+            if outcome.kind is not OutcomeKind.COMMITTED:
+                raise ReadUnavailable(f"its pushes could not be stopped: {outcome.reason}; try again")
+        await self._reads.read(name, Consistency.LINEARIZABLE)
+        return await self._survey.examine(stored.id)
+
+    def _is_frozen(self, access: Snapshot, listing: Listing) -> bool:
+        """Whether the repository takes no pushes. An open cluster ignores the archived flag."""
+        return listing.state == "trash" or (not self._access.open and access.named(listing.key).archived)
+
+    def _namesakes(self, repository: RepoId) -> str:
+        """Names the earlier holders of a name, one of which the operator may have meant."""
+        lists, found = self._catalog.lists, []
+        listing = lists.get(repository)
+        for _ in range(NAMESAKES_SHOWN):
+            if listing is None or (listing := lists.get(earlier := listing.follows)) is None:
+                break
+            if listing.state != "abandoned":
+                found.append(reference_in(lists, earlier))
+        return f"; its name was used before by {', '.join(found)}" if found else ""
+
+    async def _job(self, actor: str, accept_loss: bool, stored: Stored, listing: Listing, successor: Stored | None) -> _Job:
+        """Refuses unless this node has the best copy. ``successor`` stands in for a repository of which no copy is left."""
+        context, holder, report = self._context, successor or stored, _empty_report(stored)
+        if holder.source is None or (successor and successor.has_majority):
+            return _Job(actor, accept_loss, stored, listing, Register(stored.id, VoterSet(stored.voters)), frozenset(), report)
+        own = next((each for each in holder.copies if each.node == context.config.me), None)
+        if own and own.set_aside:
+            raise RecoveryRefused(f"the copy on {own.node} is set aside: {own.set_aside}; use --from {holder.source}")
+        if own is None or own.version < holder.version:
+            raise RecoveryRefused(f"{holder.source} has a newer copy, at version {holder.version}: use --from {holder.source}")
+        replica = await self._registry.get(holder.id)
+        source, doubt = replica.register, replica.voter.record.in_doubt
+        missing = await context.store.files.lacking([each.file for each in source.files.values() if not each.file.upload])
+        in_doubt = tuple(update.ref for request in (doubt.requests if doubt else ()) for update in request.updates)
+        report = replace(report, refs_in_doubt=in_doubt[:REFS_SHOWN], missing_files=len(missing))
+        return _Job(actor, accept_loss, stored, listing, source, frozenset(missing), report)
+
+    # ------------------------------------------------------------ the three outcomes
+
+    async def _give_up(self, job: _Job) -> RecoveryReport:
+        return await self._finish(job, job.report, lambda lists: edits.abandoned(lists, [job.stored.id]))
+
+    async def _continue(self, job: _Job, made: RepoId | None) -> RecoveryReport:
+        """Continues under a new ID. ``made`` is that ID if an earlier recovery has made the copy."""
+        stored, old_id = job.stored, job.stored.id
+        if dead := self._survey.undrained(stored):
+            raise RecoveryRefused(f"its copies would go to {', '.join(dead)} again: run 'gitquorum node drain' for each first")
+        new_id = made or edits.successor_id(old_id, f"{self._context.config.me} {job.source.position.digest}")
+        name = f"{stored.name.partition('/')[0]}/{new_id.partition('/')[2]}" if stored.home_id else stored.name
+        refs = len(await offloaded(job.source.refs, lambda: visible(job.source.refs)))
+        report = replace(job.report, new_id=new_id, refs=refs, kept_in=name)
+        if job.accept_loss:
+            if not made:
+                await self._successors.make(job.actor, old_id, new_id, job.source, job.missing)
+            if not await self._successors.is_replicated(new_id):
+                return replace(report, state="copying")
+        now, names = self._catalog.lists, [str(old_id)]
+        if job.listing.last:  # it may have been renamed
+            names = await offloaded(now.entries, lambda: edits.former_names(now, old_id))
+
+        def edit(lists: Lists) -> Tags:
+            if not stored.home_id:
+                return edits.succeeded(lists, old_id, new_id, names)
+            if lists.holder(name):
+                raise RecoveryRefused(f"the name {name} is in use: rename that repository")
+            return edits.detached(lists, old_id, new_id, name)
+
+        return await self._finish(job, report, edit)
+
+    async def _salvage(self, job: _Job) -> RecoveryReport | None:
+        """Keeps an outpost's refs at home. Returns ``None`` if they need a repository of their own instead."""
+        context, stored, outpost = self._context, job.stored, job.source
+        assert stored.home_id is not None, "every outpost has a home"
+        if not outpost.exists:
+            return None
+        unsent = len(await unsent_refs(outpost))
+        report = replace(job.report, refs=unsent, kept_in=stored.name if unsent else "")
+        if unsent and self._survey.successors(stored.id):
+            return None
+        replica = await self._registry.get(stored.home_id)
+        if not (replica.has_copy or replica.votes or context.keeps_read_replica(stored.home_id)):
+            return None if unsent else await self._give_up(job)
+        if not job.accept_loss:
+            return report
+        if not replica.has_copy:
+            return replace(report, state="copying")
+        home = await self._reads.read(RepositoryName.parse(stored.home_id), Consistency.LINEARIZABLE)
+        outpost = replace(outpost, files=outpost.files.changed({file.sha256: None for file in job.missing}))
+        salvage = Salvage(context, self._carrier, stored.region, outpost, home)
+        with suppress(PackRefused):
+            kept = await salvage.keep_unsent() + await salvage.keep_forgotten()
+            return await self._give_up(replace(job, report=replace(report, refs=kept, kept_in=stored.name if kept else "")))
+        return None
+
+    async def _finish(self, job: _Job, report: RecoveryReport, edit: Callable[[Lists], Tags]) -> RecoveryReport:
+        """Writes the list, if the operator has accepted the loss. The copies of other attempts are abandoned too."""
+        if not job.accept_loss:
+            return report
+        old_id = job.stored.id
+
+        def change(access: Snapshot) -> Tags:
+            if access.lists.get(old_id) != job.listing:
+                raise RecoveryRefused("it was renamed, deleted or recovered meanwhile")
+            if job.stored.has_majority and not self._is_frozen(access, job.listing):
+                raise RecoveryRefused("it is no longer archived")
+            tags = edits.abandoned(access.lists, (each for each in self._survey.successors(old_id) if each != report.new_id))
+            return tags | edit(access.lists.updated(tags))
+
+        await self._writer.change(job.actor, change)
+        log.warning("repository recovered", repository=old_id, version=report.version, kept=report.new_id)
+        return replace(report, state="done")
+
+
+def _empty_report(stored: Stored) -> RecoveryReport:
+    return RecoveryReport(
+        state="planned",
+        old_id=stored.id,
+        new_id=None,
+        version=stored.version,
+        refs=0,
+        lost_voters=tuple(node for node in stored.voters if node not in stored.answering),
+        refs_in_doubt=(),
+        missing_files=0,
+        old_state=stored.state,
+        reference=stored.reference,
+        kept_in="",
+        old_copies=tuple(sorted(each.node for each in stored.copies)),
+        unusable_copies=tuple(each.node for each in stored.copies if each.set_aside and each.version > stored.version),
+    )

@@ -1,0 +1,96 @@
+"""Copies this node's copy of a repository to a new ID, for a recovery. Every step can be repeated.
+
+The new ID is listed as ``abandoned`` with this node as its only voter, and is filled like a fork. It then becomes
+``recovering``, and the rebalancer gives it its other voters. Until the recovery ends, its ``follows`` names the original.
+"""
+
+from collections.abc import Collection
+from typing import Any
+
+from msgspec.structs import replace
+
+from node.access.snapshot import Snapshot
+from node.catalog.repositories import Listing
+from node.catalog.repository_edits import Tags, listed
+from node.ports.errors import ReadUnavailable
+from node.ports.recovery import RecoveryRefused
+from node.protocol.consensus.outcome import OutcomeKind
+from node.protocol.model.change import PACKS_PER_REQUEST_MAX, ChangeKind, RefUpdate, Request
+from node.protocol.model.ids import ZERO_OID, RepoId
+from node.protocol.model.lfs import FILES_PER_REQUEST_MAX, LargeFile, LfsUpdate
+from node.protocol.model.names import RepositoryName
+from node.protocol.model.outpost_refs import visible
+from node.protocol.model.register import Register
+from node.replica.context import Context
+from node.replica.registry import Registry
+from node.service.admin.lists import ListWriter
+from node.service.repositories.fork import portions
+from node.service.write.writes import Writes, always
+
+
+class Successors:
+    """Makes the new repositories of this node's recoveries. Methods raise ``NodeError``."""
+
+    def __init__(self, context: Context, registry: Registry, writes: Writes, writer: ListWriter) -> None:
+        self._context = context
+        self._catalog = context.catalog
+        self._registry = registry
+        self._writes = writes
+        self._writer = writer
+
+    async def make(self, actor: str, old_id: RepoId, new_id: RepoId, source: Register, missing: Collection[LargeFile]) -> None:
+        """Copies ``source``, without the large files that are ``missing``. An outpost's copy is placed like its home."""
+        catalog = self._catalog
+        like = catalog.lists.home_id(old_id)
+        me, region = self._context.config.me, catalog.home_of(like)
+        hidden = Listing((me,), new_id, "abandoned", catalog.placement_id(like), region, follows=old_id)
+
+        def reveal(access: Snapshot) -> Tags:
+            listing = access.lists.get(new_id)
+            if listing is None or listing.state != "abandoned":
+                return {}
+            return listed(access.lists, new_id, replace(hidden, state="recovering"))
+
+        await self._writer.change(actor, lambda now: {} if new_id in now.lists.entries else listed(now.lists, new_id, hidden))
+        if (listing := catalog.get(new_id)) and (listing.state, listing.nodes) == ("abandoned", (me,)):
+            await self._fill(actor, source, new_id, missing)
+            await self._writer.change(actor, reveal)
+        if (listing := catalog.get(new_id)) is None or listing.state != "recovering":
+            raise RecoveryRefused(f"the ID {new_id} is in use")
+
+    async def is_replicated(self, new_id: RepoId) -> bool:
+        """Whether it has as many voters as placement wants."""
+        return len((await self._context.locator.find(new_id)).voters.nodes) >= len(self._catalog.wanted(new_id))
+
+    async def _fill(self, actor: str, old: Register, new_id: RepoId, missing: Collection[LargeFile]) -> None:
+        """The hidden refs are left out. An outpost learns from the absence of its receipt that its home was recovered."""
+        context = self._context
+
+        async def submit(kind: ChangeKind, **parts: Any) -> None:
+            txn, at_ms = context.entropy.txn_id(), context.clock.wall_ms()
+            request = Request(txn, actor, context.config.me, at_ms, parent=old.repository, **parts)
+            outcome = await self._writes.submit(kind, RepositoryName.parse(new_id), request, always, atomic=True)
+            if outcome.kind is not OutcomeKind.COMMITTED:
+                raise ReadUnavailable(f"the copy is unfinished: {outcome.reason}; try again")
+
+        replica = await self._registry.get(new_id)
+        new = replica.register
+        if not new.exists:
+            await submit(ChangeKind.CREATE, head=old.head if old.exists else None)
+        files = [each.file for name, each in old.files.items() if name not in new.files and each.file not in missing]
+        for first in range(0, len(files), FILES_PER_REQUEST_MAX):
+            await submit(ChangeKind.UPLOAD, lfs=LfsUpdate(adds=tuple(files[first : first + FILES_PER_REQUEST_MAX])))
+        refs = sorted((ref for ref in visible(old.refs) if ref not in new.refs), key=lambda ref: ref == old.head)
+        if not refs:
+            return
+        packs = tuple(pack for pack in old.needs(0).packs if pack.name not in new.packs)
+        await (await self._registry.get(old.repository)).place()
+        if problem := await replica.packs.stage(await replica.packs.link(packs, old.repository), ()):
+            raise RecoveryRefused(f"the copy on {context.config.me} is incomplete: {problem}")
+        while len(packs) > PACKS_PER_REQUEST_MAX:
+            await submit(ChangeKind.UPDATE, packs=packs[:PACKS_PER_REQUEST_MAX])
+            packs = packs[PACKS_PER_REQUEST_MAX:]
+        for portion in portions(refs):
+            updates = tuple(RefUpdate(ref, ZERO_OID, old.refs[ref].oid, old.refs[ref].peeled) for ref in portion)
+            await submit(ChangeKind.UPDATE, updates=updates, packs=packs, head=old.head if portion[-1] == old.head else None)
+            packs = ()

@@ -1,0 +1,200 @@
+"""Finds the repositories that have no majority, and the copies that are left of them.
+
+It works from this node's list of repositories and from what the other nodes answer, so it needs no majority itself. A page is
+screened with a few batched questions. Only the repositories that fail the screening cost a question to every node.
+"""
+
+import asyncio
+from collections import Counter, defaultdict
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from dataclasses import replace
+
+from node.access.records import REGISTER
+from node.catalog.recovery_edits import successor_prefix
+from node.catalog.references import reference_in
+from node.membership.rejoin_source import RejoinSource
+from node.peers.fencing import UNRESTORED
+from node.ports.errors import NodeError, RepositoryAbsent
+from node.ports.recovery import EXAMINED_MAX, Stored, StoredCopy, StoredPage
+from node.protocol.location_queries import Locate, Locations
+from node.protocol.messages import Query, Status
+from node.protocol.model.ids import NodeId, RepoId
+from node.protocol.model.quorum import VoterSet
+from node.replica.context import Context
+from node.replica.registry import Registry
+
+ANSWER_S = 3.0
+AT_ONCE = 16
+"""How many repositories are examined at the same time."""
+REFRESH_S = 2.0
+
+
+class Survey:
+    """Answers ``stranded`` and ``stored`` of ``ports.Recovery``."""
+
+    def __init__(self, context: Context, registry: Registry) -> None:
+        self._context = context
+        self._catalog = context.catalog
+        self._registry = registry
+
+    async def stranded(self, after: str = "", *, voter: NodeId | None = None) -> StoredPage:
+        catalog = self._catalog
+        await self._load(refresh=not after)
+        if not catalog.complete:
+            return StoredPage((), None)
+        own = [REGISTER.key] if after < REGISTER.key else []
+        ids = sorted(catalog.ids(after, EXAMINED_MAX) + own)[:EXAMINED_MAX]
+        suspects = await self._screen([each for each in ids if not catalog.is_abandoned(each)], voter)
+        found: list[Stored] = []
+        for first in range(0, len(suspects), AT_ONCE):
+            found += await asyncio.gather(*map(self._advised, suspects[first : first + AT_ONCE]))
+        listed = tuple(each for each in found if not each.has_majority or voter in each.voters)
+        return StoredPage(listed, ids[-1] if len(ids) == EXAMINED_MAX else None)
+
+    async def stored(self, repository: RepoId) -> Stored:
+        await self._load(refresh=True)
+        if self._catalog.complete and repository != REGISTER.key and self._catalog.get(repository) is None:
+            raise RepositoryAbsent(f"no repository has the ID {repository}")
+        return await self._advised(repository)
+
+    async def _load(self, *, refresh: bool) -> None:
+        """The newest list if a majority answers soon, and otherwise this node's own."""
+        self._registry.check()
+        await self._catalog.source.load()
+        if refresh and self._catalog.enabled:
+            with suppress(NodeError, TimeoutError):
+                async with asyncio.timeout(REFRESH_S):
+                    await self._catalog.refresh()
+
+    # ------------------------------------------------------------ screening
+
+    async def _screen(self, repositories: Sequence[RepoId], voter: NodeId | None) -> list[RepoId]:
+        """Leaves out those for which a majority of the voters answers with the same voters, unless ``voter`` is one."""
+        found = await self._context.locator.find_all(repositories)
+        asked = defaultdict[NodeId, list[RepoId]](list)
+        for repository, location in found.items():
+            for node in location.voters.nodes:
+                asked[node].append(repository)
+        answers = await asyncio.gather(*(self._locate(node, ids) for node, ids in asked.items()))
+        agreeing = Counter((each.repository, each.voters) for answer in answers for each in answer.found)
+
+        def passes(repository: RepoId) -> bool:
+            voters = found[repository].voters
+            return voter not in voters.nodes and agreeing[repository, voters] >= voters.majority
+
+        return [each for each in repositories if each not in found or not passes(each)]
+
+    async def _locate(self, node: NodeId, repositories: Sequence[RepoId]) -> Locations:
+        context, question = self._context, Locate(tuple(repositories))
+        with suppress(NodeError):
+            if node == context.config.me:
+                return await context.locator.answer(question)
+            if node in context.peers.others - context.peers.silent:
+                answer = await context.peers.ask(node, question, timeout_s=ANSWER_S)
+                return answer if isinstance(answer, Locations) else Locations(())
+        return Locations(())
+
+    # ------------------------------------------------------------ one repository
+
+    async def examine(self, repository: RepoId, *, silent_too: bool = False) -> Stored:
+        """Asks every node. The result has no commands. ``silent_too`` also tries the nodes that miss their heartbeats."""
+        lists, statuses = self._catalog.lists, await self._statuses(repository, silent_too)
+        listing = lists.get(repository)
+        known = [status.in_force for status in statuses.values() if isinstance(status.in_force, VoterSet)]
+        known += filter(None, [self._context.locator.known.get(repository)])
+        voters = max(known, key=lambda each: each.number, default=listing.voters if listing else self._catalog.founders)
+        answers = {node: statuses[node] for node in voters.nodes if node in statuses}
+        answering = tuple(node for node, status in answers.items() if status.committed.version or not status.set_aside)
+        copies = _copies(statuses)
+        best = next((each for each in copies if not each.set_aside), None)
+        is_outpost = listing is not None and bool(listing.outpost_of)
+        return Stored(
+            id=repository,
+            name=lists.name_of(lists.home_id(repository)),
+            state=listing.state if listing else "live",
+            reference=reference_in(lists, repository),
+            voters=voters.nodes,
+            answering=answering,
+            unrestored=tuple(node for node, status in answers.items() if status.set_aside == UNRESTORED),
+            has_majority=len(answering) >= voters.majority,
+            copies=copies,
+            source=best.node if best else None,
+            version=best.version if best else 0,
+            home_id=lists.home_id(repository) if is_outpost else None,
+            region=listing.home if listing and is_outpost else "",
+        )
+
+    async def _statuses(self, repository: RepoId, silent_too: bool) -> dict[NodeId, Status]:
+        context, statuses = self._context, dict[NodeId, Status]()
+
+        async def ask(node: NodeId) -> None:
+            with suppress(NodeError):
+                if node != context.config.me:
+                    statuses[node] = await context.peers.ask(node, Query(repository), timeout_s=ANSWER_S)
+                elif context.fence.unrestored(repository):
+                    statuses[node] = RejoinSource(context, self._registry).abstain(repository)
+                else:
+                    statuses[node] = (await self._registry.get(repository)).status()
+
+        skipped = frozenset() if silent_too else context.peers.heartbeats.unanswering
+        await asyncio.gather(*(ask(node) for node in (context.config.me, *context.nodes.others) if node not in skipped))
+        return statuses
+
+    def successors(self, repository: RepoId) -> list[RepoId]:
+        """The complete copies that unfinished recoveries have made of this repository."""
+        catalog = self._catalog
+        listings = ((each, catalog.get(each)) for each in catalog.ids(successor_prefix(repository), EXAMINED_MAX))
+        return [key for key, each in listings if each and (each.state, each.follows) == ("recovering", repository)]
+
+    async def best_successor(self, repository: RepoId) -> Stored | None:
+        """One that has a majority, or else one that has a usable copy."""
+        found = [await self.examine(each) for each in self.successors(repository)]
+        return max((each for each in found if each.source), key=lambda each: each.has_majority, default=None)
+
+    async def prerequisite(self, stored: Stored) -> Stored | None:
+        """The repository that must be recovered first: an outpost's home, or the original of an unfinished recovery."""
+        listing = self._catalog.get(stored.id)
+        if listing is None or stored.state not in ("outpost", "recovering"):
+            return None
+        other = RepoId(listing.outpost_of or listing.follows)
+        if not other or self._catalog.is_abandoned(other):
+            return None
+        found = await self.examine(other)
+        return None if found.has_majority else found
+
+    def undrained(self, stored: Stored) -> list[NodeId]:
+        """The silent nodes on which placement would put its new copies."""
+        wanted = self._catalog.wanted(stored.home_id or stored.id)
+        return sorted(self._context.peers.heartbeats.unanswering.intersection(wanted))
+
+    # ------------------------------------------------------------ advice
+
+    async def _advised(self, repository: RepoId) -> Stored:
+        return await self._with_commands(await self.examine(repository))
+
+    async def _with_commands(self, stored: Stored) -> Stored:
+        if stored.has_majority or stored.state == "abandoned" or stored.id == REGISTER.key:
+            return stored
+        if stored.source is None and (successor := await self.best_successor(stored.id)):
+            stored = replace(stored, source=successor.source)
+        first = await self.prerequisite(stored)
+        commands = [*(await self._with_commands(first)).commands] if first else []
+        if stored.state in ("live", "trash"):
+            commands += (f"gitquorum node drain {node}" for node in self.undrained(stored))
+        return replace(stored, commands=(*commands, recover_command(stored)))
+
+
+def recover_command(stored: Stored) -> str:
+    source = f" --from {stored.source}" if stored.source else ""
+    return f"gitquorum repo recover --id {stored.id}{source} --accept-loss"
+
+
+def _copies(statuses: Mapping[NodeId, Status]) -> tuple[StoredCopy, ...]:
+    """A node that has deleted its copy still reports the version that it last had (P7), but has applied none."""
+    found = (
+        StoredCopy(node, each.committed.version, each.committed.digest, each.applied, each.set_aside)
+        for node, each in statuses.items()
+        if each.applied
+    )
+    return tuple(sorted(found, key=lambda each: (-each.version, each.node)))

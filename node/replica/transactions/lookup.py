@@ -1,0 +1,100 @@
+"""Finds what this node or any live peer knows of a transaction (``GET /transactions/{id}``, ``tx show``).
+
+Every node has the committed transactions in its history; the node that received the request remembers the others. A transaction
+that this node does not know is unknown, never "aborted" (C6).
+"""
+
+import asyncio
+from collections.abc import Awaitable, Callable, Mapping
+from contextlib import suppress
+from dataclasses import replace
+from typing import Any
+
+import msgspec
+
+from node.ports.errors import StorageError, TransportError
+from node.ports.journal import TransactionRecord
+from node.protocol.consensus.outcome import OutcomeKind
+from node.protocol.messages import Transaction
+from node.protocol.model.ids import NodeId, TxnId
+from node.replica.context import Context
+from node.replica.transactions.recorder import certain, first_try, from_history
+
+ASK_TIMEOUT_S = 1.0
+
+Shown = Callable[[TransactionRecord], Awaitable[bool]]
+
+_FORGOTTEN: Mapping[str, Any] = {
+    "outcome": OutcomeKind.UNKNOWN,
+    "reason": "its node stopped before it was decided; what is still to be found of it is settled, else it never was sent",
+}
+"""Overrides for a transaction that was undecided when this node stopped. Another voter may have it, so it is unknown (C6)."""
+
+
+async def _any(record: TransactionRecord) -> bool:
+    return True
+
+
+class Records:
+    """Looks up transactions on this node and its peers."""
+
+    def __init__(self, context: Context) -> None:
+        self._journal = context.journal
+        self._peers = context.peers
+        self._trace = context.transactions
+
+    async def report(self, txn: TxnId) -> str:
+        """Return this node's record as JSON for a peer, or "" if it has none."""
+        record = await self._own(txn)
+        return msgspec.json.encode(record).decode() if record else ""
+
+    async def find(self, txn: TxnId, shown: Shown = _any) -> TransactionRecord | None:
+        """Return the most complete record, preferring a certain outcome. The best is that of the node that received the
+        request, with all votes and phases; otherwise the record comes from history.
+
+        A record that ``shown`` hides must take the same steps as a missing one, so ``shown`` must not query other nodes."""
+        own = await self._own(txn)
+        if own is not None and own.phases_ms and certain(own) and await shown(own):
+            return own
+        answers = await asyncio.gather(*(self._of_peer(peer, txn) for peer in sorted(self._peers.others - self._peers.silent)))
+        known = [record for record in (own, *answers) if record is not None]
+        best = max(known, key=lambda record: (certain(record), bool(record.phases_ms), len(record.votes)), default=None)
+        if best is None or not await shown(best):
+            return None
+        if own is None or certain(own) or not certain(best):
+            return best
+        # This node has a record without an outcome, so complete it with the peer's.
+        best = replace(best, phases_ms=best.phases_ms or own.phases_ms, votes=best.votes or own.votes)
+        if self._trace.running(first_try(txn)) is None:
+            with suppress(StorageError):
+                self._journal.keep_transaction(best)
+        return best
+
+    async def follows(self, record: TransactionRecord, deleted_at: int) -> bool:
+        """Whether the transaction came after the deletion at version ``deleted_at``, or is that deletion."""
+        if not deleted_at:
+            return True
+        if record.position is None:  # it changed nothing, and its refs may be an earlier repository's
+            (deletion,) = await self._journal.history(record.repository, deleted_at - 1, 1)
+            return record.submitted_at_ms > deletion.committed_at_ms
+        return record.position.version >= deleted_at
+
+    async def _own(self, txn: TxnId) -> TransactionRecord | None:
+        running = self._trace.running(first_try(txn))
+        kept = running or await self._journal.transaction(txn)
+        found = await self._journal.find(txn)
+        if found is None:
+            return kept if running or kept is None or kept.outcome is not None else replace(kept, **_FORGOTTEN)
+        told = from_history(txn, *found)
+        if kept is None:
+            return told
+        if kept.outcome is OutcomeKind.COMMITTED:
+            return kept
+        return replace(told, phases_ms=kept.phases_ms, votes=told.votes or kept.votes)
+
+    async def _of_peer(self, peer: NodeId, txn: TxnId) -> TransactionRecord | None:
+        with suppress(TransportError, msgspec.MsgspecError):
+            report = await self._peers.ask(peer, Transaction(txn), timeout_s=ASK_TIMEOUT_S)
+            if report.record:
+                return msgspec.json.decode(report.record, type=TransactionRecord)
+        return None

@@ -1,0 +1,274 @@
+"""Records this node's client transactions: outcome, votes, and how long each phase took.
+
+A record is in memory while its transaction runs, and in the journal afterwards. History has every committed transaction on
+every node. These records have the others too, but only on the node that received the request.
+"""
+
+from collections import deque
+from collections.abc import Callable, Iterable, Mapping
+from dataclasses import dataclass, replace
+
+import structlog
+
+from node.common.bounded_dict import BoundedDict
+from node.ports.errors import StorageError
+from node.ports.journal import Journal, TransactionRecord
+from node.ports.system import Clock
+from node.protocol.consensus.acceptor import AcceptOp
+from node.protocol.consensus.outcome import Outcome, OutcomeKind, VoterReport
+from node.protocol.messages import HistoryEntry, Refused, Vote
+from node.protocol.model.change import MAINTENANCE, Change, ChangeKind, Request
+from node.protocol.model.ids import Ballot, NodeId, RepoId, TxnId
+from node.replica.transactions.report import Report
+from node.replica.transactions.times import BallotTimes, Stopwatch, with_times
+
+RUNNING_MAX = 100_000
+BALLOTS_MAX = 1024
+"""The number of this node's most recent ballots whose votes are timed."""
+ANSWERED_MAX = 200
+
+_MAINTENANCE = frozenset(kind.value for kind in MAINTENANCE)
+
+log = structlog.get_logger()
+
+
+@dataclass(slots=True)
+class _Running:
+    record: TransactionRecord
+    watch: Stopwatch
+    times: BallotTimes | None = None
+    """The times of the last ballot that included the transaction."""
+    last_try: tuple[TxnId, int] | None = None
+    """The transaction's ID in that ballot, and the version of its base."""
+    delegated: bool = False
+
+
+class Transactions:
+    """Records of the transactions that this node received."""
+
+    def __init__(self, journal: Journal, clock: Clock, report: Report) -> None:
+        self.on_end: Callable[[TransactionRecord], None] | None = None
+        """A callback that receives each record when its client is answered."""
+        self.taken: deque[tuple[TxnId, int, Mapping[str, float]]] = deque(maxlen=ANSWERED_MAX)
+        """The ID, submission time and phase durations of the latest committed transactions, for the status page."""
+        self.refused: deque[tuple[TxnId, RepoId]] = deque(maxlen=ANSWERED_MAX)
+        """The latest transactions with any other outcome."""
+        self._report = report
+        self._journal = journal
+        self._clock = clock
+        self._running: dict[TxnId, _Running] = {}
+        self._ballots: BoundedDict[tuple[RepoId, int, int], BallotTimes] = BoundedDict(BALLOTS_MAX)
+        """The times of recent ballots, keyed by repository, round and attempt."""
+
+    @property
+    def clients_wait(self) -> bool:
+        """Whether a client's write is under way, or was submitted within the last second."""
+        recent = bool(self.taken) and self._clock.wall_ms() - self.taken[-1][1] < 1000
+        return recent or any(each.record.kind not in _MAINTENANCE for each in self._running.values())
+
+    def running(self, txn: TxnId) -> TransactionRecord | None:
+        running = self._running.get(txn)
+        return replace(running.record, phases_ms=dict(running.watch.phases_ms)) if running else None
+
+    # ------------------------------------------------------------ while it runs, in this order
+
+    def begin(self, repository: RepoId, kind: ChangeKind, request: Request, watch: Stopwatch | None = None) -> None:
+        """Start recording a client's request that is about to be submitted. ``watch`` has its phases so far."""
+        record = _record(repository, kind, request)
+        self._journal.keep_transaction(record)
+        if len(self._running) < RUNNING_MAX:
+            self._running[request.txn] = _Running(record, watch or Stopwatch("queue", self._clock.now()))
+
+    def delegated(self, txn: TxnId) -> None:
+        """Record that a voter takes over the transaction, and will count it in its own metrics (P15)."""
+        if (running := self._running.get(txn)) is not None:
+            running.delegated, running.times = True, None
+
+    def proposed(self, op: AcceptOp) -> None:
+        """Record that this node starts writing its own proposal. A "no change" proposal abandons the previous attempt."""
+        ballot, now = op.ballot, self._clock.now()
+        if op.change is None:
+            if (given_up := self._ballots.get((op.repository, ballot.round, ballot.attempt - 1))) is not None:
+                given_up.close("abort", now)
+            return
+        times = self._ballots[op.repository, ballot.round, ballot.attempt] = BallotTimes([], now)
+        for request in op.change.requests:
+            if (running := self._running.get(first_try(request.txn))) is not None:
+                running.watch.enter("prepare", now)
+                running.times, running.last_try = times, (request.txn, op.base.version)
+                times.watches.append(running.watch)
+
+    def accepted(self, op: AcceptOp, disk_s: float) -> None:
+        """Record that this node has written its own proposal."""
+        if (times := self._ballots.get((op.repository, op.ballot.round, op.ballot.attempt))) is not None:
+            times.accepted(op.ballot.node, disk_s, self._clock.now())
+
+    def heard(self, peer: NodeId, reply: Vote | Refused) -> VoterReport | None:
+        """Record a reply to a prepare, even after the decision or the end of its transactions. Return the peer's report, or
+        ``None`` for a repeated reply or a reply to a claim or an abort."""
+        times = self._ballots.get((reply.repository, reply.ballot.round, reply.ballot.attempt))
+        if times is None or (report := times.hear(peer, reply, self._clock.now())) is None:
+            return None
+        self._report.heard(peer, reply, report.after_ms or 0.0)
+        for record in times.incomplete:
+            self._keep(replace(record, votes=with_times(record.votes, times.heard)))
+        return report
+
+    def decided(self, repository: RepoId, ballot: Ballot) -> None:
+        """Record that this node has counted a quorum."""
+        if (times := self._ballots.get((repository, ballot.round, ballot.attempt))) is not None:
+            times.close("decide", self._clock.now())
+
+    def committed(self, requests: Iterable[Request]) -> None:
+        """Move committed requests to the ``answer`` phase, whichever node decided them."""
+        if self._running:
+            for request in requests:
+                if (running := self._running.get(first_try(request.txn))) is not None:
+                    running.watch.enter("answer", self._clock.now())
+
+    def last_try(self, submitted: TxnId) -> tuple[TxnId, int | None] | None:
+        """Return the ID and base version of the last proposal; earlier tries are certainly aborted (C6). The version is
+        ``None`` if it was never proposed. Return ``None`` if the transaction is not running, or is delegated."""
+        running = self._running.get(submitted)
+        return (running.last_try or (submitted, None)) if running and not running.delegated else None
+
+    def end(self, submitted: TxnId, outcome: Outcome) -> TransactionRecord | None:
+        """Finish the record with the outcome that the client receives. Every record ends here, once. Return ``None`` if the
+        transaction is no longer running; the caller must then call ``end_again``."""
+        running = self._running.pop(submitted, None)
+        if running is None:
+            return None
+        running.watch.enter("", self._clock.now())
+        times = running.times
+        record = self._end(running.record, dict(running.watch.phases_ms), times.heard if times else {}, outcome)
+        if times and len(times.heard) < outcome.voters and _awaits_a_vote(record):
+            times.incomplete.append(record)
+        if record.kind in _MAINTENANCE or (running.delegated and outcome.votes):
+            return record  # it is not a client's write, or another node reports it
+        self._report.ended(record.repository, outcome, running.watch.phases_ms)
+        if outcome.kind is OutcomeKind.COMMITTED:
+            self.taken.append((record.txn, record.submitted_at_ms, record.phases_ms))
+        else:
+            self.refused.append((record.txn, record.repository))
+        if self.on_end is not None:
+            self.on_end(record)
+        return record
+
+    # ------------------------------------------------------------ afterwards
+
+    async def end_again(self, submitted: TxnId, outcome: Outcome) -> None:
+        """Record the settled outcome of a transaction whose client got ``unknown``."""
+        if (record := await self._journal.transaction(submitted)) is not None:
+            self._end(record, record.phases_ms, {v.node: v for v in record.votes if v.after_ms is not None}, outcome)
+
+    def _end(
+        self, record: TransactionRecord, phases_ms: Mapping[str, float], heard: Mapping[NodeId, VoterReport], outcome: Outcome
+    ) -> TransactionRecord:
+        """Store the finished record, and return it under the ID that the client receives."""
+        submitted = record.txn
+        was_unknown = record.outcome is OutcomeKind.UNKNOWN
+        told = record = replace(
+            record,
+            outcome=outcome.kind,
+            reason=outcome.reason,
+            position=outcome.position,
+            ballot=str(outcome.certificate.ballot) if outcome.certificate else record.ballot,
+            quorum=outcome.quorum,
+            votes=with_times(outcome.votes, heard),
+            rejections=outcome.rejections,
+            phases_ms=phases_ms,
+            settled_at_ms=self._clock.wall_ms() if was_unknown and outcome.settled else record.settled_at_ms,
+            settled_by="its coordinator" if was_unknown and outcome.settled else record.settled_by,
+        )
+        if outcome.txn != submitted:
+            self._keep(told := replace(record, txn=outcome.txn, retry_of=submitted))
+            record = replace(record, reason=f"{record.reason or outcome.kind.value}; tried again as {outcome.txn}")
+        self._keep(record)
+        return told
+
+    async def settle(self, change: Change, kind: OutcomeKind, by: str, entry: HistoryEntry | None = None) -> None:
+        """Record the outcome of transactions whose clients no longer wait, from history or from a settled doubt.
+
+        A certain abort is also recorded for transactions of other nodes: it is in no history, and the node that received the
+        request may be gone, or may never learn of it.
+        """
+        for request in change.requests:
+            submitted = first_try(request.txn)
+            if submitted in self._running:
+                continue
+            first = await self._journal.transaction(submitted)
+            record = first if submitted == request.txn else await self._journal.transaction(request.txn)
+            if record is None and first is not None:
+                record = replace(first, txn=request.txn, retry_of=submitted, outcome=None)
+            if record is None and kind is OutcomeKind.ABORTED:
+                record = _record(change.repository, change.kind, request)
+            if record is None or certain(record):
+                continue
+            told = self._told(record, change, kind, by, entry)
+            self._keep(told)
+            if submitted != request.txn and first is not None and not certain(first):
+                reason = f"{kind.value}; tried again as {request.txn}"
+                self._keep(replace(told, txn=submitted, retry_of=None, reason=reason))
+
+    def _keep(self, record: TransactionRecord) -> None:
+        """Store a record, on a best-effort basis: it is only informational, and the client has its outcome regardless."""
+        try:
+            self._journal.keep_transaction(record)
+        except StorageError as error:
+            log.warning("outcome of a transaction not recorded", transaction=record.txn, error=str(error))
+
+    def _told(
+        self, record: TransactionRecord, change: Change, kind: OutcomeKind, by: str, entry: HistoryEntry | None
+    ) -> TransactionRecord:
+        certificate = entry.certificate if entry else None
+        votes = tuple(VoterReport(vote.node, "yes") for vote in certificate.votes) if certificate else record.votes
+        return replace(
+            record,
+            outcome=kind,
+            position=change.position if kind is OutcomeKind.COMMITTED else None,
+            votes=votes,
+            quorum=certificate.quorum if certificate else record.quorum,
+            ballot=str(certificate.ballot) if certificate else record.ballot,
+            settled_at_ms=self._clock.wall_ms(),
+            settled_by=by,
+        )
+
+
+def certain(record: TransactionRecord) -> bool:
+    """Whether its outcome is final."""
+    return record.outcome not in (None, OutcomeKind.UNKNOWN)
+
+
+def _awaits_a_vote(record: TransactionRecord) -> bool:
+    silent = any(vote.vote == "no answer" and not vote.reason for vote in record.votes)
+    return silent and record.outcome is OutcomeKind.COMMITTED
+
+
+def _record(repository: RepoId, kind: ChangeKind, request: Request) -> TransactionRecord:
+    return TransactionRecord(request.txn, repository, kind.value, request.node, request.actor, request.at_ms)
+
+
+def first_try(txn: TxnId) -> TxnId:
+    """Return the original ID of a retry, such as ``20261123-ab12`` for ``20261123-ab12.3`` (docs/rules.md, C6)."""
+    return TxnId(txn.partition(".")[0])
+
+
+def from_history(txn: TxnId, repository: RepoId, entry: HistoryEntry) -> TransactionRecord:
+    """Build a committed transaction's record from its history entry, which any node can do."""
+    request = next(request for request in entry.change.requests if request.txn == txn)
+    certificate = entry.certificate
+    return TransactionRecord(
+        txn,
+        repository,
+        entry.change.kind.value,
+        request.node,
+        request.actor,
+        request.at_ms,
+        OutcomeKind.COMMITTED,
+        position=entry.change.position,
+        ballot=str(certificate.ballot) if certificate else "",
+        quorum=certificate.quorum if certificate else 0,
+        votes=tuple(VoterReport(vote.node, "yes") for vote in certificate.votes) if certificate else (),
+        settled_at_ms=entry.committed_at_ms,
+        settled_by=f"decided by {certificate.ballot.node} at ballot {certificate.ballot}" if certificate else "",
+    )

@@ -1,0 +1,89 @@
+"""Transaction timings: the phases on this node, and each voter's response time for one ballot.
+
+Every figure is a duration on one clock, so clocks need not agree. The figures are for display; the protocol never reads them.
+"""
+
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass, field, replace
+
+from node.ports.journal import TransactionRecord
+from node.protocol.consensus.outcome import VoterReport
+from node.protocol.messages import Refused, Vote, VoteKind
+from node.protocol.model.ids import NodeId
+
+PHASES = ("judge", "stage", "queue", "prepare", "decide", "answer", "abort")
+"""The phases of a transaction, in order. ``docs/troubleshooting.md`` explains each one."""
+
+_WORDS = {VoteKind.YES: "yes", VoteKind.NO: "refused"}
+
+
+class Stopwatch:
+    """Times the phases of one request. The request is always in exactly one phase, so they add up to its total time."""
+
+    __slots__ = ("phase", "phases_ms", "since")
+
+    def __init__(self, phase: str, now: float) -> None:
+        self.phase = phase
+        self.since = now
+        self.phases_ms: dict[str, float] = {}
+        """The durations of the phases that have ended. If a retry repeats a phase, the durations are added."""
+
+    def enter(self, phase: str, now: float) -> None:
+        """End the current phase, and begin ``phase``."""
+        self.phases_ms[self.phase] = round(self.phases_ms.get(self.phase, 0.0) + (now - self.since) * 1000, 3)
+        self.phase, self.since = phase, now
+
+
+@dataclass(slots=True)
+class BallotTimes:
+    """One change that this node has proposed, and when each voter answered."""
+
+    watches: list[Stopwatch]
+    """The stopwatches of the change's requests."""
+    asked_at: float
+    """When this node began to accept the change; once it has, when the prepare was first sent to the peers."""
+    open: bool = True
+    """Whether votes still count: the change is neither decided nor given up."""
+    heard: dict[NodeId, VoterReport] = field(default_factory=dict)
+    incomplete: list[TransactionRecord] = field(default_factory=list)
+    """Records that ended as committed while a live voter had not answered. Its vote is added when it comes."""
+
+    def accepted(self, me: NodeId, disk_s: float, now: float) -> None:
+        """Record that this node has written the change, and is about to send it."""
+        held_ms = round((now - self.asked_at) * 1000, 3)
+        self.heard[me] = VoterReport(me, "yes", "", held_ms, held_ms, round(disk_s * 1000, 3))
+        self.asked_at = now
+
+    def hear(self, peer: NodeId, reply: Vote | Refused, now: float) -> VoterReport | None:
+        """Record and return a peer's report. Return ``None`` for a repeated reply, which a resent prepare causes."""
+        if peer in self.heard:
+            return None
+        after_ms = round((now - self.asked_at) * 1000, 3)
+        if isinstance(reply, Vote):
+            word, held_ms, disk_ms = _WORDS.get(reply.kind, "undecided"), reply.held_ms, reply.disk_ms
+        else:
+            word, held_ms, disk_ms = "refused", None, None
+        report = self.heard[peer] = VoterReport(peer, word, reply.reason, after_ms, held_ms, disk_ms, not self.open)
+        return report
+
+    def close(self, phase: str, now: float) -> None:
+        """End the vote count, and begin ``phase`` for the change's requests."""
+        if self.open:
+            self.open = False
+            for watch in self.watches:
+                watch.enter(phase, now)
+
+
+def with_times(counted: Iterable[VoterReport], heard: Mapping[NodeId, VoterReport]) -> tuple[VoterReport, ...]:
+    """Add each vote's times to the coordinator's reports. Late votes are included, because users want to see them although
+    the coordinator ignores them."""
+    reports = []
+    for report in counted:
+        timed = heard.get(report.node)
+        if timed is None:
+            reports.append(report)
+        elif report.vote == "no answer" or (report.vote, report.reason) == (timed.vote, timed.reason):
+            reports.append(timed)
+        else:
+            reports.append(replace(timed, vote=report.vote, reason=report.reason))
+    return tuple(reports)

@@ -1,0 +1,1 @@
+"""Copies packs and large files between nodes."""

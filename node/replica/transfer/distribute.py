@@ -1,0 +1,126 @@
+"""Copies large packs to a quorum before their change exists, so that a slow transfer delays only its own push (O3).
+
+The peers download from this node, so this node sees the progress of every transfer. A transfer that progresses never times out.
+The check of a replacement pack (K2) shows no progress, so a peer that answers heartbeats gets much longer for it.
+"""
+
+import asyncio
+from collections.abc import Callable
+from dataclasses import dataclass
+
+from node.ports.errors import TransportError
+from node.protocol.messages import Stage
+from node.protocol.model.change import PackRef
+from node.protocol.model.ids import NodeId
+from node.protocol.model.register import Register
+from node.replica.context import Context
+
+TRANSFER_TIMEOUT_S = 3600.0
+STRAGGLERS_S = 0.25
+CHECKED_BYTES_PER_S = 25e6
+"""How fast a peer with a slow disk checks and syncs a pack after its last byte. The stall time allows for that."""
+REPACK_S, REPACK_BYTES_PER_S = 300.0, 1e5
+"""The extra time for checking a replacement pack (K2). That git process gets only spare CPU time, and a timeout would waste
+all its work."""
+
+
+@dataclass(slots=True, eq=False)
+class _Transfer:
+    """The packs that one peer downloads for one push."""
+
+    moved_at: float
+
+
+class Distributor:
+    """Asks peers to stage packs, and watches their progress."""
+
+    def __init__(self, context: Context) -> None:
+        self._context = context
+        self._config = context.config
+        self._clock = context.clock
+        self._peers = context.peers
+        self._transfers: dict[tuple[NodeId, str], set[_Transfer]] = {}
+
+    def moved(self, peer: NodeId, sha256: str) -> bool:
+        """Record progress in sending this pack to ``peer``. Return whether any push, possibly several, is waiting for it."""
+        transfers = self._transfers.get((peer, sha256), ())
+        for transfer in transfers:
+            transfer.moved_at = self._clock.now()
+        return bool(transfers)
+
+    async def on_peers(
+        self,
+        register: Register,
+        packs: tuple[PackRef, ...],
+        progress: Callable[[str], None],
+        *,
+        replaces: tuple[str, ...] = (),
+        version: int = 0,
+        marked: int = 0,
+        parent: str = "",
+        copied: Callable[[int], None] = lambda size_bytes: None,
+    ) -> str:
+        """Copy large packs to a quorum before the vote (O3). Return "" or an error message. See ``Stage`` for the options;
+        ``copied`` receives each peer's ``Staged.copied_bytes``."""
+        message = Stage(register.repository, packs, (self._config.me,), replaces, version, marked, parent)
+        voters, quorum = register.voters, self._context.quorum(register.repository, register.voters)
+        suspected = self._peers.suspected.intersection(voters.nodes)
+        peers = [node for node in voters.others(self._config.me) if node not in suspected]
+        own = int(self._config.me in voters.nodes)  # this node counts only if it is a voter (P15)
+        needed = quorum - own
+        problems: list[str] = [self._peers.explain(f"{node} unreachable") for node in sorted(suspected)]
+        if len(peers) < needed:
+            return f"quorum not reachable ({own + len(peers)}/{quorum}): {', '.join(problems)}; nothing was sent"
+        size = sum(pack.size_bytes for pack in packs) / 1e6
+        progress(f"gitquorum: staging {size:.1f} MB on {', '.join(peers) or 'no peer'}")
+        tasks = {asyncio.create_task(self._stage_on(peer, message, copied)): peer for peer in peers}
+        staged = 0
+        try:
+            for done in asyncio.as_completed(list(tasks)):
+                problem = await done
+                staged += not problem
+                problems += [problem] if problem else []
+                if staged >= len(tasks) or (staged >= needed and await self._stragglers(tasks)):
+                    return ""
+        finally:
+            for task in tasks:
+                task.cancel()
+            await asyncio.gather(*tasks, return_exceptions=True)
+        if staged >= needed:
+            return ""
+        return f"quorum not reached ({own + staged}/{quorum}): {', '.join(problems)}; nothing was voted on"
+
+    async def _stragglers(self, tasks: dict[asyncio.Task[str], NodeId]) -> bool:
+        """Once a quorum has the objects, wait briefly for the others, so that they need not download them while they vote."""
+        _, pending = await asyncio.wait(tasks, timeout=STRAGGLERS_S)
+        return bool(pending)
+
+    async def _stage_on(self, peer: NodeId, message: Stage, copied: Callable[[int], None]) -> str:
+        """Stage the packs on ``peer``, and return "" or an error. Give up if the transfer stalls or the peer is silent."""
+        packs, size = message.packs, sum(pack.size_bytes for pack in message.packs)
+        stall_s = self._config.stage_stall_timeout_s + size / CHECKED_BYTES_PER_S
+        patience_s = stall_s + (REPACK_S + size / REPACK_BYTES_PER_S if message.replaces else 0)
+        transfer = _Transfer(heard_at := self._clock.now())
+        keys = [(peer, pack.sha256) for pack in packs]
+        for key in keys:
+            self._transfers.setdefault(key, set()).add(transfer)
+        asking = asyncio.create_task(self._peers.ask(peer, message, timeout_s=max(TRANSFER_TIMEOUT_S, patience_s)))
+        try:
+            while not asking.done():
+                await asyncio.wait({asking}, timeout=0.5)
+                now = self._clock.now()
+                heard_at = max(heard_at, transfer.moved_at) if peer in self._peers.silent else now
+                if not asking.done() and (now - transfer.moved_at > patience_s or now - heard_at > stall_s):
+                    return f"{peer} staged nothing for {now - transfer.moved_at:.0f} s"
+            reply = asking.result()
+        except TransportError as error:
+            return f"{peer} {error}"
+        finally:
+            asking.cancel()
+            await asyncio.gather(asking, return_exceptions=True)
+            for key in keys:
+                self._transfers[key].discard(transfer)
+                if not self._transfers[key]:
+                    del self._transfers[key]
+        copied(reply.copied_bytes)
+        return "" if reply.ok else f"{peer} could not stage: {reply.reason}"

@@ -1,0 +1,249 @@
+"""This node's copies of large files: it copies uploads as they arrive, fetches missing files, and serves its own (L1).
+
+A copy counts once it is complete, verified and durable. ``maintenance/repair/lfs_reconciler.py`` decides which copies to keep.
+"""
+
+import asyncio
+from collections.abc import AsyncGenerator, AsyncIterator, Collection
+from contextlib import aclosing, suppress
+from itertools import islice
+
+import structlog
+
+from node.common.tasks import Tasks
+from node.config import Config
+from node.peers.peers import Peers
+from node.ports.errors import FileRefused, NoAnswer, ReadUnavailable, StorageError, TransportError
+from node.ports.large_files import FileStore, IncomingFile
+from node.protocol.messages import DownloadFile, StageFile
+from node.protocol.model.change import Change, Request
+from node.protocol.model.ids import NodeId
+from node.protocol.model.lfs import LargeFile
+from node.replica.transfer.moves import Transfers
+
+VOTE_S = 0.5
+"""How long a vote waits for a file. A voter that lacks one votes no, and is asked again if the change needs it (C3)."""
+STAGED_S = 600.0
+"""How long a file that was copied during its upload is kept while waiting for its change."""
+FETCHES_MAX = 16
+WANTED_MAX = 50_000
+WRITE_BYTES, WRITE_S = 1024**2, 0.5
+"""Received bytes are written once this many have accumulated, or after this long."""
+
+log = structlog.get_logger()
+
+
+class FileCopies:
+    """Fetches and serves this node's copies of large files. ``close`` stops its tasks."""
+
+    def __init__(self, config: Config, peers: Peers, store: FileStore, transfers: Transfers) -> None:
+        self.wanted: dict[LargeFile, None] = {}
+        """Listed files that may be missing on this node, in the order in which they were requested."""
+        self.lost: set[LargeFile] = set()
+        """The wanted files that no node supplied at the last attempt."""
+        self.came, self.activity = asyncio.Event(), asyncio.Event()
+        """Wake the reconciler: ``came`` when a file is wanted or has arrived, ``activity`` when any file may have changed."""
+        self._config = config
+        self._peers = peers
+        self._store = store
+        self._transfers = transfers
+        self._fetches: dict[LargeFile, asyncio.Task[str]] = {}
+        self._following: dict[str, asyncio.Task[str]] = {}
+        self._keeping: dict[str, asyncio.Task[None]] = {}
+        """This and ``_following`` are keyed by upload ID."""
+        self._tasks = Tasks()
+
+    async def close(self) -> None:
+        await self._tasks.end()
+
+    # ------------------------------------------------------------ for changes
+
+    async def follow(self, holder: NodeId, message: StageFile) -> str:
+        """Copy an upload as it arrives, even if the holder stops waiting (L2). Return "" once it is durable, or an error."""
+        if (task := self._following.get(message.upload)) is None:
+            if message.upload not in self._keeping:
+                keeping = self._keeping[message.upload] = self._tasks.spawn(self._keep(message))
+                keeping.add_done_callback(lambda _: self._keeping.pop(message.upload))
+            task = self._following[message.upload] = self._tasks.spawn(self._follow(holder, message))
+            task.add_done_callback(lambda _: self._following.pop(message.upload))
+        return await asyncio.shield(task)
+
+    async def _keep(self, message: StageFile) -> None:
+        """Protect an uploaded file from deletion for ``STAGED_S``, or until ``committed`` cancels this task."""
+        with self._store.kept([message.file]):
+            await asyncio.wait([self._following[message.upload]])
+            await asyncio.sleep(STAGED_S)
+
+    async def _follow(self, holder: NodeId, message: StageFile) -> str:
+        """Download the file even if this node already has it, because that copy may be corrupt."""
+        try:
+            return await self._from_anybody(message.file, holder, message.upload)
+        finally:
+            self.came.set()
+
+    async def for_vote(self, change: Change, holders: tuple[NodeId, ...] = ()) -> str:
+        """Return "" if the change's files are durable here (L1), or else an error and fetch them. Raises ``StorageError``."""
+        if lacking := await self._store.lacking(change.files, durably=True):
+            self._rely_on_uploads(change)
+            coming = [
+                self._fetch(file, holders) for file in lacking if file in self._fetches or len(self._fetches) < FETCHES_MAX
+            ]
+            if coming:
+                await asyncio.wait(coming, timeout=VOTE_S)
+            lacking = await self._store.lacking(change.files, durably=True)
+        return f"large file {lacking[0].sha256[:10]} has not arrived" if lacking else ""
+
+    def committed(self, change: Change) -> None:
+        """Request the files of a committed change, which takes effect without waiting for them (L1)."""
+        for upload in map(_upload_of, change.requests):
+            if upload in self._keeping:
+                self._keeping[upload].cancel()
+        self._rely_on_uploads(change)
+        self.want(change.files)
+
+    def _rely_on_uploads(self, change: Change) -> None:
+        """Let fetches share this change's uploads, which are complete and valid. Any other upload may be from a slow client."""
+        for request in change.requests:
+            task = self._following.get(_upload_of(request))
+            if task is not None and request.lfs and (file := request.lfs.adds[0]) not in self._fetches:
+                self._share(file, task)
+
+    def want(self, files: Collection[LargeFile]) -> int:
+        """Queue files for fetching, and return how many did not fit. The reconciler finds those later."""
+        new = [file for file in files if file not in self.wanted]
+        room = max(0, WANTED_MAX - len(self.wanted))
+        self.wanted |= dict.fromkeys(new[:room])
+        if new:
+            (self.came if room else self.activity).set()
+        return len(new[room:])
+
+    # ------------------------------------------------------------ fetching
+
+    async def fetch(self, file: LargeFile, first: tuple[NodeId, ...] = ()) -> str:
+        """Fetch a file from ``first``, or else any peer. Return "" or an error message. Concurrent callers share one fetch."""
+        return await asyncio.shield(self._fetch(file, first))
+
+    def _fetch(self, file: LargeFile, first: tuple[NodeId, ...]) -> asyncio.Task[str]:
+        return self._fetches.get(file) or self._share(file, self._tasks.spawn(self._from_anybody(file, first=first)))
+
+    def _share(self, file: LargeFile, task: asyncio.Task[str]) -> asyncio.Task[str]:
+        self._fetches[file] = task
+        task.add_done_callback(lambda _: self._fetches.pop(file))
+        return task
+
+    async def _from_anybody(
+        self, file: LargeFile, uploader: NodeId | None = None, upload: str = "", first: tuple[NodeId, ...] = ()
+    ) -> str:
+        """Download a file, resuming from the next peer on failure. If a resumed copy is bad, retry that peer from byte 0."""
+        first += incoming.holders if (incoming := self._transfers.bringing(file)) else ()
+        others = sorted(self._holders, key=lambda node: node not in first)
+        holders, failures = list(dict.fromkeys(filter(None, (uploader, *others)))), dict[NodeId, str]()
+        arriving: IncomingFile | None = None
+        try:
+            for holder in islice(holders, 2 * len(holders)):
+                arriving = arriving or await self._store.begin(file)
+                question = DownloadFile(file, arriving.size_bytes, upload if holder == uploader else "")
+                try:
+                    await self._take(arriving, holder, question)
+                except TransportError as error:
+                    failures[holder] = str(error)
+                except FileRefused as error:
+                    failures[holder] = f"{holder}: {error}"
+                    holders += [holder] if question.offset else []
+                    arriving.close()
+                    arriving = None
+                else:
+                    return ""
+        except StorageError as error:
+            return str(error)
+        finally:
+            if arriving is not None:
+                arriving.close()
+        return "; ".join(failures.values()) or "no other node is reachable"
+
+    @property
+    def _holders(self) -> list[NodeId]:
+        return sorted(self._peers.others - self._peers.silent)
+
+    async def _take(self, arriving: IncomingFile, holder: NodeId, question: DownloadFile) -> None:
+        """Download from one holder. An upload stalls whenever its client does, so heartbeats decide if its node is down."""
+        stall_s = self._config.stage_stall_timeout_s
+        stall_s += self._config.body_timeout_s + stall_s if question.upload else 0
+        pieces = self._peers.download(holder, question, stall_s=stall_s)
+        if not question.upload and (incoming := self._transfers.bringing(question.file)):
+            pieces = self._transfers.throttled(incoming, pieces)
+        async with aclosing(pieces):
+            larger = gathered(pieces)
+            while piece := await self._unless_silent(holder, larger):
+                await arriving.append(piece)
+        await arriving.finish()
+
+    async def _unless_silent(self, holder: NodeId, pieces: AsyncIterator[bytes]) -> bytes:
+        """Return the next chunk, or an empty one at the end. Raises ``NoAnswer`` if the holder stops answering heartbeats."""
+        coming = asyncio.ensure_future(anext(pieces, b""))
+        try:
+            while not (await asyncio.wait([coming], timeout=self._config.suspect_after_s))[0]:
+                if holder in self._peers.heartbeats.unanswering:
+                    raise NoAnswer(f"{holder} is silent")
+            return coming.result()
+        finally:
+            if not coming.done():
+                coming.cancel()
+                await asyncio.gather(coming, return_exceptions=True)
+
+    # ------------------------------------------------------------ serving
+
+    async def own(self, file: LargeFile, offset: int) -> AsyncGenerator[bytes, None] | None:
+        """The bytes of this node's copy, or ``None``. The iterator raises ``NodeError``."""
+        return None if await self._store.lacking([file]) else self._watched(file, offset)
+
+    async def _watched(self, file: LargeFile, offset: int) -> AsyncGenerator[bytes, None]:
+        try:
+            async with aclosing(self._store.read(file, offset)) as pieces:
+                async for piece in pieces:
+                    yield piece
+        except FileRefused:
+            log.error("large file damaged", file=file.sha256)
+            self.want([file])
+            raise
+
+    async def read(self, file: LargeFile, offset: int) -> AsyncGenerator[bytes, None]:
+        """Stream a file to a client, from this node's copy or else from a peer's. Raises ``NodeError``."""
+        if (own := await self.own(file, offset)) is not None:
+            try:
+                async with aclosing(own):
+                    async for piece in own:
+                        yield piece
+                        offset += len(piece)
+                return
+            except (FileRefused, StorageError):
+                if offset:  # the bytes already sent may include the damaged part
+                    raise
+        self.want([file])
+        for holder in self._holders:
+            pieces = self._peers.download(holder, DownloadFile(file, offset), stall_s=self._config.stage_stall_timeout_s)
+            with suppress(TransportError):
+                async with aclosing(pieces):
+                    async for piece in pieces:
+                        yield piece
+                        offset += len(piece)
+                return
+        raise ReadUnavailable("no reachable node has this large file; try again, and tell an admin to run: gitquorum doctor")
+
+
+def _upload_of(request: Request) -> str:
+    """Return the request's upload ID, which is its transaction ID without the suffix of a retry."""
+    return request.txn.partition(".")[0]
+
+
+async def gathered(pieces: AsyncIterator[bytes]) -> AsyncIterator[bytes]:
+    """Combine chunks into fewer, larger ones, because each costs a call to a thread."""
+    clock, held = asyncio.get_running_loop().time, bytearray()
+    due_at = clock() + WRITE_S
+    async for piece in pieces:
+        held += piece
+        if len(held) >= WRITE_BYTES or clock() >= due_at:
+            yield bytes(held)
+            held, due_at = bytearray(), clock() + WRITE_S
+    if held:
+        yield bytes(held)

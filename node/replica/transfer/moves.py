@@ -1,0 +1,66 @@
+"""Shared state for moving repositories: the copies that are arriving at this node, their rate limit, and progress."""
+
+import asyncio
+from collections.abc import AsyncGenerator, Callable
+from contextlib import aclosing
+from dataclasses import dataclass
+
+from node.common.bounded_dict import BoundedDict
+from node.ports.system import Clock
+from node.protocol.model.ids import NodeId, RepoId
+from node.protocol.model.lfs import LargeFile
+from node.protocol.model.register import Register
+from node.protocol.move_reports import Progress
+
+REMEMBERED_MAX = 16_384
+PAUSE_S_MIN = 0.01
+"""Shorter pauses are accumulated, because timers are not that precise."""
+
+
+@dataclass(slots=True)
+class Incoming:
+    """A repository that this node is copying in order to vote on it, or as a read replica."""
+
+    register: Callable[[], Register]
+    holders: tuple[NodeId, ...]
+    received_bytes: int = 0
+
+
+class Transfers:
+    """Tracks and throttles the repository copies that this node receives."""
+
+    def __init__(self, bytes_per_s: float, clock: Clock) -> None:
+        self.incoming: dict[RepoId, Incoming] = {}
+        self.needed_at = BoundedDict[RepoId, float](REMEMBERED_MAX)
+        """When a copy last took part in a handover. It is not deleted right after that."""
+        self.unfilled = BoundedDict[RepoId, None](REMEMBERED_MAX)
+        """Repositories whose skipped history no node supplied at the last attempt."""
+        self.progress = Progress()
+        self.followed_regions: frozenset[str] = frozenset()
+        """The home regions of this node's read replicas."""
+        self.changed = asyncio.Event()
+        """Set when ``progress`` may be outdated."""
+        self.clients_wait: Callable[[], bool] = lambda: False
+        self.handovers = self.received_bytes = 0
+        """Totals since startup."""
+        self._bytes_per_s = bytes_per_s
+        self._clock = clock
+        self._free_at = 0.0
+
+    def touch(self, repository: RepoId) -> None:
+        self.needed_at[repository] = self._clock.now()
+
+    def bringing(self, file: LargeFile) -> Incoming | None:
+        return next((each for each in self.incoming.values() if file.sha256 in each.register().files), None)
+
+    async def throttled(self, incoming: Incoming, chunks: AsyncGenerator[bytes, None]) -> AsyncGenerator[bytes, None]:
+        """Yield the chunks at the rate limit that all incoming copies share. The rate is halved while clients are writing."""
+        async with aclosing(chunks):
+            async for chunk in chunks:
+                incoming.received_bytes += len(chunk)
+                self.received_bytes += len(chunk)
+                now = self._clock.now()
+                self._free_at = max(now, self._free_at) + len(chunk) * (1 + self.clients_wait()) / self._bytes_per_s
+                if self._free_at - now >= PAUSE_S_MIN:
+                    await asyncio.sleep(self._free_at - now)
+                yield chunk

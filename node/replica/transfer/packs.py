@@ -1,0 +1,137 @@
+"""One repository's packs on this node: finds those that it has, and downloads the others (O1).
+
+Small packs come with messages or are in the journal. Large ones are downloaded from any node that has them, and verified by
+checksum. A failed transfer resumes from another node.
+"""
+
+from collections.abc import AsyncIterator, Callable, Iterable
+
+from node.ports.errors import NodeError, PackRefused, TransportError
+from node.protocol.messages import Download, InlinePack
+from node.protocol.model.change import Change, Needs, PackRef
+from node.protocol.model.ids import Digest, NodeId, RepoId
+from node.protocol.model.register import Register
+from node.replica.context import Context
+
+
+class NobodyHasIt(NodeError):
+    """No reachable node could provide a pack."""
+
+
+class Packs:
+    """Finds, downloads and stages one repository's packs, for its replica or while the repository is being restored."""
+
+    def __init__(self, context: Context, repository: RepoId, voters: Callable[[], Iterable[NodeId]] | None = None) -> None:
+        """``voters`` are asked for packs that no named holder has. By default all nodes are."""
+        self._voters = voters or (lambda: context.nodes.others)
+        self._context = context
+        self._repository = repository
+        self._swept = 0
+        """The last mark after which the folder was seen without marked packs."""
+
+    async def is_swept(self, placed: Register, committed: Callable[[], Register]) -> bool:
+        """Whether a git process started now would see no object that a sweep removes (K3). Raises ``StorageError``."""
+        marked, obsolete_packs = placed.marked, self._context.store.obsolete_packs
+        if marked not in (0, self._swept) and obsolete_packs is not None and not placed.marked_packs:
+            shown = (await obsolete_packs.survey(placed.name)).shown
+            if committed().marked == marked and all(name in committed().packs for name in shown):
+                self._swept = marked
+        return committed().marked == marked and marked in (0, self._swept)
+
+    async def link(self, packs: tuple[PackRef, ...], parent: RepoId) -> tuple[PackRef, ...]:
+        """Stage a fork's packs by linking those that ``parent`` has on this disk. Return the rest. Raises ``StorageError``."""
+        store = self._context.store
+        for name in await store.cleanup.namesakes(parent):
+            packs = tuple([pack for pack in packs if not await store.stage_linked(name, pack)])
+        return packs
+
+    async def stage(
+        self,
+        packs: tuple[PackRef, ...],
+        holders: tuple[NodeId, ...],
+        inline: tuple[InlinePack, ...] = (),
+        *,
+        source: RepoId | None = None,
+    ) -> str:
+        """Make these packs durable, or hold them in memory if they are small. Return "" or an error message. If ``source`` is
+        given, download them from that repository on the peers."""
+        context = self._context
+        along = {pack.sha256: pack for pack in inline}
+        try:
+            for pack in packs:
+                if pack.sha256 not in along and (kept := await context.journal.inline_pack(pack)) is not None:
+                    along[pack.sha256] = kept
+            await context.store.stage_inline([(pack, along[pack.sha256]) for pack in packs if pack.sha256 in along])
+            if others := tuple(pack for pack in packs if pack.sha256 not in along):
+                live = tuple(peer for peer in self._voters() if peer not in context.peers.suspected)
+                await self._download(others, tuple(dict.fromkeys((*holders, *live))), source or self._repository)
+        except NodeError as error:
+            return str(error) or type(error).__name__
+        return ""
+
+    async def stage_change(
+        self, change: Change | Needs, holders: tuple[NodeId, ...], inline: tuple[InlinePack, ...] = ()
+    ) -> str:
+        """Like ``stage``, for all packs of ``change``. The store then keeps them for that change (O4)."""
+        known = {pack.sha256 for pack in inline}
+        along = tuple(pack for pack in change.packs if pack.sha256 in known)
+        missing = await self._context.store.missing(change) if along != change.packs else ()
+        if missing and (parent := self._parent(change)):
+            missing = await self.link(missing, RepoId(parent))
+            missing = missing or await self._context.store.missing(change)
+        wanted = tuple(dict.fromkeys((*along, *missing)))
+        if wanted and (problem := await self.stage(wanted, holders, inline)):
+            return problem
+        missing = await self._context.store.missing(change) if wanted else ()
+        return f"{missing[0].name} was staged and is gone" if missing else ""
+
+    def _parent(self, change: Change | Needs) -> str:
+        """The repository whose packs a fork may share. A snapshot does not name it, but the list does."""
+        if isinstance(change, Change):
+            return change.requests[0].parent
+        family = self._context.catalog.placement_id(self._repository)
+        return family if family != self._repository else ""
+
+    async def hold(self, changes: Iterable[Change], inline: tuple[InlinePack, ...]) -> None:
+        """Verify the packs in ``inline`` that ``changes`` name, and hold them in memory until the journal has them.
+
+        Raises:
+            PackRefused: one of them does not match its change.
+            Busy: there is no room for them; they can be downloaded instead.
+        """
+        along = {pack.sha256: pack for pack in inline}
+        named = {pack.sha256: pack for change in changes for pack in change.packs if pack.sha256 in along}
+        await self._context.store.stage_inline([(pack, along[sha256]) for sha256, pack in named.items()])
+
+    async def small(self, change: Change) -> dict[Digest, InlinePack]:
+        """The packs of ``change`` that are in memory or in the journal."""
+        context = self._context
+        packs = {pack.sha256: pack for pack in context.store.inline(change.packs)}
+        for pack in change.packs:
+            if pack.sha256 not in packs and (kept := await context.journal.inline_pack(pack)) is not None:
+                packs[pack.sha256] = kept
+        return packs
+
+    async def _download(self, packs: tuple[PackRef, ...], holders: tuple[NodeId, ...], source: RepoId) -> None:
+        """Raises ``NobodyHasIt``, and ``PackRefused`` or ``StorageError`` if a pack is wrong or cannot be stored."""
+        others = [node for node in holders if node in self._context.peers.others]
+        for pack in packs:
+            await self._download_one(pack, others, source)
+
+    async def _download_one(self, pack: PackRef, holders: list[NodeId], source: RepoId) -> None:
+        failures: list[str] = []
+        for holder in holders:
+
+            def read(index: bool, offset: int, holder: NodeId = holder) -> AsyncIterator[bytes]:
+                message = Download(source, pack, index, offset)
+                chunks = self._context.peers.download(holder, message, stall_s=self._context.config.stage_stall_timeout_s)
+                incoming = self._context.transfers.incoming.get(self._repository)
+                return self._context.transfers.throttled(incoming, chunks) if incoming else chunks
+
+            try:
+                await self._context.store.stage_downloaded(pack, read)
+            except (TransportError, PackRefused) as error:
+                failures.append(f"{holder}: {error}")
+            else:
+                return
+        raise NobodyHasIt(f"{pack.name} cannot be downloaded ({'; '.join(failures) or 'nobody has it'})")

@@ -1,0 +1,152 @@
+"""Relays an upload to a quorum as it arrives, before its change exists (L2).
+
+The peers download from this node, so this node sees the progress of each. The client is slowed to their pace throughout, and so
+never waits long at the end.
+"""
+
+import asyncio
+from collections.abc import AsyncGenerator, AsyncIterator, Callable
+from contextlib import closing, suppress
+
+from node.common.tasks import Tasks
+from node.ports.errors import NodeError, TransportError
+from node.ports.large_files import SYNC_BYTES, IncomingFile
+from node.protocol.messages import DownloadFile, StageFile
+from node.protocol.model.ids import NodeId, TxnId
+from node.protocol.model.lfs import LargeFile
+from node.protocol.model.register import Register
+from node.replica.context import Context
+from node.replica.transfer.distribute import CHECKED_BYTES_PER_S, STRAGGLERS_S
+from node.replica.transfer.file_copies import gathered
+
+UPLOAD_S_MAX = 7 * 86_400.0
+"""An upper bound only. The timeouts on the client's pace and on the peers' progress end a transfer much sooner."""
+
+
+class NoQuorum(NodeError):
+    """Too few nodes have stored the file."""
+
+
+class _Relay:
+    """The state of one upload that is being relayed."""
+
+    def __init__(self, file: LargeFile, arriving: IncomingFile, peers: list[NodeId], own: int, quorum: int) -> None:
+        self.own, self.quorum = own, quorum
+        self.file = file
+        self.arriving = arriving
+        self.sent = dict.fromkeys(peers, 0)
+        """The number of bytes sent to each peer that has not failed."""
+        self.staged: set[NodeId] = set()
+        self.problems: list[str] = []
+        self.broken = False
+        self._moved = asyncio.Event()
+
+    def move(self) -> None:
+        moved, self._moved = self._moved, asyncio.Event()
+        moved.set()
+
+    async def until(self, claim: Callable[[], bool], stall_s: float | None = None) -> None:
+        """Wait until ``claim`` returns true. Raises ``TimeoutError`` if there is no progress for ``stall_s``."""
+        while not claim():
+            async with asyncio.timeout(stall_s):
+                await self._moved.wait()
+
+
+class Relays:
+    """Relays the uploads that arrive at this node to the other voters."""
+
+    def __init__(self, context: Context) -> None:
+        self._context = context
+        self._relays: dict[str, _Relay] = {}
+
+    def obstacle(self, register: Register) -> str:
+        """Return why no quorum can store a file now, or "" if one can."""
+        peers, voters = self._context.peers, set(register.voters.nodes)
+        quorum = self._context.quorum(register.repository, register.voters)
+        if (alive := len(voters - peers.suspected)) >= quorum:
+            return ""
+        gone = ", ".join(peers.explain(f"{node} unreachable") for node in sorted(voters & peers.suspected))
+        return f"quorum not reachable ({alive}/{quorum}): {gone}; nothing was sent"
+
+    async def on_quorum(self, register: Register, file: LargeFile, upload: TxnId, pieces: AsyncIterator[bytes]) -> None:
+        """Returns when the file is durable here and on enough peers.
+
+        Raises:
+            NoQuorum, FileRefused, StorageError. An exception of ``pieces`` is passed on.
+        """
+        context, asking = self._context, Tasks()
+        if obstacle := self.obstacle(register):
+            raise NoQuorum(obstacle)
+        repository, voters, me = register.repository, register.voters, context.config.me
+        peers = [node for node in voters.others(me) if node not in context.peers.suspected]
+        with closing(await context.store.files.begin(file)) as arriving:
+            relay = self._relays[upload] = _Relay(file, arriving, peers, me in voters.nodes, context.quorum(repository, voters))
+            try:
+                for peer in relay.sent:
+                    asking.spawn(self._ask(relay, peer, StageFile(repository, file, upload)))
+                await self._take(relay, pieces)
+            except BaseException:
+                relay.broken = True
+                relay.move()
+                raise
+            finally:
+                del self._relays[upload]
+                context.files.came.set()
+                await asking.end()
+
+    async def _take(self, relay: _Relay, pieces: AsyncIterator[bytes]) -> None:
+        arriving = relay.arriving
+        async for piece in gathered(pieces):
+            await arriving.append(piece)
+            relay.move()
+            await self._enough(relay, lambda peer: relay.sent[peer] >= arriving.size_bytes - SYNC_BYTES)
+        await arriving.finish()
+        await self._enough(relay, relay.staged.__contains__)
+        with suppress(TimeoutError):  # so the others can vote too
+            async with asyncio.timeout(STRAGGLERS_S):
+                await relay.until(lambda: len(relay.staged) == len(relay.sent))
+
+    async def _enough(self, relay: _Relay, holds: Callable[[NodeId], bool]) -> None:
+        """Wait until ``holds`` is true for enough peers. Raises ``NoQuorum``."""
+        stall_s = self._context.config.stage_stall_timeout_s + SYNC_BYTES / CHECKED_BYTES_PER_S
+        needed = relay.quorum - relay.own
+        try:
+            await relay.until(lambda: not sum(map(holds, relay.sent)) < needed <= len(relay.sent), stall_s)
+        except TimeoutError:
+            relay.problems += (f"{peer} took nothing for {stall_s:.0f} s" for peer in relay.sent if not holds(peer))
+        if (count := sum(map(holds, relay.sent))) < needed:
+            raise NoQuorum(f"quorum not reached ({relay.own + count}/{relay.quorum}): {', '.join(relay.problems)}")
+
+    async def _ask(self, relay: _Relay, peer: NodeId, message: StageFile) -> None:
+        try:
+            reply = await self._context.peers.ask(peer, message, timeout_s=UPLOAD_S_MAX)
+            problem = "" if reply.ok else f"{peer} could not store it: {reply.reason}"
+        except TransportError as error:
+            problem = f"{peer} {error}"
+        if problem:
+            del relay.sent[peer]
+            relay.problems.append(problem)
+        else:
+            relay.sent[peer] = relay.file.size_bytes
+            relay.staged.add(peer)
+        relay.move()
+
+    async def serve(self, peer: NodeId, question: DownloadFile) -> AsyncGenerator[bytes, None] | None:
+        """Stream an upload to a peer as it arrives, or else this node's copy. Return ``None`` if there is neither."""
+        relay = self._relays.get(question.upload)
+        if relay is None or relay.file != question.file:
+            return await self._context.files.own(question.file, question.offset)
+        return _following(relay, peer, question.offset)
+
+
+async def _following(relay: _Relay, peer: NodeId, at: int) -> AsyncGenerator[bytes, None]:
+    """Stream an upload from offset ``at``. If the upload fails, the stream is truncated, which the peer detects by its size."""
+    while at < relay.file.size_bytes:
+        await relay.until(lambda: relay.broken or relay.arriving.size_bytes > at)  # noqa: B023
+        if relay.broken or not (piece := await relay.arriving.read(at)):
+            return
+        yield piece
+        at += len(piece)
+        if peer in relay.sent:
+            relay.sent[peer] = max(at, relay.sent[peer])
+            relay.move()

@@ -1,0 +1,52 @@
+"""Gets the objects of a prepared change onto this node, so that its voter can accept it."""
+
+import asyncio
+from collections.abc import Callable
+
+from node.common.tasks import Tasks
+from node.ports.errors import NodeError
+from node.protocol.events import (
+    Event,
+    ObjectsStaged,
+)
+from node.protocol.messages import InlinePack
+from node.protocol.model.change import Change
+from node.protocol.model.ids import Digest, NodeId
+from node.replica.context import Context
+from node.replica.transfer.packs import Packs
+
+
+class Staging:
+    """Performs one repository's ``StageObjects`` effects."""
+
+    def __init__(self, context: Context, packs: Packs, feed: Callable[[Event], None], tasks: Tasks) -> None:
+        self._context = context
+        self._packs = packs
+        self._feed = feed
+        self._tasks = tasks
+        self._staging: dict[Digest, asyncio.Lock] = {}
+
+    def stage(self, change: Change, holders: tuple[NodeId, ...], packs: tuple[InlinePack, ...]) -> ObjectsStaged | None:
+        """Returns the result if it is known at once. Otherwise ``feed`` gets it later."""
+        try:
+            if packs and self._context.store.at_hand(change, packs) is not None:
+                return ObjectsStaged(change.position.digest)
+        except NodeError as error:
+            return ObjectsStaged(change.position.digest, str(error))
+        self._tasks.spawn(self._stage_slowly(change, holders, packs))
+        return None
+
+    async def _stage_slowly(self, change: Change, holders: tuple[NodeId, ...], packs: tuple[InlinePack, ...]) -> None:
+        digest = change.position.digest
+        lock = self._staging.setdefault(digest, asyncio.Lock())
+        problem = "staging broke off"
+        try:
+            async with lock:
+                problem = await self._packs.stage_change(change, holders, packs) or await self._context.files.for_vote(
+                    change, holders
+                )
+        except NodeError as error:
+            problem = str(error) or type(error).__name__
+        finally:
+            self._staging.pop(digest, None)
+            self._feed(ObjectsStaged(digest, problem))  # in any case: the machine waits for this event

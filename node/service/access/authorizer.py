@@ -1,0 +1,372 @@
+"""Makes this node's access decisions: follows ``gitquorum/access``, and keeps its records in memory.
+
+A decision needs no other node, except in two cases:
+
+- The records are valid for ``access_max_age_s`` from the start of the last majority read. So a node that is cut off, frozen
+  or set back stops serving after that time.
+- Before a client with a credential is refused, a majority is queried: the right may just have been granted. That query
+  begins after the request arrived. All waiters share it. At most ten are sent per second, plus one for each change.
+
+If the query fails, the node answers "unknown". It never refuses then, because git forgets a password that was refused.
+"""
+
+import asyncio
+from collections.abc import Mapping
+from contextlib import suppress
+from datetime import UTC, datetime
+from itertools import islice
+from math import isinf
+
+import structlog
+
+from node.access import logins, operators, rules, sessions
+from node.access import tickets as lfs_tickets
+from node.access.records import REGISTER
+from node.access.rules import CLUSTER, Credential, Decision, Right, Ruling, Target, Who
+from node.access.snapshot import Snapshot
+from node.catalog.repositories import ENABLED_TAG, ENTRY_PREFIX, LIST_PREFIXES, Resolved
+from node.common.bounded_dict import BoundedDict
+from node.common.tasks import Tasks
+from node.config import LONG_ACCESS_AGE_S
+from node.maintenance.repair.read_repair import ReadRepair
+from node.ports.errors import AccessRefused, NodeError, ReadUnavailable
+from node.ports.routing import current
+from node.ports.system import StampFile
+from node.protocol.model.ids import Oid, RefName, RepoId
+from node.protocol.model.names import RepositoryName
+from node.protocol.model.quorum import VoterSet
+from node.protocol.model.refs import EMPTY
+from node.protocol.model.register import Register
+from node.replica.context import Context
+from node.replica.reads import Reader, refuse_if_set_aside
+from node.replica.registry import Registry
+from node.service.access.age import AccessAge
+from node.service.access.issuers import Issuers
+
+ASK_S = 1.0
+"""How long a client waits for the majority's answer."""
+PAUSE_S = 0.1
+"""The minimum interval between two queries."""
+FOLLOW_SHARE = 0.4
+"""A majority is asked again after this share of ``access_max_age_s``: this node may have missed a change. If that fails, there
+is time for more tries."""
+
+NOW_S = 0.05
+
+RECORDS_INLINE_MAX = 1000
+"""Larger batches of records, as at startup, are parsed in a thread."""
+
+SHARED_MAX, SHARED_BYTES_MAX = 4096, 512
+"""Limits of the cache of small list entries. Most new repositories share one blob, so git need not read it."""
+
+EVERYBODY = Who("anonymous", Right.OPERATOR, CLUSTER)
+
+log = structlog.get_logger()
+
+
+class Access:
+    """The decisions of one node. With ``access = "open"`` every request is allowed."""
+
+    def __init__(self, context: Context, registry: Registry, read_repair: ReadRepair, stamp: StampFile | None = None) -> None:
+        self.snapshot = Snapshot()
+        self.stored = self.snapshot
+        """Like ``snapshot``, but includes the rights that an open cluster ignores, since they move with a repository's name."""
+        self.refs = EMPTY
+        """The tags of these records."""
+        self.changed = asyncio.Event()
+        """Set when ``snapshot`` has changed. The webhooks wait for it, and clear it."""
+        self._context = context
+        self._registry = registry
+        self._read_repair = read_repair
+        self._reader = Reader(context)
+        self.open = context.config.access == "open"
+        self._tasks = Tasks()
+        self._issuers = Issuers(context.config.issuers, context.clock, self._tasks)
+        self._now = float("-inf"), datetime.fromtimestamp(0, UTC)
+        self._taken = 0, 0
+        """The incarnation in which the records were read, and their version."""
+        self._unread: frozenset[RefName] = frozenset()
+        self._started_at = context.clock.now()
+        self._age = AccessAge(context, stamp)
+        self._asked_at = float("-inf")
+        self._asking, self._taking = asyncio.Lock(), asyncio.Lock()
+        self._next: asyncio.Task[bool] | None = None
+        self._told: set[str] = set()
+        self._failure = ""
+        self.shared = BoundedDict[Oid, tuple[RefName, bytes]](SHARED_MAX)
+        """Cached blobs, each with a tag that has pointed to it."""
+        self._catalog = context.catalog
+        context.catalog.source = self
+
+    async def close(self) -> None:
+        await self._tasks.end()
+
+    # ------------------------------------------------------------ decisions
+
+    async def credential(self, secret: str, *, tickets: bool = False) -> Credential:
+        """See ``ports.AccessControl``."""
+        if not secret:
+            return Credential()
+        if tickets and secret.startswith(lfs_tickets.PREFIX):
+            context = self._context
+            return lfs_tickets.credential(secret, context.config.cluster, self._wall_ms // 1000, context.signer.verify)
+        if secret.startswith(operators.PREFIX):
+            config, signer = self._context.config, self._context.signer
+            called = request.via if (request := current()) and request.via else config.me
+            return operators.credential(secret, config.cluster, called, self._wall_ms // 1000, signer.verify)
+        if logins.is_jwt(secret):
+            return await self._issuers.credential(secret, self._wall_ms // 1000)
+        return Credential.of(secret)
+
+    def ticket(self, credential: Credential, repository: RepoId, right: Right) -> str:
+        config, now_s = self._context.config, self._wall_ms // 1000
+        repository = self._catalog.lists.home_id(repository)
+        return lfs_tickets.issue(credential, repository, right, config.cluster, config.me, now_s, self._context.signer.sign)
+
+    def signing_in(self, secret: str) -> Credential:
+        """Returns the credential for what the sign-in form received: a token, or the secret of ``gitquorum open``."""
+        if not secret.startswith(operators.PREFIX):
+            return Credential.of(secret)
+        cluster, verify = self._context.config.cluster, self._context.signer.verify
+        return operators.credential(secret, cluster, operators.PAGE, self._wall_ms // 1000, verify)
+
+    def begin_session(self, credential: Credential) -> str:
+        config = self._context.config
+        return sessions.begin(credential, config.cluster, config.me, self._wall_ms // 1000, self._context.signer.sign)
+
+    def session(self, cookie: str) -> Credential:
+        if not cookie:
+            return Credential()
+        return sessions.credential(cookie, self._context.config.cluster, self._wall_ms // 1000, self._context.signer.verify)
+
+    async def resolve(self, name: RepositoryName, by: Credential) -> RepositoryName:
+        """Implements ``ports.AccessControl``. A current name rarely needs a query, because the label guards it (N5). Any other
+        name may just have been taken. Only a caller who may read there triggers the query, so its delay reveals nothing."""
+        catalog = self._catalog
+        if not catalog.loaded:
+            try:
+                await self.load()
+            except NodeError:
+                return Resolved(name.owner, name.name, name.key, name, unconfirmed=True)
+        if not catalog.enabled or name.key == REGISTER.key:
+            return name
+        allowed = (await self.decide(by, Right.FETCH, catalog.lists.id_of(name.key))).answer is Ruling.ALLOWED
+        if allowed and (holder := catalog.lists.holder(name.key)) and self._may_be_recovered(holder):
+            await self._ask_briefly()  # a recovery writes no label; if this fails, local reads go on with the old id
+        confirmed = not allowed or catalog.lists.holder(name.key) or await self._ask_briefly()
+        found = catalog.lists.resolve(name)
+        return found if confirmed else Resolved(found.owner, found.name, found.key, name, unconfirmed=True)
+
+    def _may_be_recovered(self, repository: RepoId) -> bool:
+        """Whether the repository may have been recovered: the list has a majority, but the repository has none and its lost
+        voters were drained. A mere outage must not slow down local reads."""
+        silent, listing = self._context.peers.silent, self._catalog.get(repository)
+        if not silent or listing is None or silent.intersection(self._catalog.wanted(repository)):
+            return False
+
+        def lost(voters: VoterSet) -> bool:
+            return len(set(voters.nodes) - silent) < voters.majority
+
+        replica, known = self._registry.peek(repository), self._context.locator.known.get(repository, listing.voters)
+        newest = replica.voters if replica and replica.voters.number > known.number else known
+        return lost(newest) and not lost(self.voters or self._catalog.founders)
+
+    def nearest(self, name: RepositoryName) -> RepositoryName:
+        """See ``ports.AccessControl``."""
+        return self._context.outposts.nearest(name)
+
+    async def require(self, credential: Credential, right: Right, on: Target = CLUSTER) -> Who:
+        """Returns the caller's identity if it has the right. Raises ``AccessRefused`` otherwise."""
+        decision = await self.decide(credential, right, on)
+        if decision.answer is not Ruling.ALLOWED:
+            raise AccessRefused(decision)
+        return decision.who
+
+    async def decide(self, credential: Credential, right: Right, on: Target = CLUSTER) -> Decision:
+        """Applies ``rules.decide``, refreshing the records first if they are too old for the answer."""
+        if self.open:
+            if right > Right.READ and self._catalog.enabled and (on if isinstance(on, str) else on.key) == REGISTER.key:
+                return Decision(Ruling.FORBIDDEN, EVERYBODY, f"{REGISTER} is reserved for the lists of nodes and repositories")
+            return Decision(Ruling.ALLOWED, EVERYBODY)
+        if self.known or credential.operator or credential.flaw:
+            decision = self.judge(credential, right, on)
+            final = decision.answer in (Ruling.ALLOWED, Ruling.UNKNOWN)
+            if final or credential.operator or credential.flaw or credential == Credential():
+                return decision
+        if not await self.ask():
+            reason = "this node cannot ask the others for access rights: try again, or ask another node"
+            return Decision(Ruling.UNKNOWN, rules.ANONYMOUS, reason)
+        return self.judge(credential, right, on)
+
+    def judge(self, credential: Credential, right: Right, on: Target) -> Decision:
+        """Decides from the local records, without refreshing them."""
+        return rules.decide(self.snapshot, credential, self.now, right, on)
+
+    @property
+    def known(self) -> bool:
+        """Whether the records are new enough to decide by."""
+        return self.open or self._age.acceptable
+
+    @property
+    def voters(self) -> VoterSet | None:
+        """The voters of the access register, if it is loaded."""
+        replica = self._registry.peek(REGISTER.key)
+        return None if replica is None else replica.voters
+
+    @property
+    def age_s(self) -> float:
+        """The time since a majority confirmed the records; since the start, if none has."""
+        return self._context.clock.now() - (self._started_at if isinf(self._age.confirmed_at) else self._age.confirmed_at)
+
+    @property
+    def problem(self) -> str:
+        """The problem to report in /health, or an empty string."""
+        if unreadable := self.snapshot.unreadable:
+            return f"alarm on {REGISTER}: the record {min(unreadable)} cannot be read: repair it, or upgrade this node"
+        return "" if self.known else "this node cannot ask the others for access rights"
+
+    @property
+    def now(self) -> datetime:
+        """The current time, cached for ``NOW_S`` because a push needs it seven times."""
+        now = self._context.clock.now()
+        if now >= self._now[0]:
+            self._now = now + NOW_S, datetime.fromtimestamp(self._wall_ms / 1000, UTC)
+        return self._now[1]
+
+    @property
+    def _wall_ms(self) -> int:
+        """The time by all members' clocks. One wrong clock must not cause a refusal, since git then forgets the password."""
+        return self._context.peers.heartbeats.wall_ms()
+
+    # ------------------------------------------------------------ the records
+
+    @property
+    def _version(self) -> int:
+        """The version of the records. Rejoining may replace a divergent history, so versions from before it do not count."""
+        incarnation, version = self._taken
+        return version if incarnation == self._context.journal.identity.incarnation else 0
+
+    async def run(self) -> None:
+        """Follow the register until cancelled."""
+        clock = self._context.clock
+        await self._resume()
+        while True:
+            confirmed = await self.ask()
+            pause_s = FOLLOW_SHARE * min(self._context.config.access_max_age_s, LONG_ACCESS_AGE_S) / (1 if confirmed else 4)
+            tried_at = clock.now()
+            while (left_s := max(tried_at, self._age.confirmed_at) + pause_s - clock.now()) > 0:
+                try:
+                    replica = await self._registry.get(REGISTER.key)
+                    refuse_if_set_aside(replica)  # a replica that is set aside would not wait below
+                    if await replica.wait_applied(self._version + 1, left_s):
+                        await self._take(await self._reader.local(replica))
+                except NodeError as error:
+                    if not self.open and self._is_new("followed"):
+                        log.info("access rights not followed", reason=str(error))
+                    await asyncio.sleep(min(left_s, 10 * PAUSE_S))
+
+    async def _resume(self) -> None:
+        """Resumes from the stored records, so that a node that restarts while it is cut off can keep serving."""
+        with suppress(NodeError):
+            if stamp := await self._age.stored():
+                while self._context.fence.refusal:  # noqa: ASYNC110 - once in a process
+                    await asyncio.sleep(PAUSE_S)
+                await self._take(await self._reader.local(await self._registry.get(REGISTER.key)))
+                if self._version >= stamp.version:
+                    self._age.resume(stamp)
+
+    async def ask(self) -> bool:
+        """Refreshes the records from a majority, with a short timeout. Returns False if that fails."""
+        return self.open or await self._ask_briefly()
+
+    async def refresh(self) -> None:
+        """Like ``ask``, but also in an open cluster, and with the timeout of any other read. Raises ``ReadUnavailable``."""
+        if not await self._question():
+            raise ReadUnavailable(self._failure)
+
+    async def load(self, at_least: int = 0) -> None:
+        """Loads the records that this node has applied. Raises ``NodeError``."""
+        replica = await self._registry.get(REGISTER.key)
+        if at_least or ENABLED_TAG in replica.register.refs:
+            await self._read_repair.back(REGISTER.key)
+            await self._take(await self._reader.local(await self._registry.get(REGISTER.key), at_least))
+        self._catalog.loaded = True
+
+    async def _ask_briefly(self) -> bool:
+        with suppress(TimeoutError):
+            async with asyncio.timeout(ASK_S):
+                return await self._question()
+        return False
+
+    def _question(self) -> "asyncio.Future[bool]":
+        if self._next is None:
+            self._next = self._tasks.spawn(self._ask())
+        return asyncio.shield(self._next)
+
+    async def _ask(self) -> bool:
+        clock = self._context.clock
+        async with self._asking:  # waits for the previous query
+            await asyncio.sleep(self._asked_at + PAUSE_S - clock.now())
+            self._next, self._asked_at = None, clock.now()  # requests that arrive from now on need a later query
+            try:
+                await self._read_repair.back(REGISTER.key)
+                replica = await self._registry.get(REGISTER.key)
+                asked_at = clock.instant()
+                await self._take(await self._reader.linearizable(replica))
+            except NodeError as error:
+                self._failure = str(error)
+                if self._is_new("known"):
+                    log.info("access rights not known", reason=str(error))
+                return False
+            self._told.clear()
+            await self._age.renew(asked_at, self._version)
+            return True
+
+    def _is_new(self, trouble: str) -> bool:
+        """Whether to log this problem. Each is logged once until a majority has answered again."""
+        known = trouble in self._told
+        self._told.add(trouble)
+        return not known
+
+    async def _take(self, register: Register) -> None:
+        """Read the records that have changed."""
+        incarnation = self._context.journal.identity.incarnation
+        async with self._taking:
+            if register.position.version < self._version + (not self._unread):
+                return
+            refs = register.refs
+            changed = refs.keys_changed_since(self.refs) | self._unread
+            if changed:
+                wanted = {refs[ref].oid for ref in changed if ref in refs}
+                blobs = {oid: self.shared[oid][1] for oid in wanted if oid in self.shared}
+                blobs |= await (await self._registry.get(REGISTER.key)).read_blobs(register, wanted - blobs.keys())
+                read = {ref: blobs.get(refs[ref].oid, b"") if ref in refs else None for ref in changed}
+                self.stored = await self._updated(register, read)
+                self.snapshot = Snapshot(lists=self.stored.lists) if self.open else self.stored
+                self.changed.set()
+                for tag, blob in islice(read.items(), SHARED_MAX):
+                    if blob and len(blob) <= SHARED_BYTES_MAX and tag.startswith(ENTRY_PREFIX):
+                        self.shared[refs[tag].oid] = tag, blob
+                self._unread = frozenset(ref for ref in changed if ref in refs and refs[ref].oid not in blobs)
+                for tag, reason in self.snapshot.unreadable.items():
+                    if tag in changed:
+                        log.error("access record not readable", tag=tag, reason=reason)
+                if self._unread:
+                    self._context.damage_signs.tell(register, f"records are missing: {min(self._unread)}")
+            if register.position.version > self._version:
+                self._asked_at = float("-inf")  # a client that was just locked out is refused without a pause
+            version = register.position.version
+            self.refs, self._taken = refs, (incarnation, version)
+            self._catalog.advance(self.stored.lists, version, [tag for tag in changed if tag.startswith(LIST_PREFIXES)])
+
+    async def _updated(self, register: Register, read: Mapping[RefName, bytes | None]) -> Snapshot:
+        """Builds the next snapshot. An unreadable right is denied; a list with a gap could reuse a name, so it raises."""
+        if missing := [tag for tag, blob in read.items() if blob == b"" and tag.startswith(LIST_PREFIXES)]:
+            self._context.damage_signs.tell(register, f"records are missing: {min(missing)}")
+            raise ReadUnavailable(f"the record {min(missing)} is missing on this node; ask another node")
+        try:
+            if len(read) > RECORDS_INLINE_MAX:
+                return await asyncio.to_thread(self.stored.updated, read)
+            return self.stored.updated(read)
+        except ValueError as error:
+            raise ReadUnavailable(f"this node cannot read the list of repositories: {error}") from error

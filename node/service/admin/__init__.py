@@ -1,0 +1,1 @@
+"""Edits of ``gitquorum/access``: accounts, rights, webhooks and the lists."""

@@ -1,0 +1,50 @@
+"""Who changed which access right, and when: pages of the history of ``gitquorum/access``, with the records themselves."""
+
+import asyncio
+from collections.abc import Iterable, Mapping
+
+from node.access.log import RecordChange, blobs_of, changes_of, updates_of
+from node.access.records import REGISTER
+from node.ports.errors import RepositoryAbsent
+from node.ports.service import AccessLogPage, ReadConsistency
+from node.protocol.model.change import Change
+from node.protocol.model.ids import Oid
+from node.replica.context import Context
+from node.replica.registry import Registry
+from node.service.read.reads import Reads
+
+UPDATES_PER_PAGE = 100
+"""A page ends with the change that reaches this many updates. Each update reads two records of up to 48 KiB."""
+INLINE_BYTES_MAX = 256 * 1024
+"""A page with more bytes of records than this is decoded in a thread."""
+
+
+class AccessLogReader:
+    def __init__(self, context: Context, registry: Registry, reads: Reads) -> None:
+        self._context = context
+        self._registry = registry
+        self._reads = reads
+
+    async def page(self, since: int, limit: int, consistency: ReadConsistency, at_least: int = 0) -> AccessLogPage:
+        """Implements ``ports.Service``: returns a page of the access changes after version ``since``."""
+        try:
+            register = await self._reads.read(REGISTER, consistency, at_least)
+        except RepositoryAbsent:
+            return AccessLogPage((), None)
+        since = max(since, register.deleted_at_version)  # release c5eb477 allowed an ordinary repository of this name
+        changes, updates = [], 0
+        for entry in await self._context.journal.history(REGISTER.key, since, limit):
+            if updates >= UPDATES_PER_PAGE or entry.change.position.version > register.position.version:
+                break
+            changes.append(entry.change)
+            updates += sum(1 for _ in updates_of(entry.change))
+        wanted = set().union(*map(blobs_of, changes))
+        blobs = await (await self._registry.get(REGISTER.key)).read_blobs(register, wanted)
+        last = changes[-1].position.version if changes else register.position.version
+        large = sum(map(len, blobs.values())) > INLINE_BYTES_MAX
+        decoded = await asyncio.to_thread(_decoded, changes, blobs) if large else _decoded(changes, blobs)
+        return AccessLogPage(decoded, last if last < register.position.version else None)
+
+
+def _decoded(changes: Iterable[Change], blobs: Mapping[Oid, bytes]) -> tuple[RecordChange, ...]:
+    return tuple(each for change in changes for each in changes_of(change, blobs))

@@ -1,0 +1,115 @@
+"""Adds, lists, tests and removes webhooks. A hook is an access record; ``node/hooks`` sends its events."""
+
+from collections import defaultdict
+from collections.abc import Iterable, Mapping, Sequence
+from itertools import islice
+
+from node.access.edit import Changed, HookAbsent, new_hook
+from node.access.hooks import OPERATOR, PREFIX, Format, Hook, HookName, check_pattern, hook_name
+from node.access.records import Name, RecordRefused
+from node.access.rules import CLUSTER, SELF, Credential, Right, Ruling, Who, right_of
+from node.access.snapshot import Snapshot
+from node.hooks.backlog import id_of
+from node.hooks.sender import COUNTED_MAX, Sender
+from node.ports.errors import AccessRefused, Busy
+from node.ports.hooks import HookState, NewHook, Reception
+from node.protocol.consensus.outcome import Outcome
+from node.protocol.model.ids import OwnerId, RepoId
+from node.replica.context import Context
+from node.service.access.authorizer import Access
+from node.service.admin.access_edits import AccessEdits
+
+TESTS_MAX = 8
+"""The most concurrent hook tests on a node. Each creator may run only one."""
+
+
+class HookService:
+    """Implements ``ports.Hooks``."""
+
+    def __init__(self, context: Context, access: Access, edits: AccessEdits, sender: Sender) -> None:
+        self._context = context
+        self._access = access
+        self._edits = edits
+        self._sender = sender
+        self._testing: set[str] = set()
+
+    async def add(self, by: Credential, name: str, url: str, repos: Sequence[str], format_: Format | None = None) -> NewHook:
+        if self._access.open:
+            raise RecordRefused('hooks are access records, and this cluster has none: set access = "tokens"')
+        record, made = hook_name(name), list[Hook]()
+        repos = [await self._edits.present_name(by, each) if "/" in check_pattern(each) else each for each in repos]
+
+        def wished(access: Snapshot, who: Who) -> Changed:
+            maker = OPERATOR if who.holder == CLUSTER else who.holder
+            now_ms = min(self._context.clock.wall_ms(), self._context.peers.heartbeats.wall_ms())  # ours may be ahead
+            made[:] = [new_hook(access, record, url, repos, maker, now_ms, format_)]
+            if obstacle := self._sender.delivery.obstacle(made[0]):
+                raise RecordRefused(f"{obstacle}: ask an operator to list it in node.toml on every node")
+            return {record: made[0]}
+
+        needed: dict[Name, Right] = {_name(check_pattern(pattern)): Right.ADMIN for pattern in repos}
+        outcome = await self._edits.change(by, needed or {SELF: Right.ADMIN}, wished)
+        assert outcome is not None, "a new hook is always a change"
+        return NewHook(self._sender.delivery.secret(record, made[0]), made[0], outcome)
+
+    async def states(self, by: Credential) -> Sequence[HookState]:
+        await self._access.ask()  # without a majority, what this node knows is still of use
+        who = await self._access.require(by, Right.ADMIN, SELF)
+        placed = self._context.catalog.enabled and self._access.snapshot.hooks
+        return self.states_of(who, await self._sender.exchange.waiting() if placed else ())
+
+    def states_of(self, who: Who, elsewhere: Iterable[tuple[str, RepoId, float]] = ()) -> Sequence[HookState]:
+        waiting = defaultdict[str, dict[RepoId, float]](dict)
+        for hook_id, repository, waited_s in (*elsewhere, *self._sender.waiting()):
+            waiting[hook_id][repository] = max(waited_s, waiting[hook_id].get(repository, 0.0))
+        snapshot = self._access.snapshot
+        own = (name for name in sorted(snapshot.hooks) if right_of(snapshot, who, HookName(name)) >= Right.ADMIN)
+        return [self._state(name, snapshot.hooks[name], waiting) for name in own]
+
+    async def test(self, by: Credential, name: str) -> Reception:
+        record, hook = await self._find(by, name)
+        if hook.by in self._testing or len(self._testing) >= TESTS_MAX:
+            raise Busy("another hook is being tested: try again in ten seconds")
+        self._testing.add(hook.by)
+        try:
+            return await self._sender.test(record, hook)
+        finally:
+            self._testing.discard(hook.by)
+
+    async def remove(self, by: Credential, name: str) -> Outcome:
+        record, _ = await self._find(by, name)
+        outcome = await self._edits.edit(by, {record: None})
+        if outcome is None:
+            raise HookAbsent(name)
+        return outcome
+
+    async def _find(self, by: Credential, name: str) -> tuple[HookName, Hook]:
+        record = hook_name(name)
+        await self._access.ask()
+        decision = await self._access.decide(by, Right.ADMIN, record)
+        if decision.answer not in (Ruling.ALLOWED, Ruling.HIDDEN):
+            raise AccessRefused(decision)
+        if decision.answer is Ruling.HIDDEN or record not in self._access.snapshot.hooks:
+            raise HookAbsent(name)
+        return record, self._access.snapshot.hooks[record]
+
+    def _state(self, name: str, hook: Hook, waiting: Mapping[str, Mapping[RepoId, float]]) -> HookState:
+        """Returns a hook's state, without counting repositories that its creator may not read."""
+        sender, hook_id = self._sender, id_of(name, hook)
+        backlog, counted = sender.backlogs.get(hook_id), islice(waiting[hook_id].items(), COUNTED_MAX)
+        waited = [waited_s for repository, waited_s in counted if self._may_read(hook, repository)]
+        troubles = [backlog.trouble, *(each.get(hook_id, "") for each in sender.exchange.troubles.values())] if backlog else []
+        lost = [
+            pattern for pattern in hook.repos if not self._may_read(hook, self._context.catalog.id_of(check_pattern(pattern)))
+        ]
+        problems = [sender.delivery.obstacle(hook), sender.paused(backlog) if backlog else "", *(troubles if waited else ())]
+        problems += [f"{hook.by} may no longer read {pattern}" for pattern in lost]
+        problem = next(filter(None, problems), "")
+        return HookState(name.removeprefix(PREFIX), hook, len(waited), max(waited, default=0.0), problem)
+
+    def _may_read(self, hook: Hook, on: str) -> bool:
+        return self._sender.delivery.ruling(hook, on) is Ruling.ALLOWED
+
+
+def _name(text: str) -> Name:
+    return RepoId(text) if "/" in text else OwnerId(text)

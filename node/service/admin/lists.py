@@ -1,0 +1,261 @@
+"""Writes tags of ``gitquorum/access`` by compare-and-set, and enables the lists on a running cluster.
+
+Enabling has no coordinator, so a crash only delays it:
+
+1. Any node writes the record ``ENABLED``. A member that has read it begins no creation without an entry.
+2. Each member waits for its earlier creations and deletions, and records that it is ``ready``.
+3. When all are ready, each lists the rows of its journal and records that it is ``done``. Any earlier, it could mistake a
+   creation that is still in progress for an absent repository.
+4. When all are done, any of them writes ``COMPLETE``.
+"""
+
+import asyncio
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager, suppress
+from dataclasses import replace
+
+import msgspec
+import structlog
+
+from node.access.packs import packed
+from node.access.records import REGISTER, SYSTEM
+from node.access.snapshot import Snapshot
+from node.catalog.nodes import NODES_KEY, encode_nodes
+from node.catalog.repositories import COMPLETE, ENABLED, TRASH_DAYS, Listing, Lists, cluster_tag
+from node.catalog.repository_edits import Tags, listed
+from node.peers.catalog import Edit
+from node.ports.errors import Busy, NodeError, ReadUnavailable, RepositoryAbsent
+from node.ports.levels import UpgradeRefused
+from node.ports.service import Command, Consistency
+from node.protocol.consensus.outcome import Outcome, OutcomeKind
+from node.protocol.levels import too_low
+from node.protocol.model.change import ChangeKind, RefUpdate, Request
+from node.protocol.model.ids import ZERO_OID, NodeId, Oid, RefName, RepoId
+from node.protocol.model.names import RepositoryName
+from node.protocol.model.refs import Ref
+from node.replica.context import Context
+from node.service.access.authorizer import Access
+from node.service.read.reads import Reads
+from node.service.write.push import Pushes, PushRequest, whole
+from node.service.write.pusher import InternalPusher
+from node.service.write.writes import Admit, Writes, always
+
+LEVEL = 2
+TRIES = 20
+PAGE = 1000
+"""Journal rows that are listed in one write."""
+ENABLE_S = 20.0
+"""How long a client waits for the lists. Enabling continues without it."""
+POLL_S, RETRY_S = 0.05, 0.5
+
+log = structlog.get_logger()
+
+
+class NotWritten(ReadUnavailable):
+    """A write was aborted, or its outcome is unknown."""
+
+    def __init__(self, outcome: Outcome) -> None:
+        unknown = f"outcome unknown, transaction {outcome.txn}: " if outcome.kind is OutcomeKind.UNKNOWN else ""
+        super().__init__(unknown + outcome.reason)
+        self.outcome = outcome
+
+
+class ListWriter:
+    """Writes this node's updates to ``gitquorum/access``, and does its part in enabling the lists."""
+
+    def __init__(self, context: Context, access: Access, reads: Reads, writes: Writes, pushes: Pushes) -> None:
+        self._unlisted = 0
+        """Creations and deletions under way that began before this node read ``ENABLED``."""
+        self._context = context
+        self._catalog = context.catalog
+        self._access = access
+        self._reads = reads
+        self._writes = writes
+        self._pushes = pushes
+        self._changed = asyncio.Event()
+        context.catalog.writer = self
+        context.catalog.listeners.append(lambda _: self._changed.set())
+
+    async def write(self, actor: str, admit: Admit, tags: Tags, old: Mapping[RefName, Ref]) -> Outcome:
+        """Write ``tags`` atomically. The outcome is REJECTED if any of them no longer has its value in ``old``."""
+        pack, oids = packed([content for content in tags.values() if content is not None])
+        commands = [
+            Command(tag, old[tag].oid if tag in old else ZERO_OID, ZERO_OID if content is None else oids[content])
+            for tag, content in tags.items()
+            if content is not None or tag in old
+        ]
+        if oids and all(self._is_stored(oid, old) for oid in oids.values()):  # no pack is needed, so git is not run
+            context, updates = self._context, tuple(RefUpdate(RefName(each.ref), each.old, each.new) for each in commands)
+            request = Request(context.entropy.txn_id(), actor, context.config.me, context.clock.wall_ms(), updates)
+            return await self._writes.submit(ChangeKind.UPDATE, REGISTER, request, admit, atomic=True)
+        if not old:
+            await self._writes.make(REGISTER, actor, admit)  # REJECTED only means that it already exists
+        return await self._pushes.take(PushRequest(REGISTER, commands, whole(pack), atomic=True), InternalPusher(actor, admit))
+
+    def _is_stored(self, oid: Oid, refs: Mapping[RefName, Ref]) -> bool:
+        """Whether the blob is known to be stored. ``gitquorum/access`` is never swept, so it keeps every blob ever tagged."""
+        known = self._access.shared.get(oid)
+        return known is not None and refs.get(known[0]) == Ref(oid)
+
+    async def change(self, actor: str, edit: Callable[[Snapshot], Tags], admit: Admit = always) -> Outcome | None:
+        """Apply ``edit`` to the newest records, write the result, and read it back. Return ``None`` if nothing changes.
+
+        Raises:
+            NotWritten, ReadUnavailable, Busy, and whatever ``edit`` and ``admit`` raise.
+        """
+        for _ in range(TRIES):
+            await self._access.refresh()
+            old, tags = self._access.refs, edit(self._access.stored)
+            if all(content is None and tag not in old for tag, content in tags.items()):
+                return None
+            outcome = await self.write(actor, admit, tags, old)
+            if outcome.position is not None:
+                try:
+                    await self._access.load(outcome.position.version)
+                except NodeError as error:
+                    raise NotWritten(replace(outcome, kind=OutcomeKind.UNKNOWN, reason=str(error))) from error
+                return outcome
+            if outcome.kind is not OutcomeKind.REJECTED:
+                raise NotWritten(outcome)
+        raise Busy("others keep changing the same records")
+
+    async def update(self, actor: str, edit: Edit) -> None:
+        """Implements ``Catalog.update``: writes the cluster records that ``edit`` returns."""
+        await self.change(actor, lambda access: {cluster_tag(key): blob for key, blob in edit(access.lists).items()})
+
+    # ------------------------------------------------------------ enabling
+
+    @property
+    def _wanted(self) -> bool:
+        return bool(self._context.config.trash_days or self._context.config.replicas)
+
+    @property
+    def wants_trash(self) -> bool:
+        """Whether deletions must wait for the lists, because they would be permanent without them."""
+        return bool(self._context.config.trash_days) and self._context.journal.levels.current.active >= LEVEL
+
+    async def prepare(self) -> None:
+        """Make ``catalog.enabled`` reliable, before a creation or deletion. A new cluster that is configured to use the lists
+        waits for them, so that its first repositories are placed and trashed like all others."""
+        context = self._context
+        if not self._catalog.loaded:
+            await self._access.load()
+        if self._wanted and context.journal.levels.current.active >= LEVEL and not context.peers.silent:
+            await self.enable(SYSTEM)
+
+    @contextmanager
+    def unlisted(self) -> Iterator[None]:
+        """Count a creation or deletion without a list entry as in progress, within the context."""
+        self._unlisted += 1
+        try:
+            yield
+        finally:
+            self._unlisted -= 1
+
+    async def adopt(self, repository: RepoId) -> None:
+        """Lists a repository ahead of its turn, if it exists."""
+        try:
+            if name := await self._name_of(repository):
+                await self._add({repository: Listing(self._catalog.founders.nodes, name)})
+        except ReadUnavailable:  # voters that know the complete list do not answer for an id that it lacks
+            await self._catalog.refresh()
+            if not self._catalog.complete:
+                raise
+
+    async def enable(self, actor: str) -> None:
+        """Implements ``Catalog.enable``: starts building the lists, and waits until they are complete."""
+        if self._catalog.complete:
+            return
+        await self._begin(actor)
+        try:
+            async with asyncio.timeout(ENABLE_S):
+                while not self._catalog.complete:  # noqa: ASYNC110 - once in a cluster's life
+                    await asyncio.sleep(POLL_S)
+        except TimeoutError:
+            late = ", ".join(self._late("ready") or self._late("done")) or "the cluster"
+            raise ReadUnavailable(f"the list of repositories is being built, and waits for {late}; try again") from None
+
+    async def _begin(self, actor: str) -> None:
+        context = self._context
+        if (active := context.journal.levels.current.active) < LEVEL:
+            raise UpgradeRefused(too_low("this", LEVEL, active))
+
+        def begin(lists: Lists) -> Mapping[str, bytes]:
+            if lists.enabled:
+                return {}
+            if silent := context.peers.silent:
+                raise ReadUnavailable(f"listing the repositories needs every member once; start {', '.join(sorted(silent))}")
+            founders, days = msgspec.json.encode(self._catalog.founders.nodes), b"%d" % context.config.trash_days
+            nodes = encode_nodes(self._context.nodes.first_list(self._context.config.replicas))
+            return {NODES_KEY: nodes, ENABLED: founders, TRASH_DAYS: days}
+
+        await self.update(actor, begin)
+
+    async def run(self) -> None:
+        """Takes this member through the steps, and returns when the lists are complete."""
+        told = ""
+        while not self._catalog.complete:
+            self._changed.clear()
+            try:
+                if self._catalog.enabled:
+                    await self._contribute()
+                elif self._wanted:
+                    await self._begin(SYSTEM)
+            except (NodeError, UpgradeRefused) as error:
+                if self._catalog.enabled and told != (told := str(error)):
+                    log.info("repositories not listed yet", reason=told)
+                await asyncio.sleep(RETRY_S)
+            else:
+                await self._changed.wait()
+
+    async def _contribute(self) -> None:
+        me = self._context.config.me
+        if me in self._late("ready"):
+            while self._unlisted:  # noqa: ASYNC110 - each has a deadline
+                await asyncio.sleep(POLL_S)
+            await self.update(SYSTEM, lambda _: {_record("ready", me): b"true"})
+        if me in self._late("done") and not self._late("ready"):
+            await self._context.journal.flush()
+            after: str | None = ""
+            while after is not None:
+                after = await self._list_page(after)
+            await self.update(SYSTEM, lambda _: {_record("done", me): b"true"})
+        if not self._late("done"):
+            await self.update(SYSTEM, lambda lists: {} if lists.complete else {COMPLETE: b"true"})
+
+    def _late(self, step: str) -> list[NodeId]:
+        """The founders that have not taken this step yet."""
+        return [node for node in self._catalog.founders.nodes if _record(step, node) not in self._catalog.lists.cluster]
+
+    async def _list_page(self, after: str) -> str | None:
+        """Add a page of journal rows to the list. Return where the next page begins, or ``None`` after the last."""
+        journal, founders = self._context.journal, self._catalog.founders
+        self._context.fence.check()
+        rows, more = await journal.epochs.records(after, PAGE, founders)
+        names = {register.repository: register.name for register in await journal.repositories(after, len(rows))}
+        listings = {}
+        for row in rows:
+            if row.repository != REGISTER.key and self._catalog.get(row.repository) is None:
+                name = names.get(row.repository) or await self._name_of(row.repository)
+                listings[row.repository] = Listing(founders.nodes, name or row.repository, "live" if name else "erased")
+        if listings:
+            await self._add(listings)
+        self._context.fence.check()
+        return rows[-1].repository if more else None
+
+    async def _add(self, listings: Mapping[RepoId, Listing]) -> None:
+        def add(access: Snapshot) -> Tags:
+            new = (listed(access.lists, key, each) for key, each in listings.items() if key not in access.lists.entries)
+            return {tag: blob for tags in new for tag, blob in tags.items()}
+
+        await self.change(SYSTEM, add)
+
+    async def _name_of(self, repository: RepoId) -> str:
+        """Return the repository's name, or "" if a majority confirms that it does not exist."""
+        with suppress(RepositoryAbsent):
+            return (await self._reads.read(RepositoryName.parse(repository), Consistency.LINEARIZABLE)).name
+        return ""
+
+
+def _record(step: str, node: NodeId) -> str:
+    return f"lists/{step}/{node.replace('.', '%2E')}"

@@ -1,0 +1,84 @@
+"""Coordinates the requests that nodes without a vote pass to this one (``replica/delegation.py``)."""
+
+import asyncio
+
+from node.common.bounded_dict import BoundedDict
+from node.common.tasks import Tasks
+from node.ports.errors import NodeError
+from node.protocol.consensus.outcome import Outcome, OutcomeKind
+from node.protocol.events import Submitted
+from node.protocol.messages import Delegate, Delegated
+from node.protocol.model.ids import NodeId, TxnId
+from node.replica.context import Context
+from node.replica.delegation import STAGE_S
+from node.replica.registry import Registry
+from node.service.disk import Disk
+
+REMEMBERED_MAX = 1024
+REMEMBERED_S = 2 * STAGE_S
+"""How long an answer is kept for a repeated message. A sender repeats one only right after a broken connection."""
+
+
+class DelegatedWrites:
+    """Submits delegated requests. The sender has already validated each one and checked the client's rights."""
+
+    def __init__(self, context: Context, registry: Registry, disk: Disk, tasks: Tasks) -> None:
+        self._context = context
+        self._registry = registry
+        self._disk = disk
+        self._tasks = tasks
+        self._taken = BoundedDict[tuple[NodeId, TxnId], asyncio.Task[Delegated]](REMEMBERED_MAX)
+
+    async def take(self, sender: NodeId, message: Delegate) -> Delegated:
+        """Coordinate a delegated request. A repeated message gets the same answer as the first."""
+        key = sender, message.request.txn
+        if key not in self._taken:
+            self._taken[key] = self._tasks.spawn(self._take(sender, message))
+            asyncio.get_running_loop().call_later(REMEMBERED_S, self._taken.pop, key, None)
+        return await asyncio.shield(self._taken[key])
+
+    async def _take(self, sender: NodeId, message: Delegate) -> Delegated:
+        context, request = self._context, message.request
+        known = await context.journal.transaction(request.txn)  # it is written no later than the request's acceptance
+        if known is not None and known.outcome is not OutcomeKind.ABORTED:
+            reason = "the voter has received the request before; ask for the transaction"
+            return Delegated(Outcome(OutcomeKind.UNKNOWN, request.txn, reason=reason))
+        try:
+            with context.store.files.kept(request.lfs.adds if request.lfs else ()):
+                async with asyncio.timeout(STAGE_S):
+                    if refusal := await self._prepare(sender, message):
+                        return Delegated(None, refusal)
+                replica = await self._registry.get(message.repository)
+                deadline_at = context.clock.now() + context.config.timing.of(request).prepare_s
+                submitted = Submitted(
+                    message.kind,
+                    request,
+                    deadline_at,
+                    message.atomic,
+                    message.name,
+                    sum(len(pack.pack) + len(pack.index) for pack in context.store.inline(request.packs)),
+                    deadline_at + context.config.prepare_timeout_s,
+                    message.after,
+                    message.judged_head,
+                    message.listed,
+                    message.tries,
+                )
+                return Delegated(await replica.submit(submitted))
+        except (NodeError, TimeoutError) as error:  # ``submit`` raises only before it has queued anything
+            return Delegated(None, str(error) or "could not get the objects in time")
+
+    async def _prepare(self, sender: NodeId, message: Delegate) -> str:
+        """Catch up to the version at which the request was validated, and fetch its objects. Return "" or an error message."""
+        context, request, version = self._context, message.request, message.committed.version
+        replica = await self._registry.get(message.repository)
+        replica.catch_up(version, (sender,), message.committed)
+        if not await replica.wait_applied(version, context.config.read_timeout_s) or replica.aside or not replica.votes:
+            return str(replica.aside or "is behind, or no voter")
+        if problem := self._disk.refuses(message.repository, message.kind):
+            return problem
+        for file in await context.store.files.lacking(
+            [each for each in (request.lfs.adds if request.lfs else ()) if not each.upload]
+        ):
+            if problem := await context.files.fetch(file, (sender,)):
+                return problem
+        return await replica.packs.stage(request.packs, (sender,), message.packs)

@@ -1,0 +1,281 @@
+"""Adds, changes and removes nodes for operators. All checks precede the first write, so a refused request changes nothing."""
+
+import asyncio
+from collections.abc import Callable, Mapping
+from functools import partial
+
+from msgspec.structs import replace
+
+from node.access.records import REGISTER, RecordRefused
+from node.catalog import node_edits as edits
+from node.catalog.node_edits import NodeChangeRefused
+from node.catalog.nodes import Invitation, NodeList, NodeRecord
+from node.catalog.references import reference_in
+from node.config import Config, Member, plain
+from node.crypto.invitations import InvitationText, JoinRequest
+from node.crypto.keys import read_public
+from node.membership.node_list import NodeListKeeper
+from node.membership.welcome import welcome
+from node.ports.errors import TransportError
+from node.ports.nodes import ClusterReport, NodeReport, NodeUpdate, PlacementUpdate, Probe
+from node.protocol.levels import too_low
+from node.protocol.messages import Pong
+from node.protocol.model.ids import NodeId, RepoId
+from node.protocol.recovery.epochs import MemberState
+from node.replica.context import Context
+from node.service.cluster.status import NodeStatus
+from node.service.disk import Disk
+
+LEVEL = 2
+INVITATION_S = 30 * 60
+SKEW_S_MAX = 60
+PAGE = 1000
+
+Edit = Callable[[NodeList], NodeList]
+
+
+class NodeService:
+    """Implements ``ports.NodeAdministration``."""
+
+    def __init__(self, context: Context, keeper: NodeListKeeper, disk: Disk, status: NodeStatus, probe: Probe) -> None:
+        self._context = context
+        self._config = context.config
+        self._nodes = context.nodes
+        self._keeper = keeper
+        self._disk = disk
+        self._status = status
+        self._probe = probe
+
+    def report(self) -> ClusterReport:
+        heard = self._context.peers.heartbeats.heard
+        return self._report({node: pong for node, pong in self._keeper.pongs.items() if node in heard})
+
+    async def survey(self) -> ClusterReport:
+        return self._report(await self._keeper.survey())
+
+    def _report(self, pongs: Mapping[NodeId, Pong]) -> ClusterReport:
+        nodes, me = self._nodes, self._config.me
+        free = {node: pong.free_bytes for node, pong in pongs.items()} | {me: self._disk.free_bytes}
+        told = {node: pong.progress for node, pong in pongs.items()} | {me: self._context.transfers.progress}
+        behind = {node: pong.behind_s or 0.0 for node, pong in pongs.items()} | {me: self._status.behind_s}
+        progress = {node: each for node, each in told.items() if each and each.version}
+        reports = tuple(
+            NodeReport(
+                node,
+                nodes.records[node],
+                node in told,
+                free.get(node),
+                progress[node].voting if node in progress else None,
+                sum(each.incoming.get(node, 0) for each in progress.values()),
+                progress[node].outgoing if node in progress else None,
+                (self._context.fence.refusal if node == me else self._keeper.obstacle(node, pongs))
+                or (progress[node].problem if node in progress else ""),
+                progress[node].read_replicas if node in progress else None,
+                behind.get(node),
+            )
+            for node in nodes.members
+        )
+        examined = all(each and each.version >= nodes.version for node, each in told.items() if nodes.state(node) != "joining")
+        leaving = any(each.copies for node, each in progress.items() if nodes.state(node) == "draining")
+        moving = leaving or any(each.incoming or each.outgoing for each in reports)
+        invitations = nodes.current.invitations.items()
+        invited = tuple(node for node, each in invitations if node not in nodes.members and each.expires_at_s >= self._now_s)
+        lacking = sum(each.under_replicated for each in progress.values())
+        settled = not nodes.listed or (examined and not moving)
+        return ClusterReport(
+            nodes.version, nodes.replicas, reports, invited, lacking, settled, nodes.home, nodes.current.read_replicas
+        )
+
+    # ------------------------------------------------------------ new nodes
+
+    def check_region(self, region: str) -> None:
+        edits.check_known(self._nodes.current, region, "; to begin another one, add --new-region")
+
+    async def add(self, actor: str, node: NodeId, record: NodeRecord) -> None:
+        await self._begin()
+        record = self._checked(node, record)
+        edit = partial(edits.add, node=node, record=record)
+        if edit(self._nodes.current) == self._nodes.current:
+            return
+        self._check_sole_founder()
+        pong = await self._reach(node, record)
+        self._check_machine(node, pong.levels.supported, pong.at_ms)
+        if pong.member_record is None or pong.member_record.state is not MemberState.NEW:
+            raise NodeChangeRefused(f"{node} already has data: start it with an empty data_dir and existing_cluster = true")
+        await self._change(actor, edit)
+
+    async def invite(self, actor: str, node: NodeId, record: NodeRecord) -> tuple[str, int]:
+        if self._config.access == "open":
+            raise NodeChangeRefused('with access = "open", invitations would give anyone the shared keys: use --key instead')
+        await self._begin()
+        self._check_sole_founder()
+        own, now_s = self._nodes.records[self._config.me], self._now_s
+        text = InvitationText(node, own.url, own.public_keys)
+        invitation = Invitation(self._checked(node, record), text.public_key, now_s + INVITATION_S)
+        await self._change(actor, partial(edits.invite, node=node, invitation=invitation, now_s=now_s))
+        return text.encode(), invitation.expires_at_s
+
+    async def join(self, request: JoinRequest) -> bytes:
+        node = NodeId(request.node_id)
+
+        def redeem(nodes: NodeList) -> NodeList:
+            invitation = nodes.invitations.get(node)
+            if invitation is None or invitation.expires_at_s < self._now_s or not request.signed_by(invitation.public_key):
+                raise NodeChangeRefused("the invitation has expired, or was used or revoked; make one with: gitquorum node add")
+            return edits.add(nodes, node, replace(invitation.record, public_keys=(request.public_key,)))
+
+        own = redeem(self._nodes.current).nodes[node]  # refuses an uninvited request without contacting any peer
+        self._check_machine(node, request.supported_level, request.at_ms)
+        records = {peer: self._nodes.records[peer] for peer in self._nodes.current.having("active", "draining", "gone")}
+        members = [_member(*each) for each in (records | {node: own}).items()]
+        sealed = (await asyncio.to_thread(welcome, self._config, members)).seal(request, self._context.signer.sign)
+        await self._keeper.change(f"operator/{node}", redeem)
+        return sealed
+
+    def _check_sole_founder(self) -> None:
+        config = self._config
+        if len(config.members) == 1 and not config.existing_cluster and not self._nodes.outlasts_data:
+            raise NodeChangeRefused(
+                f"{config.me} cannot write beside its private key, so it would found a second cluster if it lost its data: "
+                "restart it with existing_cluster = true first"
+            )
+
+    def _check_machine(self, node: NodeId, supported_level: int, at_ms: int) -> None:
+        if supported_level < (level := self._context.journal.levels.current.prepared):
+            raise NodeChangeRefused(f"{node} runs a version that is too old for cluster level {level}: upgrade it")
+        if (skew_s := abs(at_ms // 1000 - self._now_s)) > SKEW_S_MAX:
+            raise NodeChangeRefused(f"the clock of {node} differs from the cluster's by {skew_s:,} s: set it")
+
+    async def _reach(self, node: NodeId, record: NodeRecord) -> Pong:
+        try:
+            return await self._probe(node, record)
+        except TransportError as error:
+            if "wrong version" in str(error):  # how every release refuses an envelope that it cannot read
+                raise NodeChangeRefused(f"{node} runs a version that is too old: upgrade it") from error
+            raise NodeChangeRefused(
+                f"{node} must run at {record.url} with its key, and have {self._config.me} in its members: {error}"
+            ) from error
+
+    def _checked(self, node: NodeId, record: NodeRecord) -> NodeRecord:
+        """Applies the rules of the ``members`` setting, such as TLS between machines, and normalizes the URL."""
+        for key in record.public_keys:
+            read_public(key)
+        try:
+            member = Member(id=node, url=record.url, public_keys=("",))
+            Config(**self._config.model_dump() | {"node_id": node, "members": (member,)})
+        except ValueError as error:
+            raise RecordRefused(plain(error)) from error
+        return replace(record, url=member.url)
+
+    # ------------------------------------------------------------ members
+
+    async def update(self, actor: str, node: NodeId, update: NodeUpdate) -> None:
+        await self._begin()
+        edits.member(self._nodes.current, node)
+        known = self._nodes.records[node]
+        keys = known.public_keys if update.public_key is None else (update.public_key,)
+        wanted = self._checked(node, replace(known, url=known.url if update.url is None else update.url, public_keys=keys))
+
+        def edit(nodes: NodeList) -> NodeList:
+            record = edits.member(nodes, node)
+            if update.url is not None:
+                former = {*record.former_urls, record.url, known.url} - {wanted.url}
+                record = replace(record, url=wanted.url, former_urls=tuple(sorted(former)))
+            if update.public_key is not None:
+                retired = {*record.public_keys, *known.public_keys}.difference(keys).union(record.retired_keys)
+                record = replace(record, public_keys=keys, retired_keys=tuple(sorted(retired)))
+            if update.zone is not None:
+                record = replace(record, zone=update.zone)
+            if update.weight is not None:
+                record = replace(record, weight=update.weight)
+            if update.region is not None:
+                record = replace(record, region=update.region)
+            nodes = edits.update(nodes, node, record)
+            return nodes if update.draining is None else (edits.drain if update.draining else edits.stop_draining)(nodes, node)
+
+        edit(self._first_list)
+        if wanted != known:
+            if node == self._config.me:
+                raise NodeChangeRefused(f"{node} does not run with these values: change its node.toml and restart it first")
+            await self._reach(node, wanted)
+        await self._change(actor, edit)
+
+    async def set_placement(self, actor: str, update: PlacementUpdate) -> None:
+        def edit(nodes: NodeList) -> NodeList:
+            if update.replicas is not None:
+                nodes = edits.set_replicas(nodes, None if update.replicas == "all" else update.replicas)
+            if update.read_replicas is not None:
+                nodes = edits.set_read_replicas(nodes, update.read_replicas)
+            return nodes if update.home is None else edits.set_home(nodes, update.home)
+
+        await self._begin()
+        await self._change(actor, edit)
+
+    async def remove(self, actor: str, node: NodeId) -> None:
+        await self._begin()
+        checked = self._nodes.current
+        edits.remove(checked, node)
+        if node == self._config.me:
+            raise NodeChangeRefused(f"{node} cannot remove itself: ask another node")
+        if node in checked.having("draining", "gone"):
+            await self._check_empty(node)
+
+        def edit(nodes: NodeList) -> NodeList:
+            if nodes.version != checked.version:  # the node may have been active in between
+                raise NodeChangeRefused("the list of nodes has changed meanwhile: try again")
+            return edits.remove(nodes, node)
+
+        await self._change(actor, edit)
+
+    async def _check_empty(self, node: NodeId) -> None:
+        """A node that is up must have deleted its copies (P8, P13), and no repository may name it as a voter."""
+        advice = "follow the moves with: gitquorum node list --watch, and if they stop, run: gitquorum doctor"
+        if (pong := (await self._keeper.survey()).get(node)) is not None and pong.progress and pong.progress.copies:
+            raise NodeChangeRefused(f"{node} still stores repositories ({pong.progress.copies:,}); {advice}")
+        catalog, after = self._context.catalog, ""
+        await self._check_not_voting(node, [REGISTER.key], advice)
+        while ids := catalog.ids(after, PAGE):
+            await self._check_not_voting(node, [each for each in ids if not catalog.is_abandoned(each)], advice)
+            after = ids[-1]
+
+    async def _check_not_voting(self, node: NodeId, repositories: list[RepoId], advice: str) -> None:
+        found = await self._context.locator.find_all(repositories, fresh=True)  # a majority must have the handover (P8)
+        for repository in repositories:
+            name, location = reference_in(self._context.catalog.lists, repository), found.get(repository)
+            if location is None:
+                raise NodeChangeRefused(
+                    f"too few voters of {name} answer, and {node} may be one of them; try again, or if they are lost "
+                    f"for good, see: gitquorum repo recover --id {repository} (or --all)"
+                )
+            if node in location.voters.nodes:
+                raise NodeChangeRefused(f"{node} still votes on {name}; {advice}")
+
+    # ------------------------------------------------------------ writing
+
+    async def _begin(self) -> None:
+        if (active := self._context.journal.levels.current.active) < LEVEL:
+            raise NodeChangeRefused(too_low("changing nodes", LEVEL, active))
+        if self._config.quorum.isdecimal():
+            raise NodeChangeRefused('a numeric quorum fits only one number of voters: set quorum = "majority" or "all" first')
+        await self._keeper.refresh()
+
+    async def _change(self, actor: str, edit: Edit) -> None:
+        edit(self._first_list)
+        if not self._nodes.listed:
+            for peer, pong in (await self._keeper.survey()).items():
+                if pong.members != self._nodes.members:
+                    raise NodeChangeRefused(f"{peer} has other members than {self._config.me}: correct their node.toml first")
+        await self._context.catalog.enable(actor)
+        await self._keeper.change(actor, edit)
+
+    @property
+    def _first_list(self) -> NodeList:
+        return self._nodes.first_list(self._config.replicas)
+
+    @property
+    def _now_s(self) -> int:
+        return self._context.peers.heartbeats.wall_ms() // 1000
+
+
+def _member(node: NodeId, record: NodeRecord) -> Member:
+    return Member(id=node, url=record.url, public_keys=record.public_keys, retired_keys=record.retired_keys)

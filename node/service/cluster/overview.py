@@ -1,0 +1,171 @@
+"""Implements ``ports.Overview``. The work is done on demand: each view reads the list of changes from the journal.
+
+The push path only notes ids and times on the node that took a push (``replica/transactions/recorder.py``). A voter does
+nothing.
+"""
+
+from collections import deque
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import replace
+from functools import cache
+from statistics import median
+
+from node.access.records import REGISTER
+from node.catalog.references import reference_in
+from node.common.bounded_dict import BoundedDict
+from node.maintenance.housekeeping.usage import Usage
+from node.ports.journal import Committed, TransactionRecord
+from node.ports.overview import Activity, Push
+from node.protocol.consensus.outcome import OutcomeKind
+from node.protocol.messages import HistoryEntry
+from node.protocol.model.change import LFS, MAINTENANCE, Change, ChangeKind
+from node.protocol.model.ids import Digest, NodeId, RepoId
+from node.protocol.model.quorum import VoterSet
+from node.replica.context import Context
+from node.replica.registry import Registry
+from node.replica.transactions.lookup import Records
+from node.service.disk import Disk
+
+CHANGES_MAX = 1000
+"""How many recent changes are searched for those that a viewer may read."""
+KEPT_MAX = 200
+"""How many changes are cached for the next viewer."""
+MINUTE_MS = 60_000
+
+PAUSE_S_MIN, PAUSE_S_MAX = 2, 30
+LOOKS_PER_S = 10
+"""The target rate of page refreshes. With more viewers, each waits longer between refreshes."""
+
+
+class NodeOverview:
+    """Provides one node's overview. Heartbeats fill ``free_bytes``."""
+
+    def __init__(self, context: Context, registry: Registry, records: Records, disk: Disk, usage: Usage) -> None:
+        self.free_bytes: dict[NodeId, int | None] = {}
+        self._context = context
+        self._registry = registry
+        self._records = records
+        self._disk = disk
+        self._usage = usage
+        self._kept = BoundedDict[Committed, list[Push]](KEPT_MAX)
+        self._looks: deque[float] = deque(maxlen=LOOKS_PER_S * PAUSE_S_MAX)
+        self._pause_s = PAUSE_S_MIN
+
+    @property
+    def heard(self) -> Sequence[NodeId]:
+        return self._context.peers.heartbeats.heard
+
+    def disks(self) -> Mapping[NodeId, int | None]:
+        return {**self.free_bytes, self._context.config.me: self._disk.free_bytes}
+
+    def alarms(self) -> Sequence[tuple[str, str]]:
+        lists = self._context.catalog.lists
+        return [(reference_in(lists, repository), reason) for repository, reason in self._context.alarms.newest_first()]
+
+    def largest(self) -> Mapping[str, int] | None:
+        sizes = self._usage.sizes()
+        return None if sizes is None else sizes.largest
+
+    def pause_s(self) -> int:
+        """Returns the refresh interval. Each viewer refreshes once per interval, so recent requests give their number."""
+        self._looks.append(now := self._context.clock.now())
+        viewers = sum(now - at < self._pause_s for at in self._looks)
+        self._pause_s = max(PAUSE_S_MIN, -(-viewers // LOOKS_PER_S))
+        return self._pause_s
+
+    async def flaw(self, entry: HistoryEntry) -> str | None:
+        change, certificate = entry.change, entry.certificate
+        if certificate is None:
+            return "this node has learned of it from a later change, and has no signatures for it"
+        if (certificate.repository, certificate.position) != (change.repository, change.position):
+            return "the signatures are for another change"
+        if (voters := await self._deciders(change, certificate.voters)) is None:
+            return "its voters were replaced long ago; gitquorum audit checks it"
+        return certificate.flaw(voters, self._context.signer.verify_history)
+
+    async def _deciders(self, change: Change, digest: Digest) -> VoterSet | None:
+        """Returns the voters that decided a change: the current ones, or those that the next handover replaced (P12)."""
+        present, since = (await self._registry.get(change.repository)).voters, change.base.version
+        if present.digest == digest or not present.number:
+            return present
+        history = self._context.journal.history
+        while since < change.base.version + CHANGES_MAX and (page := await history(change.repository, since, KEPT_MAX)):
+            for entry in page:
+                if entry.change.kind is ChangeKind.HANDOVER:
+                    return entry.change.voters_before(present)
+            since += len(page)
+        return None
+
+    async def activity(self, shown: Callable[[RepoId], bool], count: int, *, earlier: bool) -> Activity:
+        self._registry.check()
+        changes = await self._context.journal.recent(CHANGES_MAX)
+        listed = cache(lambda repository: repository != REGISTER.key and shown(repository))
+        pushes = await self._committed([each for each in changes if listed(each.repository)], count, earlier)
+        names = {each.repository: each.name for each in changes}  # a record has the name in lower case
+        pushes += (
+            replace(each, name=names.get(each.repository, each.name)) for each in await self._refused(listed, count, earlier)
+        )
+        pushes.sort(key=lambda push: push.at_ms, reverse=True)
+        taken, now_ms = self._context.transactions.taken, self._context.clock.wall_ms()
+        took_ms = {txn: sum(phases_ms.values()) for txn, _, phases_ms in taken}
+        lately_ms = [took_ms[txn] for txn, at_ms, _ in taken if now_ms - at_ms < MINUTE_MS]
+        name_of = self._context.catalog.lists.name_of
+        timed = [
+            replace(push, name=name_of(push.repository, push.name), took_ms=took_ms.get(push.txn, push.took_ms))
+            for push in pushes[:count]
+        ]
+        return Activity(timed, _per_minute(changes, now_ms), median(lately_ms) if lately_ms else None)
+
+    async def _committed(self, changes: Sequence[Committed], count: int, earlier: bool) -> list[Push]:
+        found: list[Push] = []
+        for each in changes:
+            if len(found) < count and (earlier or each.version > await self._deleted_at(each.repository)):
+                found += reversed(self._kept.get(each) or await self._read(each))
+        return found
+
+    async def _read(self, row: Committed) -> list[Push]:
+        entries = await self._context.journal.history(row.repository, row.version - 1, 1)
+        self._kept[row] = pushes = [
+            Push.of(row.name, each.change, request)
+            for each in entries
+            for request in each.change.requests
+            if each.change.kind not in MAINTENANCE | LFS
+        ]
+        return pushes
+
+    async def _refused(self, shown: Callable[[RepoId], bool], count: int, earlier: bool) -> list[Push]:
+        """Returns the pushes that did not commit. Their records are reread, since an unknown outcome may be settled by now."""
+        ours = [txn for txn, key in reversed(self._context.transactions.refused) if shown(key)]
+        found = []
+        for txn in ours[:count]:
+            record = await self._context.journal.transaction(txn)
+            if record is None or record.outcome is OutcomeKind.COMMITTED:
+                continue
+            if earlier or await self._records.follows(record, await self._deleted_at(record.repository)):
+                found.append(_not_committed(record))
+        return found
+
+    async def _deleted_at(self, repository: RepoId) -> int:
+        return (await self._registry.get(repository)).register.deleted_at_version
+
+
+def _not_committed(record: TransactionRecord) -> Push:
+    return Push(
+        record.txn,
+        record.repository,
+        record.repository,
+        ChangeKind(record.kind),
+        record.actor,
+        record.node,
+        record.submitted_at_ms,
+        record.outcome or OutcomeKind.UNKNOWN,
+        reason=record.reason,
+        took_ms=sum(record.phases_ms.values()),
+    )
+
+
+def _per_minute(rows: Sequence[Committed], now_ms: int) -> int:
+    """Returns the changes per minute, extrapolated if a full set of rows covers less than a minute."""
+    lately = [each for each in rows if now_ms - each.at_ms < MINUTE_MS]
+    covered_ms = max(now_ms - lately[-1].at_ms, 1) if len(lately) == CHANGES_MAX else MINUTE_MS
+    return round(sum(each.repository != REGISTER.key for each in lately) * MINUTE_MS / covered_ms)

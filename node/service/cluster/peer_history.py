@@ -1,0 +1,138 @@
+"""Answers a peer that is behind with this node's status, summaries, and pages of history (R2) or of a snapshot (K9)."""
+
+from collections.abc import Iterable
+from contextlib import suppress
+from dataclasses import replace
+
+import structlog
+
+from node.access.records import REGISTER
+from node.common.bounded_dict import BoundedDict
+from node.ports.errors import HistorySkipped, NodeError
+from node.ports.journal import Held
+from node.protocol.messages import (
+    INLINE_PACK_BYTES_MAX,
+    INLINE_TOTAL_BYTES_MAX,
+    History,
+    HistoryEntry,
+    HistoryPage,
+    InlinePack,
+    Query,
+    SnapshotPage,
+    SnapshotWanted,
+    Status,
+    Summary,
+    SummaryPage,
+)
+from node.protocol.model.change import PackRef
+from node.protocol.model.ids import ORIGIN, NodeId, RepoId
+from node.protocol.model.register import Register
+from node.protocol.recovery.snapshot import PACKS_MAX, Snapshot, is_shorter
+from node.protocol.repack import size_of
+from node.replica.context import Context
+from node.replica.registry import Registry
+
+CATCH_UP_S = 0.5
+"""How long a query waits for a handover that this node has missed."""
+SNAPSHOTS_MAX = 64
+"""How many multi-page snapshots are kept while peers read them. They share their tables with the replicas."""
+
+log = structlog.get_logger()
+
+
+class PeerHistory:
+    """Serves history and snapshots to peers. A replica that is set aside serves neither, since its history may be damaged."""
+
+    def __init__(self, context: Context, registry: Registry) -> None:
+        self._context = context
+        self._registry = registry
+        self._being_read = BoundedDict[tuple[NodeId, RepoId], Snapshot](SNAPSHOTS_MAX)
+
+    async def status(self, sender: NodeId, query: Query) -> Status:
+        replica = await self._registry.get(query.repository)
+        if committed := query.committed:
+            replica.catch_up(committed.version, (sender,), committed)
+            await replica.wait_applied(committed.version, CATCH_UP_S)
+        return replica.status()
+
+    async def summaries(self, sender: NodeId, since: int, limit: int) -> SummaryPage:
+        """Return summaries of the repositories that the sender should have. Every node follows ``gitquorum/access``."""
+        self._registry.check()
+        journal = self._context.journal
+        sequence, page = await journal.changed(since, limit)
+        if self._context.nodes.listed:
+            page = [each for each in page if self._follows(sender, each)]
+        summaries = tuple(Summary(each.repository, each.position) for each in page if each.position.version)
+        return SummaryPage(journal.identity.journal, sequence, summaries)
+
+    def _follows(self, node: NodeId, held: Held) -> bool:
+        if held.repository == REGISTER.key or (held.voters and node in held.voters.nodes):
+            return True
+        voting = held.voters is not None and self._context.config.me in held.voters.nodes
+        return voting and node in self._context.catalog.read_replicas(held.repository)
+
+    async def history(self, question: History) -> HistoryPage:
+        repository = question.repository
+        replica = await self._registry.get(repository)
+        register = replica.register
+        if replica.aside:
+            return HistoryPage(repository, (), ORIGIN, 0)
+        far = question.to_catch_up and is_shorter(register, question.since) and await self._has_proof(register)
+        entries: tuple[HistoryEntry, ...] = ()
+        with suppress(HistorySkipped):  # the peer takes a snapshot, or asks another node
+            entries = await self._context.journal.history(repository, question.since, 1 if far else question.limit)
+        needed = (entry.change for entry in entries if entry.change.position.version > register.deleted_at_version)
+        wanted = [pack for change in needed for pack in change.packs] if question.with_packs and not far else []
+        packs = await self._inline_packs(register, wanted)
+        if question.to_catch_up and _are_gone(register, wanted, packs):
+            entries, packs, far = entries[:1], (), True
+        return HistoryPage(repository, entries, register.position, register.deleted_at_version, packs, far)
+
+    async def _has_proof(self, register: Register) -> bool:
+        """Whether the last change can prove a snapshot. Changes from release c5eb477 cannot, because they have no ``value``."""
+        entries = await self._context.journal.history(register.repository, register.position.version - 1, 1)
+        return bool(entries and entries[0].change.value)
+
+    async def snapshot(self, sender: NodeId, question: SnapshotWanted) -> SnapshotPage:
+        key = sender, question.repository
+        snapshot = self._being_read.pop(key, None)
+        if not question.page:
+            snapshot = await self._present(question)
+        if snapshot is None or (question.page and snapshot.register.position.version != question.version):
+            return SnapshotPage(0)
+        page = snapshot.page(question.page)
+        if page.more:
+            self._being_read[key] = snapshot
+        newer = (each.pack for each in page.listed if each.version > question.since)
+        return replace(page, packs=await self._inline_packs(snapshot.register, newer))
+
+    async def _present(self, question: SnapshotWanted) -> Snapshot | None:
+        replica = await self._registry.get(question.repository)
+        register = replica.register
+        if replica.aside or register.position.version <= question.since:
+            return None
+        entries = await self._context.journal.history(question.repository, register.position.version - 1, 1)
+        return Snapshot(register, entries[0]) if entries and entries[0].change.value else None
+
+    async def _inline_packs(self, register: Register, packs: Iterable[PackRef]) -> tuple[InlinePack, ...]:
+        """Return the small packs, which are sent inline to save two requests each. The peer downloads any that are left out."""
+        chosen: list[PackRef] = []
+        left = INLINE_TOTAL_BYTES_MAX
+        for pack in packs:
+            size = pack.size_bytes + pack.index_size_bytes
+            if size <= min(left, INLINE_PACK_BYTES_MAX):
+                chosen.append(pack)
+                left -= size
+        try:
+            return await self._context.store.reader.read_small(register.name, chosen) if chosen else ()
+        except NodeError as error:
+            log.info("small packs not included", repository=register.repository, error=str(error))
+            self._context.damage_signs.tell(register, str(error))
+            return ()
+
+
+def _are_gone(register: Register, wanted: Iterable[PackRef], along: Iterable[InlinePack]) -> bool:
+    """Whether wanted small packs were replaced and deleted. The peer needs a snapshot, or would ask every node in vain (K9)."""
+    here = {pack.sha256 for pack in along}
+    replaced = (pack for pack in wanted if pack.name not in register.packs and size_of(pack) <= INLINE_PACK_BYTES_MAX)
+    return len(register.packs) <= PACKS_MAX and any(pack.sha256 not in here for pack in replaced)

@@ -1,0 +1,318 @@
+"""Serves this node's peers: protocol requests, direct HTTP queries, and pack downloads."""
+
+import asyncio
+from collections.abc import AsyncIterator
+from contextlib import suppress
+from dataclasses import replace
+from hashlib import sha256
+from typing import assert_never
+
+import structlog
+
+from node.common.platform.system import VERSION
+from node.common.tasks import Tasks
+from node.crypto.host_keys import HostKeys
+from node.hooks.sender import Sender
+from node.maintenance.housekeeping.pack_scheduler import PackScheduler
+from node.maintenance.repair.anti_entropy import AntiEntropy
+from node.membership.membership import Membership
+from node.membership.rejoin_source import RejoinSource
+from node.peers.fencing import UNRESTORED
+from node.placement.moves.incoming_copies import IncomingCopies
+from node.placement.moves.read_replicas import ReadReplicas
+from node.ports.errors import NodeError, StorageError
+from node.ports.large_files import as_far_as_it_goes
+from node.protocol.location_queries import Latest, Locate
+from node.protocol.messages import (
+    SUMMARY_PAGE,
+    AcceptorRecords,
+    AnyDownload,
+    CheckCopy,
+    Commit,
+    Delegate,
+    DirectReply,
+    DirectRequest,
+    Download,
+    DownloadFile,
+    Enrol,
+    History,
+    HookMarks,
+    MakeCopy,
+    Ping,
+    Pong,
+    Prepare,
+    Query,
+    SnapshotWanted,
+    Stage,
+    Staged,
+    StageFile,
+    Summaries,
+    Transaction,
+    TransactionReport,
+    TransportReply,
+    TransportRequest,
+    TreeHashes,
+    Uploads,
+)
+from node.protocol.model.ids import NodeId, RepoId
+from node.protocol.model.register import Register
+from node.protocol.repack import size_of
+from node.protocol.unset import UNSET, Unset
+from node.replica.context import Context
+from node.replica.host import ReplicaHost
+from node.replica.registry import Registry
+from node.replica.transactions.lookup import Records
+from node.replica.transfer.distribute import Distributor
+from node.replica.transfer.relay import Relays
+from node.service.cluster.delegated import DelegatedWrites
+from node.service.cluster.peer_history import PeerHistory
+from node.service.cluster.status import NodeStatus
+from node.service.disk import Disk
+from node.service.lfs import in_bucket
+from node.service.read.directory import Directory
+
+CHANGES_MAX, CHANGES_WAIT_S = 64, 0.05
+"""Limits on the summaries in a heartbeat reply, which a slow disk must not delay. The peer requests the rest."""
+
+log = structlog.get_logger()
+
+
+class PeerService:
+    """Handles incoming protocol messages (``peers/outbox.py``), and implements ``ports.Respondent`` for this node."""
+
+    def __init__(
+        self,
+        context: Context,
+        disk: Disk,
+        registry: Registry,
+        records: Records,
+        distributor: Distributor,
+        relays: Relays,
+        packing: PackScheduler,
+        membership: Membership,
+        anti_entropy: AntiEntropy,
+        hooks: Sender,
+        copies: IncomingCopies,
+        read_replicas: ReadReplicas,
+        status: NodeStatus,
+        tasks: Tasks,
+        host_keys: HostKeys | None,
+    ) -> None:
+        self._host_keys = host_keys
+        self._config = context.config
+        self._clock = context.clock
+        self._journal = context.journal
+        self._store = context.store
+        self._peers = context.peers
+        self._damage_signs = context.damage_signs
+        self._disk = disk
+        self._registry = registry
+        self._records = records
+        self._directory = Directory(context, registry)
+        self._history = PeerHistory(context, registry)
+        self._copies = copies
+        self._read_replicas = read_replicas
+        self._status = status
+        self._delegated = DelegatedWrites(context, registry, disk, tasks)
+        self._distributor = distributor
+        self._relays = relays
+        self._context = context
+        self._packing = packing
+        self._membership = membership
+        self._rejoins = RejoinSource(context, registry)
+        self._anti_entropy = anti_entropy
+        self._hooks = hooks
+        self._tasks = tasks
+        self._reading: set[NodeId] = set()
+        """Peers whose summaries are being read for a heartbeat."""
+
+    def on_request(self, sender: NodeId, number: str, message: TransportRequest) -> None:
+        """Handle a claim, prepare, abort or commit. No task is needed if the repository is in memory."""
+        if (replica := self._registry.at_hand(message.repository)) is not None:
+            self._pass_on(replica, sender, number, message)
+        elif self._context.fence.unrestored(message.repository):
+            self._context.fence.hasten(message.repository)
+            self._peers.outbox.refuse(sender, number, message, UNRESTORED)
+        else:
+            self._tasks.spawn(self._load_for(sender, number, message))
+
+    async def _load_for(self, sender: NodeId, number: str, message: TransportRequest) -> None:
+        try:
+            replica = await self._registry.get(message.repository)
+        except Exception as error:
+            ours = not isinstance(error, NodeError)
+            log.error("request failed", sender=sender, kind=type(message).__name__, error=str(error), exc_info=ours)
+            self._peers.outbox.refuse(sender, number, message, str(error) or type(error).__name__)
+        else:
+            self._pass_on(replica, sender, number, message)
+
+    def _pass_on(self, replica: ReplicaHost, sender: NodeId, number: str, message: TransportRequest) -> None:
+        """Pass a request to its replica. Only a creation's commit starts a read replica; later copies are subject to limits."""
+        if not (type(message) is Commit and message.position.version > 1 and self._read_replicas.defers(replica)):
+            replica.request(sender, number, message, self._obstacle(message))
+
+    def on_reply(self, sender: NodeId, message: TransportReply) -> None:
+        """Pass a reply to the replica that sent the request, which stays in memory as long as it needs the reply."""
+        if (replica := self._registry.peek(message.repository)) is not None:
+            replica.reply(sender, message)
+
+    def _obstacle(self, message: TransportRequest) -> str:
+        """Return why the disk cannot take this request, or "". The text is brief, as all the coordinator's clients see it."""
+        refuses = isinstance(message, Prepare) and self._disk.refuses(message.repository, message.change.kind)
+        return self._disk.failed or ("disk full" if refuses else "")
+
+    async def on_question(self, sender: NodeId, message: DirectRequest) -> DirectReply:
+        """Handles every direct HTTP request whose reply is a message."""
+        match message:
+            case Ping():
+                return await self._with_changes(await self._pong(sender, message), sender, message.since)
+            case Query(repository) if self._context.fence.unrestored(repository):
+                return self._rejoins.abstain(repository)
+            case Query():
+                return await self._history.status(sender, message)
+            case MakeCopy():
+                return await self._copies.make(message)
+            case CheckCopy():
+                return await self._copies.check(sender, message)
+            case Delegate():
+                return await self._delegated.take(sender, message)
+            case History():
+                return await self._history.history(message)
+            case SnapshotWanted():
+                return await self._history.snapshot(sender, message)
+            case Summaries(since):
+                return await self._history.summaries(sender, since, SUMMARY_PAGE)
+            case TreeHashes(prefixes):
+                self._registry.check()
+                return await self._anti_entropy.page(prefixes, sender)
+            case Stage():
+                return await self._stage(sender, message)
+            case StageFile(repository):
+                self._registry.check()
+                problem = self._disk.failed or await self._context.files.follow(sender, message)
+                return Staged(repository, not problem, problem)
+            case Uploads(prefix):
+                return await in_bucket.named(self._context, prefix)
+            case Locate() | Latest():
+                return await self._directory.answer(message)
+            case Transaction(txn):
+                self._registry.check()
+                return TransactionReport(txn, await self._records.report(txn))
+            case Enrol(incarnation, epoch):
+                return await self._rejoins.enrol(sender, incarnation, epoch)
+            case AcceptorRecords():
+                return await self._rejoins.records(sender, message)
+            case HookMarks():
+                return self._hooks.page(message)
+            case Download() | DownloadFile():
+                raise TypeError("a download is answered by on_download")
+        assert_never(message)
+
+    async def _stage(self, sender: NodeId, message: Stage) -> Staged:
+        packs, wanted = (await self._registry.get(message.repository)).packs, message.packs
+        if message.parent:
+            await (await self._registry.get(RepoId(message.parent))).place()
+            wanted = await packs.link(wanted, RepoId(message.parent))
+        problem = await packs.stage(wanted, (*message.holders, sender))
+        if message.replaces and not problem:
+            problem = await self._packing.check(sender, message)
+        return Staged(message.repository, not problem, problem, sum(map(size_of, wanted)) if message.parent else 0)
+
+    async def _pong(self, sender: NodeId, message: Ping) -> Pong:
+        """Build the reply to a heartbeat. The node answers in any state, and the reply reports that state."""
+        if await self._peers.observe(sender, message):
+            return self._pong_to_stranger(sender)
+        if message.unreached:
+            await self._membership.ask_about(sender, message.unreached)
+        mine = self._peers.heartbeats.ping(sender)
+        self._membership.met(sender, message)
+        identity = self._journal.identity
+        return Pong(
+            identity.journal,
+            identity.incarnation,
+            self._journal.sequence,
+            self._peers.transport.up,
+            mine.life,
+            mine.seen,
+            mine.member_record,
+            root=self._anti_entropy.root(sender) if self._registry.open else "",
+            granted=mine.granted,
+            others=self._membership.seen_of_others(message),
+            levels=mine.levels,
+            members=mine.members,
+            nodes_version=mine.nodes_version,
+            nodes=mine.nodes,
+            progress=self._context.transfers.progress if mine.nodes_version else None,
+            unheard=tuple(sorted(self._peers.others.difference(self._peers.heartbeats.heard))),
+            outposts=self._context.outposts.told or UNSET,
+            at_ms=self._clock.wall_ms(),
+            version=VERSION,
+            http_fallback=self._peers.router.has_fallback,
+            free_bytes=self._disk.free_bytes,
+            behind_s=self._status.behind_s if len(self._context.nodes.regions) > 1 else UNSET,
+            host_keys=self._host_keys.fingerprints if self._host_keys else (),
+            voucher=self._membership.vouchers.issue(sender),
+        )
+
+    def _pong_to_stranger(self, sender: NodeId) -> Pong:
+        """Build a reply for a node of another cluster. It identifies this cluster, and has nothing else to act on (I1)."""
+        mine, identity = self._peers.heartbeats.ping(sender), self._journal.identity
+        return Pong(identity.journal, identity.incarnation, 0, False, mine.life, member_record=mine.member_record)
+
+    async def on_voucher(self, voucher: bytes) -> bytes | None:
+        return await self._membership.vouchers.check(voucher)
+
+    async def _with_changes(self, pong: Pong, sender: NodeId, since: int | Unset) -> Pong:
+        """Add summaries to a heartbeat reply, unless it has a node list: together they may be too large for one message."""
+        if since is UNSET or since >= pong.sequence or pong.nodes or sender in self._reading:
+            return pong
+
+        async def read() -> None:
+            nonlocal pong
+            try:
+                with suppress(NodeError):
+                    changes = await self._history.summaries(sender, since, CHANGES_MAX)
+                    pong = replace(pong, changes=changes)
+            finally:
+                self._reading.discard(sender)
+
+        self._reading.add(sender)
+        await asyncio.wait([self._tasks.spawn(read())], timeout=CHANGES_WAIT_S)
+        return pong
+
+    async def on_download(self, sender: NodeId, message: AnyDownload) -> AsyncIterator[bytes] | None:
+        """Stream a large file, or a pack from memory, the journal, the stage or the repository."""
+        if isinstance(message, DownloadFile):
+            pieces = await self._relays.serve(sender, message)
+            return pieces and as_far_as_it_goes(pieces)
+        replica = await self._registry.get(message.repository)
+        inline = next(iter(self._store.inline([message.pack])), None) or await self._journal.inline_pack(message.pack)
+        if inline is not None:
+            return _once((inline.index if message.index else inline.pack)[message.offset :])
+        stream = await self._store.reader.open_pack(replica.register.name, message.pack, message.index, message.offset)
+        return None if stream is None else self._watched(stream, sender, message, replica.applied_register)
+
+    async def _watched(
+        self, stream: AsyncIterator[bytes], sender: NodeId, message: Download, register: Register
+    ) -> AsyncIterator[bytes]:
+        """Stream a pack, and report progress to any push that is waiting for it (O3). Other packs are old and may be corrupt.
+        The peer would detect that and try another node. This node hashes what it sends, so it detects the damage too."""
+        pack, sent, old = message.pack, sha256(), message.offset == 0
+        try:
+            async for chunk in stream:
+                old = not self._distributor.moved(sender, pack.sha256) and old
+                if old:
+                    sent.update(chunk)
+                yield chunk
+            if old and sent.hexdigest() != (pack.index_sha256 if message.index else pack.sha256):
+                self._damage_signs.tell(register, f"{pack.name} is not what was written")
+        except StorageError as error:
+            self._damage_signs.tell(register, f"{pack.name} cannot be read: {error}")
+            raise
+        finally:
+            if (close := getattr(stream, "aclose", None)) is not None:
+                await close()
+
+
+async def _once(data: bytes) -> AsyncIterator[bytes]:
+    yield data

@@ -1,0 +1,56 @@
+"""Shows and changes this node's shared keys for a command on another member's machine (``crypto/key_exchange.py``)."""
+
+import asyncio
+
+import msgspec
+import structlog
+
+from node.config import Config
+from node.crypto.key_exchange import Address, KeyAnswer, KeyRequest
+from node.crypto.key_files import state_of
+from node.crypto.keys import KeyRefused, public_text, read_private
+from node.crypto.sealed import decrypt
+from node.crypto.shared_keys import KeyChange, KeyFiles
+from node.membership.node_list import NodeListKeeper
+from node.peers.nodes import Nodes
+from node.ports.system import Signer
+from node.protocol.model.ids import NodeId
+
+log = structlog.get_logger()
+
+
+class SharedKeyService:
+    """``keeper`` brings ``nodes`` up to date with a majority."""
+
+    def __init__(self, config: Config, nodes: Nodes, signer: Signer, keeper: NodeListKeeper) -> None:
+        self._config = config
+        self._nodes = nodes
+        self._signer = signer
+        self._keeper = keeper
+
+    async def exchange(self, request: KeyRequest) -> bytes:
+        """Returns a sealed ``KeyAnswer``. Raises ``KeyRefused``, and ``NodeError`` without a majority."""
+        self._check(request)  # a stranger's request ends here, without a message to any peer
+        await self._keeper.refresh()
+        self._check(request)  # this node may have missed the sender's removal
+        members = {str(node): Address(url, self._nodes.records[node].public_keys) for node, url in self._nodes.urls.items()}
+        return (await asyncio.to_thread(self._answer, request, members)).seal(request, self._signer.sign)
+
+    def _check(self, request: KeyRequest) -> None:
+        sender = NodeId(request.sender)
+        if sender not in self._nodes.members or not self._signer.verify(sender, request.statement, request.signature):
+            raise KeyRefused("the request is not signed by a member of this cluster")
+        if request.recipient != self._config.me:
+            raise KeyRefused(f"the request is for another node, and this is {self._config.me}")
+
+    def _answer(self, request: KeyRequest, members: dict[str, Address]) -> KeyAnswer:
+        files, private = KeyFiles.of(self._config), read_private(self._config.private_key)
+        if request.change:
+            try:
+                change = msgspec.json.decode(decrypt(request.change, private), type=KeyChange)
+            except msgspec.DecodeError as error:
+                raise KeyRefused("the change cannot be read: run the same version on all machines") from error
+            files.write(change)
+            keys = " ".join(key.fingerprint for key in change.keys)
+            log.info("shared keys changed", kind=change.kind, keys=keys, account=f"operator/{request.sender}")
+        return KeyAnswer(files.read(), public_text(private), state_of(self._config.private_key), members)

@@ -1,0 +1,1 @@
+"""Reads: listings, refs, fetches, bundles and downloads."""

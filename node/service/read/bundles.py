@@ -1,0 +1,263 @@
+"""Implements ``ports.Bundles``: a repository's default branch and tags as one file, named by its checksum.
+
+Bundles are cached in anonymous files, so a restart drops them and nothing needs cleaning up. A node builds one at a time.
+A bundle is withdrawn when the branch is rewound, one of its tags changes, a sweep begins, or the repository is repaired or
+deleted.
+"""
+
+import asyncio
+from collections.abc import AsyncGenerator, Mapping
+from contextlib import aclosing, suppress
+from hashlib import sha256
+from heapq import nlargest
+
+import structlog
+
+from node.common.bounded_dict import BoundedDict
+from node.common.tasks import Tasks
+from node.maintenance.repair.read_repair import ReadRepair
+from node.ports.contents import Contents
+from node.ports.errors import DiskFull, DiskRefused, NodeError
+from node.ports.objects import Spool, Stored
+from node.protocol.model.ids import NodeId, Oid, RefName, RepoId
+from node.protocol.model.register import Register
+from node.replica.context import Context
+from node.replica.registry import Registry
+
+DEMAND_S = 3600.0
+"""The second clone within this time starts a bundle, and a bundle that no clone has asked for in this time is dropped."""
+WAIT_S = 20.0
+"""How long a clone waits for a bundle that is being built."""
+GROWTH = 1.05
+"""A bundle whose refs have moved is replaced when its repository's packs have grown by this factor."""
+AGE_S = 86_400.0
+"""A bundle whose refs have moved is also replaced at this age."""
+AGAIN_S = 600.0
+"""The pause before rebuilding after a failure or a withdrawal, since a tag may move with every build."""
+CHECK_S = 60.0
+"""How soon a withdrawn bundle is removed from the disk if no client asks for it."""
+TAGS_MAX = 1000
+"""The maximum number of tags in a bundle. A client writes a file for each of its refs."""
+BUNDLES_MAX, REMEMBERED_MAX = 64, 4096
+WRITE_BYTES, READ_BYTES = 1024**2, 256 * 1024
+
+log = structlog.get_logger()
+
+
+class SpooledBundle:
+    """Implements ``ports.Bundle``. Its file is closed once it has been dropped and its last reader has finished."""
+
+    def __init__(self, register: Register, refs: Mapping[RefName, Oid], spool: Spool, era: object, now: float) -> None:
+        self.repository, self.head, self.refs = register.repository, register.head, refs
+        self.pack_bytes = register.pack_bytes
+        self.era = era
+        self.checked_at = register.position
+        """The repository's position when the whole bundle was last found to be reachable from its refs."""
+        self.checking = asyncio.Lock()
+        self.size_bytes = 0
+        self.made_at = self.asked_at = now
+        self._spool = spool
+        self._hash = sha256()
+        self._readers = 0
+        self._dropped = False
+
+    @property
+    def sha256(self) -> str:
+        return self._hash.hexdigest()
+
+    def is_outdated(self, register: Register, now: float) -> bool:
+        due = register.pack_bytes > GROWTH * self.pack_bytes or now - self.made_at > AGE_S or register.head != self.head
+        return due and _refs_of(register) != self.refs
+
+    async def append(self, content: bytes) -> None:
+        await self._spool.append(content)
+        await asyncio.to_thread(self._hash.update, content)
+        self.size_bytes += len(content)
+
+    async def read(self, first: int, end: int) -> AsyncGenerator[bytes | Stored, None]:
+        self._readers += 1
+        try:
+            for at in range(first, end, READ_BYTES):
+                if self._dropped:
+                    raise DiskRefused("this bundle has just been withdrawn")
+                yield await self._spool.read(at, min(READ_BYTES, end - at))
+        finally:
+            self._readers -= 1
+            self._close_if_unused()
+
+    def drop(self) -> None:
+        self._dropped = True
+        self._close_if_unused()
+
+    def _close_if_unused(self) -> None:
+        if self._dropped and not self._readers:
+            self._spool.close()
+
+
+class BundleCache:
+    """Builds, caches and withdraws this node's bundles. ``close`` drops them all."""
+
+    def __init__(self, context: Context, registry: Registry, contents: Contents, read_repair: ReadRepair) -> None:
+        self._context = context
+        self._clock = context.clock
+        self._registry = registry
+        self._contents = contents
+        self._read_repair = read_repair
+        self._tasks = Tasks()
+        self._bundles: list[SpooledBundle] = []
+        """All bundles, oldest first. A replaced one stays until it expires, for clients and caches that have its URL."""
+        self._building: tuple[RepoId, asyncio.Task[None]] | None = None
+        self._expiring: asyncio.Task[None] | None = None
+        self._cloned_at = BoundedDict[RepoId, float](REMEMBERED_MAX)
+        self._again_at = BoundedDict[RepoId, float](REMEMBERED_MAX)
+
+    def keeper_tag(self, repository: RepoId) -> str:
+        return _tag(repository, self._context.config.me)
+
+    def keeper(self, repository: RepoId, tag: str) -> NodeId | None:
+        return next((node for node in self._context.nodes.others if _tag(repository, node) == tag), None)
+
+    async def for_clone(self, repository: RepoId) -> SpooledBundle | None:
+        now = self._clock.now()
+        often = now - self._cloned_at.get(repository, now - DEMAND_S) < DEMAND_S
+        self._cloned_at[repository] = now
+        bundle, register = await self._newest(repository), await self._register(repository)
+        due = bundle is None or bundle.is_outdated(register, now)
+        if due and often and self._building is None and now >= self._again_at.get(repository, now):
+            self._building = repository, self._tasks.spawn(self._build(register))
+        if bundle is None and self._building is not None and self._building[0] == repository:
+            await asyncio.wait([self._building[1]], timeout=WAIT_S)
+            bundle = await self._newest(repository)
+        if bundle is not None:
+            bundle.asked_at = now
+        return bundle
+
+    async def find(self, repository: RepoId, sha256: str) -> SpooledBundle | None:
+        for bundle in self._of(repository):
+            if bundle.sha256 == sha256 and await self._holds(bundle):
+                return bundle
+        return None
+
+    async def close(self) -> None:
+        await self._tasks.end()
+        for bundle in list(self._bundles):
+            self._drop(bundle)
+
+    def _of(self, repository: RepoId) -> list[SpooledBundle]:
+        return [bundle for bundle in reversed(self._bundles) if bundle.repository == repository]
+
+    async def _newest(self, repository: RepoId) -> SpooledBundle | None:
+        for bundle in self._of(repository):
+            if await self._holds(bundle):
+                return bundle
+        return None
+
+    async def _register(self, repository: RepoId) -> Register:
+        return (await self._registry.get(repository)).applied_register
+
+    async def _holds(self, bundle: SpooledBundle) -> bool:
+        """Whether the bundle is still valid. If it is not, it is withdrawn and dropped."""
+        async with bundle.checking:
+            register = await self._register(bundle.repository)
+            if bundle not in self._bundles:
+                return False
+            if self._era(register) == bundle.era and await self._reaches(register, bundle):
+                bundle.checked_at = register.position
+            else:
+                log.info("bundle withdrawn", repository=bundle.repository, sha256=bundle.sha256)
+                self._again_at[bundle.repository] = self._clock.now() + AGAIN_S
+                self._drop(bundle)
+            return bundle in self._bundles
+
+    def _era(self, register: Register) -> object:
+        """Return a value that changes with every deletion, sweep or repair of the repository."""
+        repairs = self._read_repair.repair_number(register.repository)
+        return register.exists, register.deleted_at_version, register.marked, repairs
+
+    async def _reaches(self, register: Register, bundle: SpooledBundle) -> bool:
+        if register.position == bundle.checked_at:
+            return True
+        moved = {name: ref for name, oid in bundle.refs.items() if not (ref := register.refs.get(name)) or ref.oid != oid}
+        if not moved:
+            return True
+        if (tip := moved.pop(bundle.head, None)) is None or moved:
+            return False
+        await self._contents.folder(register)
+        return await self._context.store.reader.contains(register.name, register.name, tip.oid, bundle.refs[bundle.head])
+
+    async def _build(self, register: Register) -> None:
+        began_at = self._clock.now()
+        bundle = SpooledBundle(register, _refs_of(register), self._context.store.spool(), self._era(register), began_at)
+        try:
+            if bundle.refs:
+                await self._write(register, bundle)
+                bundle.asked_at = self._clock.now()
+                self._bundles.append(bundle)
+                if self._expiring is None or self._expiring.done():
+                    self._expiring = self._tasks.spawn(self._expire())
+                took_ms = round((self._clock.now() - began_at) * 1000)
+                log.info("bundle made", repository=register.repository, bytes=bundle.size_bytes, ms=took_ms)
+        except NodeError as error:
+            self._again_at[register.repository] = self._clock.now() + AGAIN_S
+            log.warning("bundle not made", repository=register.repository, reason=str(error))
+        finally:
+            self._building = None
+            if bundle not in self._bundles:
+                bundle.drop()
+
+    async def _write(self, register: Register, bundle: SpooledBundle) -> None:
+        """Write the bundle in the format of gitformat-bundle(5)."""
+        await self._contents.folder(register)
+        lines = ["# v2 git bundle", *(f"{oid} {name}" for name, oid in bundle.refs.items()), "", ""]
+        held = bytearray("\n".join(lines).encode())
+        pack = self._context.store.reader.pack_between(register.name, register.name, list(bundle.refs.values()), ())
+        async with aclosing(pack):
+            async for piece in pack:
+                held += piece
+                if len(held) >= WRITE_BYTES:
+                    await self._append(bundle, held)
+        await self._append(bundle, held)
+        await self._read_repair.whole(register)  # git copies damaged bytes without noticing
+
+    async def _append(self, bundle: SpooledBundle, held: bytearray) -> None:
+        """Append ``held`` to the bundle. To make room, drop the least recently requested bundles."""
+        config, size_bytes = self._context.config, bundle.size_bytes + len(held)
+        if size_bytes > config.bundles_bytes_max or self._disk_is_short():
+            raise DiskFull("it exceeds bundles_bytes_max, or the disk is short of space")
+        while (
+            len(self._bundles) >= BUNDLES_MAX
+            or size_bytes + sum(each.size_bytes for each in self._bundles) > config.bundles_bytes_max
+        ):
+            self._drop(min(self._bundles, key=lambda each: each.asked_at))
+        await bundle.append(bytes(held))
+        held.clear()
+
+    def _disk_is_short(self) -> bool:
+        """Whether space is too low for bundles. The margin ensures that bundles are dropped before pushes are refused."""
+        config = self._context.config
+        return self._context.store.free_bytes() < config.free_bytes_min + config.pack_bytes_max
+
+    async def _expire(self) -> None:
+        while self._bundles:
+            await asyncio.sleep(CHECK_S)
+            for bundle in list(self._bundles):
+                if self._clock.now() - bundle.asked_at > DEMAND_S or self._disk_is_short():
+                    self._drop(bundle)
+                else:
+                    with suppress(NodeError):
+                        await self._holds(bundle)
+
+    def _drop(self, bundle: SpooledBundle) -> None:
+        if bundle in self._bundles:
+            self._bundles.remove(bundle)
+            bundle.drop()
+
+
+def _tag(repository: RepoId, node: NodeId) -> str:
+    return sha256(f"bundles {repository} {node}".encode()).hexdigest()[:8]
+
+
+def _refs_of(register: Register) -> dict[RefName, Oid]:
+    """Return the default branch and the tags. Other branches are left out, because they are deleted and rewound too often."""
+    tags = nlargest(TAGS_MAX, (name for name in register.refs if name.startswith("refs/tags/")))
+    return {name: ref.oid for name in (register.head, *sorted(tags)) if (ref := register.refs.get(name))}

@@ -1,0 +1,139 @@
+"""Reads of one repository for a client. ``replica/reads.py`` decides when a read may be served; the limiter here bounds how
+many run at once."""
+
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from dataclasses import replace
+
+from node.catalog.repositories import Resolved
+from node.common.concurrency_limiter import ConcurrencyLimiter
+from node.maintenance.repair.read_repair import ReadRepair
+from node.ports.errors import NodeError, ReadRefused, ReadUnavailable, RepositoryAbsent
+from node.ports.service import Bounded, Consistency, ReadConsistency
+from node.protocol.model.ids import ORIGIN
+from node.protocol.model.names import RepositoryName
+from node.protocol.model.register import Register
+from node.replica.context import Context
+from node.replica.host import ReplicaHost
+from node.replica.reads import Reader
+from node.replica.registry import Registry
+
+
+class Reads:
+    """Serves one node's reads."""
+
+    def __init__(self, context: Context, registry: Registry, read_repair: ReadRepair) -> None:
+        self._context = context
+        self._registry = registry
+        self._catalog = context.catalog
+        self._locator = context.locator
+        self._reader = Reader(context)
+        self._read_repair = read_repair
+        config = context.config
+        self.limiter = ConcurrencyLimiter(
+            "reads",
+            at_once=config.reads_max,
+            at_once_each=config.repository_reads_max,
+            waiting=config.reads_waiting_max,
+            wait_s=config.turn_wait_s,
+        )
+
+    async def read(
+        self, name: RepositoryName, consistency: ReadConsistency, at_least: int = 0, *, client: str = ""
+    ) -> Register:
+        """Implements ``ports.Service``: returns the repository's value at the requested consistency."""
+        return await self._confirmed(name, consistency, lambda: self._read(name, consistency, at_least, client), at_least)
+
+    async def look(self, name: RepositoryName, consistency: ReadConsistency, *, client: str = "") -> Register:
+        """Implements ``ports.Service``: checks that the repository exists, asking peers only if this node cannot confirm it."""
+        return await self._confirmed(name, consistency, lambda: self._look(name, consistency, client))
+
+    async def _confirmed(
+        self, name: RepositoryName, consistency: ReadConsistency, read: Callable[[], Awaitable[Register]], at_least: int = 0
+    ) -> Register:
+        """Read, and check that the client's name still refers to this repository (N5). A read by ID also reaches the trash."""
+        if not isinstance(name, Resolved):
+            return await self._patiently(name, read)
+        self._registry.check()
+        if name.unconfirmed and consistency is Consistency.LOCAL and self._catalog.loaded and not at_least:
+            name = replace(name, unconfirmed=False)
+        await self._confirm(name)
+        try:
+            register = await self._patiently(name, read)
+        except RepositoryAbsent:
+            if consistency is not Consistency.LOCAL:  # a later repository may have its name
+                await self._catalog.refresh()
+                await self._confirm(name)
+            raise
+        await self._confirm(name, register.labeled)
+        return register
+
+    async def _confirm(self, name: Resolved, label: int = 0) -> None:
+        """Confirm the name. Like every refusal of a read, a failure reports the version that this node has."""
+        try:
+            await self._catalog.confirm(name, label)
+        except ReadRefused as error:
+            error.position = ORIGIN
+            if self._catalog.get(name.key):
+                with suppress(NodeError):
+                    error.position = (await self._registry.get(name.key)).applied_register.position
+            raise
+
+    async def _patiently(self, name: RepositoryName, read: Callable[[], Awaitable[Register]]) -> Register:
+        """Reads again after a repair, if this replica is set aside for one."""
+        try:
+            return await read()
+        except ReadUnavailable as error:
+            try:
+                if not await self._read_repair.back(name.key):
+                    raise
+            except ReadUnavailable as still:
+                still.position = error.position
+                raise
+        return await read()
+
+    async def _read(self, name: RepositoryName, consistency: ReadConsistency, at_least: int, client: str) -> Register:
+        replica = await self._registry.get(name.key)
+        try:
+            if replica.applied >= at_least and self._needs_no_question(replica, consistency):
+                return _existing(name, await self._reader.local(replica))
+            read = self._reader.linearizable if consistency is Consistency.LINEARIZABLE else self._reader.local
+            if isinstance(consistency, Bounded):
+                read, consistency.age_s = self._reader.confirm, 0.0
+            async with self.limiter.turn(name.key, client):
+                replica = await self._registry.get(name.key)  # again: it may have been closed meanwhile
+                return _existing(name, await read(replica, at_least))
+        except ReadUnavailable as error:
+            error.position = replica.applied_register.position
+            raise
+
+    def _needs_no_question(self, replica: ReplicaHost, consistency: ReadConsistency) -> bool:
+        if isinstance(consistency, Bounded) and (age_s := self._reader.age_s(replica, consistency.max_age_s)) is not None:
+            consistency.age_s = age_s
+            return True
+        return consistency is Consistency.LOCAL
+
+    async def _look(self, name: RepositoryName, consistency: ReadConsistency, client: str) -> Register:
+        replica = await self._registry.get(name.key)
+        linearizable = not self._needs_no_question(replica, consistency)
+        if not (replica.votes or (replica.has_copy and self._context.keeps_read_replica(name.key))):
+            at = await self._locator.find(name.key, fresh=linearizable)
+            return _existing(name, Register(name.key, at.voters, at.position, at.exists, at.name, at.head))
+        try:
+            if linearizable:
+                self._reader.check(replica)
+            register = await self._reader.local(replica)
+            if linearizable and not register.exists:
+                async with self.limiter.turn(name.key, client):
+                    replica = await self._registry.get(name.key)  # again: it may have been closed meanwhile
+                    register = await self._reader.linearizable(replica)
+        except ReadUnavailable as error:
+            error.position = replica.applied_register.position
+            raise
+        return _existing(name, register)
+
+
+def _existing(name: RepositoryName, register: Register) -> Register:
+    if not register.exists:
+        raise RepositoryAbsent(f"repository {name} does not exist", register.position)
+    return register

@@ -1,0 +1,276 @@
+"""The fetches of one node: identical requests share an answer, and answers queue for a turn.
+
+A bounded number of ``git upload-pack`` processes run at once. The next turn goes to the client that holds the fewest; ties go
+to the longest wait. Waiting clients are told how many fetches are ahead. Forty-eight clones by a CI system cost as much as one:
+identical requests for the same version share a ``SharedAnswer``. An answer that was requested twice is kept for a while; most
+requests are never repeated.
+
+This module checks neither read access nor freshness. Both are checked earlier, for each request.
+"""
+
+import asyncio
+from collections import Counter, OrderedDict
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Hashable
+from contextlib import aclosing, asynccontextmanager
+from dataclasses import dataclass
+from functools import partial
+from operator import itemgetter
+
+from node.common.bounded_dict import BoundedDict
+from node.common.counts import Load
+from node.ports.errors import Busy
+from node.ports.objects import ObjectStore
+from node.ports.system import Clock
+from node.service.read.shared_answer import PACE_BYTES_PER_S, QUICK_BYTES_PER_S, AnswerReader, SharedAnswer
+
+WAIT_S = 3600.0
+"""The longest a fetch waits for its turn. ``connections_max`` bounds the number of waiting fetches."""
+
+KEEP_S = 60.0
+"""How long an answer that was requested twice is kept, and how long a request is remembered."""
+
+KEPT_MAX = 256
+"""The maximum number of kept answers. Each has its first piece and its last part in memory."""
+
+STORED_BYTES_MAX = 1024**3
+"""The limit for all answers in the spool together."""
+ALONE_BYTES_MAX = 64 * 1024**2
+"""The limit for an answer with a single reader. Beyond it, the beginning is dropped and the reader sets the pace."""
+
+STRICTER_S = 30.0
+"""A git process keeps its turn while it waits for its reader. The speed required of readers rises by ``PACE_BYTES_PER_S`` for
+each such interval that another fetch has waited. The slowest reader is dropped first, and then the interval restarts."""
+
+PLACES_S = 1.0
+"""How long queue positions are cached. Hundreds of readers ask for theirs every few seconds."""
+
+REMEMBERED_MAX = 1024
+"""How many requests have their time remembered."""
+
+
+@dataclass(slots=True, eq=False)
+class _WaitingAnswer:
+    answer: SharedAnswer
+    turn: "asyncio.Future[str]"
+    """Resolves to the client that the turn is charged to."""
+    since: float
+
+
+class Turns:
+    """Limits how many answers are made at once. A shared answer's turn is charged to its client that holds the fewest."""
+
+    def __init__(self, at_once: int, clock: Clock) -> None:
+        self._at_once = self._free = at_once
+        self._refused = 0
+        self._clock = clock
+        self._held: Counter[str] = Counter()
+        """The number of turns that each client holds."""
+        self._waiting: list[_WaitingAnswer] = []
+        """The answers that are waiting for a turn, in order of arrival."""
+        self._dropped_at = 0.0
+        """When a slow reader was last dropped."""
+        self._places: dict[SharedAnswer, int] = {}
+        self._places_until = 0.0
+
+    @property
+    def load(self) -> Load:
+        return Load(self._at_once - self._free, len(self._waiting), self._at_once, self._refused)
+
+    def before(self, answer: SharedAnswer) -> int | None:
+        """How many answers are ahead of this one, as of a moment ago; ``None`` if it is not waiting."""
+        now = self._clock.now()
+        if now >= self._places_until:
+            self._places = {waiter.answer: place for place, (_, waiter) in enumerate(self._order())}
+            self._places_until = now + PLACES_S
+        return self._places.get(answer)
+
+    def held_up(self, answer: SharedAnswer) -> None:
+        """The answer's git process keeps its turn while it waits for readers. If other answers wait, slow readers are
+        dropped."""
+        if not self._waiting:
+            return
+        now = self._clock.now()
+        waited_s = now - max(self._waiting[0].since, self._dropped_at)
+        if answer.let_go_of_slow(min(PACE_BYTES_PER_S * (1 + waited_s / STRICTER_S), QUICK_BYTES_PER_S)):
+            self._dropped_at = now
+
+    @asynccontextmanager
+    async def turn(self, answer: SharedAnswer) -> AsyncIterator[None]:
+        """Raises ``Busy`` if no turn comes within ``WAIT_S``."""
+        client = await self._take(answer)
+        try:
+            yield
+        finally:
+            self._give_back(client)
+
+    def _order(self) -> list[tuple[str, _WaitingAnswer]]:
+        """The order in which waiters get turns, assuming that no other turn is given back."""
+        held, ranked = self._held.copy(), []
+        for waiter in self._waiting:
+            client = _lightest(waiter.answer, held)
+            ranked.append((held[client], client, waiter))
+            held[client] += 1
+        return [(client, waiter) for _, client, waiter in sorted(ranked, key=itemgetter(0))]
+
+    async def _take(self, answer: SharedAnswer) -> str:
+        if self._free:
+            self._free -= 1
+            client = _lightest(answer, self._held)
+            self._held[client] += 1
+            return client
+        turn: asyncio.Future[str] = asyncio.get_running_loop().create_future()
+        waiter = _WaitingAnswer(answer, turn, self._clock.now())
+        self._waiting.append(waiter)
+        try:
+            async with asyncio.timeout(WAIT_S):
+                return await turn
+        except BaseException as error:
+            if turn.done() and not turn.cancelled():
+                self._give_back(turn.result())  # the turn came at the same moment
+            else:
+                self._waiting.remove(waiter)
+            if isinstance(error, TimeoutError):
+                self._refused += 1
+                raise Busy(f"no turn came free within {WAIT_S / 60:.0f} minutes; try again later") from error
+            raise
+        finally:
+            self._places.pop(answer, None)
+
+    def _give_back(self, client: str) -> None:
+        """Passes the turn to the next waiter. A waiter that was just cancelled removes itself."""
+        order = self._order()
+        self._held -= Counter([client])  # after the ranking, as in ``concurrency_limiter.py``
+        for following, waiter in order:
+            if not waiter.turn.done():
+                self._waiting.remove(waiter)
+                self._held[following] += 1
+                waiter.turn.set_result(following)
+                return
+        self._free += 1
+
+
+def _lightest(answer: SharedAnswer, held: Counter[str]) -> str:
+    """The answer's client that holds the fewest turns."""
+    return min(answer.clients, key=held.__getitem__, default="")
+
+
+class Fetches:
+    """The shared answers of one node."""
+
+    def __init__(self, turns_max: int, clock: Clock, store: ObjectStore, free_bytes_min: int) -> None:
+        self._turns = Turns(turns_max, clock)
+        self._clock = clock
+        self._store = store
+        self._free_bytes_min = free_bytes_min
+        self._answers: dict[Hashable, SharedAnswer] = {}
+        """The latest answer to each request. Readers may join it while it is open."""
+        self._alive: dict[SharedAnswer, asyncio.Task[None] | None] = {}
+        """Every answer that is being made, read or kept, with the task that makes it."""
+        self._kept: OrderedDict[SharedAnswer, asyncio.TimerHandle] = OrderedDict()
+        """Complete answers without readers, in order of expiry."""
+        self._asked = BoundedDict[Hashable, float](REMEMBERED_MAX)
+        """When each request was last made."""
+
+    def __repr__(self) -> str:
+        return f"<Fetches {len(self._alive)} answers, {len(self._kept)} of them kept>"
+
+    @property
+    def load(self) -> Load:
+        return self._turns.load
+
+    def fetch(
+        self,
+        key: Hashable,
+        make: Callable[[], AsyncGenerator[bytes, None]],
+        doubt: Callable[[str], None] = lambda sign: None,
+        client: str = "",
+        ready: Callable[[], Awaitable[None]] | None = None,
+    ) -> AnswerReader:
+        """Returns a reader of the answer that ``make`` produces, or has produced for the same ``key``. ``doubt`` receives signs
+        that an answer may be broken although git reported no error: git copies data that it does not need to parse. ``client``
+        is as in ``concurrency_limiter.py``. ``ready`` is awaited before the answer queues for a turn."""
+        answer = self._answers.get(key)
+        lately = self._clock.now() - self._asked.get(key, -KEEP_S) < KEEP_S
+        if lately and (answer is None or not answer.readers):
+            doubt("a client asked for the same again")
+        if answer is None or not answer.open:
+            answer = self._answers[key] = SharedAnswer(key, self._store.spool(), self._clock, self._turns.before)
+            answer.shared = lately
+            self._alive[answer] = asyncio.create_task(self._make(answer, make, ready))
+        answer.clients.add(client)
+        if (timer := self._kept.pop(answer, None)) is not None:
+            timer.cancel()
+        self._asked[key] = self._clock.now()
+        return AnswerReader(answer, self._clock, self._left, partial(doubt, "a client hung up in the middle of an answer"))
+
+    async def close(self) -> None:
+        """Called after the front end has stopped, when no readers are left."""
+        tasks = [task for task in self._alive.values() if task is not None]
+        for task in tasks:
+            task.cancel()
+        await asyncio.gather(*tasks, return_exceptions=True)
+        for answer in list(self._alive):
+            self._drop(answer)
+
+    async def _make(
+        self,
+        answer: SharedAnswer,
+        make: Callable[[], AsyncGenerator[bytes, None]],
+        ready: Callable[[], Awaitable[None]] | None,
+    ) -> None:
+        try:
+            if ready is not None:
+                await ready()
+            async with self._turns.turn(answer), aclosing(make()) as pieces:
+                await answer.make(pieces, self._may_store, self._turns.held_up)
+        except Exception as error:
+            answer.fail(error)  # its readers raise it
+        except asyncio.CancelledError:
+            answer.fail(Busy("this node is stopping"))
+            raise
+        finally:
+            self._alive[answer] = None
+            self._left(answer)
+
+    def _left(self, answer: SharedAnswer) -> None:
+        """Called when a reader leaves or git ends. An answer without readers is cancelled, kept or dropped."""
+        if answer.readers or answer not in self._alive:
+            return
+        if (task := self._alive[answer]) is not None:
+            if not answer.ended:
+                answer.open = False
+                task.cancel()
+        elif answer.open and answer.shared:
+            self._kept[answer] = asyncio.get_running_loop().call_later(KEEP_S, self._drop, answer)
+            if len(self._kept) > KEPT_MAX:
+                self._drop(next(iter(self._kept)))
+        else:
+            self._drop(answer)
+
+    def _drop(self, answer: SharedAnswer) -> None:
+        if (timer := self._kept.pop(answer, None)) is not None:
+            timer.cancel()
+        self._alive.pop(answer, None)
+        if self._answers.get(answer.key) is answer:
+            del self._answers[answer.key]
+        answer.close()
+
+    def _may_store(self, answer: SharedAnswer, size: int) -> bool:
+        """Whether ``size`` more bytes may go to the spool. To make room, answers without readers are dropped first, then those
+        whose readers are all too slow."""
+        spare_bytes = self._store.free_bytes() - self._free_bytes_min
+        if spare_bytes < size or (not answer.shared and answer.stored + size > ALONE_BYTES_MAX):
+            return False
+        while self._stored + size > STORED_BYTES_MAX:
+            if self._kept:
+                self._drop(next(iter(self._kept)))
+            elif stalled := next((each for each in self._alive if each.stalled and each is not answer), None):
+                stalled.let_go_of_slow()
+            else:
+                return False
+        return True
+
+    @property
+    def _stored(self) -> int:
+        """Excludes answers that are being ended: their space is about to be freed."""
+        return sum(each.stored for each in self._alive if each.open or each.readers)

@@ -1,0 +1,1 @@
+"""Creates, renames, forks, deletes and exports repositories."""

@@ -1,0 +1,225 @@
+"""Forks a repository: a creation, followed by ordinary changes whose packs and large files are already on the disks.
+
+    create   the first change names the parent, so that a retry recognizes the fork as its own
+    files    large files are added by name only
+    packs    each node links them. They all come with the first refs, because their objects refer to each other
+    refs     the default branch comes last; until then, the fork is unfinished
+
+Forking requires ``WRITE`` on the parent, because packs also hold unreachable commits, which the fork's owner could then name.
+"""
+
+from collections.abc import Awaitable, Callable, Iterator, Sequence
+from contextlib import AsyncExitStack
+from dataclasses import replace
+from typing import Any
+
+from node.access.rules import Credential, Right, Who, client_of
+from node.catalog.repositories import Resolved
+from node.common.concurrency_limiter import ConcurrencyLimiter
+from node.ports.errors import ReadUnavailable, RepositoryAbsent
+from node.ports.lfs import Forked
+from node.ports.routing import require_local
+from node.ports.service import Consistency
+from node.protocol.consensus.batch import CHANGE_BYTES_MAX, UPDATE_BYTES
+from node.protocol.consensus.outcome import Outcome, OutcomeKind
+from node.protocol.messages import INLINE_TOTAL_BYTES_MAX
+from node.protocol.model.change import MAINTENANCE, PACKS_PER_REQUEST_MAX, ChangeKind, PackRef, RefUpdate, Request
+from node.protocol.model.ids import ZERO_OID, RefName
+from node.protocol.model.lfs import FILES_PER_REQUEST_MAX, LfsUpdate
+from node.protocol.model.names import NODE_PREFIXES, RepositoryName
+from node.protocol.model.register import Register
+from node.protocol.repack import size_of
+from node.replica.context import Context
+from node.replica.registry import Registry
+from node.replica.transfer.distribute import Distributor
+from node.service.access.authorizer import Access
+from node.service.read.reads import Reads
+from node.service.repositories.names import NameService
+from node.service.write.quotas import QuotaService, stored_bytes
+from node.service.write.writes import Writes
+
+TRIES = 3
+"""A fork is retried because the parent may replace a pack meanwhile (K4)."""
+REFS_AT_ONCE = 20_000
+FORKS_MAX, FORKS_WAITING_MAX, FORK_WAIT_S = 4, 64, 30.0
+
+_ALONE = INLINE_TOTAL_BYTES_MAX + 1
+"""An ``inline_bytes`` value so large that no other request shares the change."""
+
+
+class _NotCommitted(Exception):
+    def __init__(self, outcome: Outcome) -> None:
+        self.outcome = outcome
+
+
+class Forks:
+    """Serves the fork requests that arrive at this node."""
+
+    def __init__(
+        self,
+        context: Context,
+        registry: Registry,
+        distributor: Distributor,
+        reads: Reads,
+        writes: Writes,
+        access: Access,
+        names: NameService,
+        quotas: QuotaService,
+    ) -> None:
+        self.context, self.registry, self.distributor, self.reads, self.writes = context, registry, distributor, reads, writes
+        self._access = access
+        self._names = names
+        self._quotas = quotas
+        self._limiter = ConcurrencyLimiter(
+            "forks", at_once=FORKS_MAX, at_once_each=1, waiting=FORKS_WAITING_MAX, wait_s=FORK_WAIT_S
+        )
+
+    async def fork(self, source: RepositoryName, name: RepositoryName, *, by: Credential, key: str | None) -> Forked:
+        """Implements ``ports.Service``: forks ``source`` as ``name``, or resumes an unfinished fork."""
+
+        async def admit() -> Who:
+            archived = self._access.snapshot.repository(source.key).archived  # if so, no client has WRITE
+            await self._access.require(by, Right.ADMIN if archived else Right.WRITE, source)
+            if self.context.catalog.enabled and not isinstance(name, Resolved):
+                return await self._names.admit_name(by, name)
+            return await self._access.require(by, Right.ADMIN, name.key)
+
+        source = await self._access.resolve(source, by)
+        async with self._limiter.turn(name.key, client_of((await admit()).name)), AsyncExitStack() as stack:
+            await require_local(source.key)
+            parent = await self.reads.read(source, Consistency.LINEARIZABLE)
+            if len(parent.packs) > PACKS_PER_REQUEST_MAX:
+                raise ReadUnavailable(f"{source} has too many packs for a fork; try again after the next repack")
+            if await self.context.store.files.lacking([each.file for each in parent.files.values() if not each.file.upload]):
+                raise ReadUnavailable(f"this node lacks large files of {source}; ask another node, or see: gitquorum doctor")
+            if self._quotas.limits(name.owner_id):  # an earlier try may have stored a part
+                lacking_bytes = max(0, stored_bytes(parent) - await self._quotas.count(name.key))
+                stack.enter_context(await self._quotas.reserve(name.owner_id, lacking_bytes))
+            created = await self._names.create(name, by=by, head=parent.head, key=key, parent=parent)
+            if created.kind in (OutcomeKind.ABORTED, OutcomeKind.UNKNOWN):
+                return Forked(created, parent)
+            name = self.context.catalog.lists.resolve(name)
+            if created.kind is OutcomeKind.REJECTED and not (await self.registry.get(name.key)).votes:
+                return Forked(created, parent)  # a fork of this parent would be stored here
+            for _ in range(TRIES):
+                fork, finished = await self._unfinished(name, parent)
+                if finished:  # a repeated Idempotency-Key gets its first answer; other requests learn that it exists
+                    return Forked(created, parent)
+                if fork is None:
+                    reason = "it exists, and others have written to it before it was a whole fork"
+                    taken = replace(created, kind=OutcomeKind.REJECTED, reason=reason)
+                    return Forked(taken if created.kind is OutcomeKind.COMMITTED else created, parent)
+                filling = _Filling(self, parent, fork, admit)
+                try:
+                    return Forked(await filling.run() or created, parent, filling.copied_bytes)
+                except _NotCommitted as error:
+                    failed = error.outcome
+                if failed.kind is OutcomeKind.UNKNOWN:
+                    break
+                parent = await self.reads.read(source, Consistency.LINEARIZABLE)
+        reason = f"{failed.reason}; {name} exists and is unfinished: the same request goes on from there"
+        kind = OutcomeKind.ABORTED if failed.kind is OutcomeKind.REJECTED else failed.kind
+        return Forked(replace(failed, kind=kind, reason=reason), parent)
+
+    async def _unfinished(self, name: RepositoryName, parent: Register) -> tuple[Register | None, bool]:
+        """Return the fork (``None`` if anything but forking has changed it), and whether it has its default branch yet."""
+        try:
+            fork = await self.reads.read(name, Consistency.LINEARIZABLE)
+        except RepositoryAbsent:  # it was deleted meanwhile
+            return None, False
+        since, head, finished = fork.deleted_at_version, None, False
+        while since < fork.position.version and (page := await self.context.journal.history(name.key, since, 16)):
+            for request in (each for entry in page if entry.change.kind not in MAINTENANCE for each in entry.change.requests):
+                if request.parent != parent.repository:
+                    return None, finished
+                head = head or request.head
+                finished |= any(update.ref == head for update in request.updates)
+            since += len(page)
+        return fork, finished
+
+
+class _Filling:
+    """One attempt to add to ``fork`` whatever it still lacks from ``parent``. It never moves an existing ref."""
+
+    def __init__(self, forks: Forks, parent: Register, fork: Register, admit: Callable[[], Awaitable[Who]]) -> None:
+        self.copied_bytes = 0
+        self._forks = forks
+        self._context = forks.context
+        self._parent = parent
+        self._fork = fork
+        self._name = RepositoryName.parse(fork.name)
+        self._admit = admit
+
+    async def run(self) -> Outcome | None:
+        """The outcome of the last change; ``None`` if there was nothing to do. Raises ``_NotCommitted``."""
+        parent, fork, last = self._parent, self._fork, None
+        files = [each.file for name, each in parent.files.items() if name not in fork.files]
+        for first in range(0, len(files), FILES_PER_REQUEST_MAX):
+            last = await self._submit(
+                ChangeKind.UPLOAD, lfs=LfsUpdate(adds=tuple(files[first : first + FILES_PER_REQUEST_MAX]))
+            )
+        if any(each.file.upload for each in parent.files.values()):
+            await self._check_bucket()
+        wanted = (ref for ref in parent.refs if ref not in fork.refs and not ref.startswith(NODE_PREFIXES))
+        refs = sorted(wanted, key=lambda ref: ref == parent.head)
+        packs = parent.needs(0).packs if refs else ()
+        if packs:
+            await self._stage(packs)
+        for portion in portions(refs):
+            updates = tuple(RefUpdate(ref, ZERO_OID, parent.refs[ref].oid, parent.refs[ref].peeled) for ref in portion)
+            head = parent.head if portion[-1] == parent.head else None
+            last, packs = await self._submit(ChangeKind.UPDATE, updates=updates, head=head, packs=packs), ()
+        return last
+
+    async def _check_bucket(self) -> None:
+        """Check that the parent still lists its files. No vote protects a file in the bucket, so only that proves it exists."""
+        now = await self._forks.reads.read(RepositoryName.parse(self._parent.name), Consistency.LINEARIZABLE)
+        if any(name not in now.files or now.files[name].file != each.file for name, each in self._parent.files.items()):
+            self._fail(f"large files have left {self._parent.name} meanwhile")
+
+    async def _stage(self, packs: tuple[PackRef, ...]) -> None:
+        def copied(size_bytes: int) -> None:
+            self.copied_bytes += size_bytes
+
+        replica, parent = (
+            await self._forks.registry.get(self._name.key),
+            await self._forks.registry.get(self._parent.repository),
+        )
+        await parent.place()
+        unlinked = await replica.packs.link(packs, parent.repository)
+        copied(sum(map(size_of, unlinked)))
+        problem = await replica.packs.stage(unlinked, (), source=parent.repository)
+        if problem := problem or await self._forks.distributor.on_peers(
+            replica.register, packs, lambda _: None, parent=self._parent.repository, copied=copied
+        ):
+            self._fail(problem)
+
+    async def _submit(self, kind: ChangeKind, **parts: Any) -> Outcome:
+        context, fork = self._context, self._fork
+        actor, txn, at_ms = (await self._admit()).name, context.entropy.txn_id(), context.clock.wall_ms()
+        parts |= {"marked": fork.marked, "dropped": fork.dropped, "parent": self._parent.repository}
+        request = Request(txn, actor, context.config.me, at_ms, **parts)
+        outcome = await self._forks.writes.submit(
+            kind, self._name, request, self._admit, atomic=True, inline_bytes=_ALONE, after=fork.deleted_at_version
+        )
+        if outcome.kind is not OutcomeKind.COMMITTED:
+            raise _NotCommitted(outcome)
+        return outcome
+
+    def _fail(self, reason: str) -> None:
+        context = self._context
+        raise _NotCommitted(
+            Outcome(OutcomeKind.ABORTED, context.entropy.txn_id(), context.config.write_quorum, reason=reason, sent=False)
+        )
+
+
+def portions(refs: Sequence[RefName]) -> Iterator[Sequence[RefName]]:
+    """Split ``refs`` into groups that each fit into one change."""
+    first = size = 0
+    for number, ref in enumerate(refs):
+        size += len(ref.encode()) + UPDATE_BYTES
+        if number - first == REFS_AT_ONCE or size > CHANGE_BYTES_MAX:
+            yield refs[first:number]
+            first, size = number, len(ref.encode()) + UPDATE_BYTES
+    if refs:
+        yield refs[first:]

@@ -1,0 +1,281 @@
+"""Creates, renames, deletes and undeletes repositories through the list (``ports.Names``).
+
+A creation writes its entry, then the repository (N1, N2). Everything else writes a transition to the list, which decides it,
+and answers once ``transitions.py`` has finished it (N5).
+"""
+
+import asyncio
+import heapq
+from collections.abc import Awaitable, Callable, Sequence
+from contextlib import nullcontext, suppress
+from dataclasses import replace
+from functools import partial
+
+from node.access.records import REGISTER, SYSTEM
+from node.access.rules import SELF, Credential, Decision, Right, Ruling, Who, right_of
+from node.access.snapshot import Snapshot
+from node.catalog import repository_edits as naming
+from node.catalog.repositories import TRASH_DAYS, Listing, Lists, State, asked_of
+from node.catalog.repository_edits import NameTaken, Tags
+from node.ports.errors import AccessRefused, Busy, NodeError, ReadRefused, ReadUnavailable, RepositoryAbsent
+from node.ports.routing import require_local
+from node.ports.service import Consistency
+from node.protocol.consensus.outcome import Outcome, OutcomeKind
+from node.protocol.model.change import ChangeKind
+from node.protocol.model.ids import RefName, RepoId
+from node.protocol.model.names import RepositoryName
+from node.protocol.model.register import Register
+from node.replica.context import Context
+from node.service.access.authorizer import Access
+from node.service.admin.access_edits import AccessEdits
+from node.service.admin.lists import ListWriter, NotWritten
+from node.service.read.reads import Reads
+from node.service.repositories.transitions import Transitions
+from node.service.write.quotas import QuotaService
+from node.service.write.writes import Writes
+
+NAMESAKES_MAX = 8
+"""How many earlier repositories of a name are searched for an ``Idempotency-Key``."""
+
+
+class NameService:
+    """Handles the requests to one node that change a repository's name or state."""
+
+    def __init__(
+        self,
+        context: Context,
+        access: Access,
+        reads: Reads,
+        writes: Writes,
+        edits: AccessEdits,
+        writer: ListWriter,
+        quotas: QuotaService,
+    ) -> None:
+        self.transitions = Transitions(context, writes, writer)
+        self._context = context
+        self._catalog = context.catalog
+        self._access = access
+        self._reads = reads
+        self._writes = writes
+        self._edits = edits
+        self._writer = writer
+        self._quotas = quotas
+
+    async def create(
+        self,
+        name: RepositoryName,
+        *,
+        by: Credential,
+        head: RefName | None,
+        key: str | None,
+        parent: Register | None = None,
+        home: str = "",
+    ) -> Outcome:
+        """See ``ports.Service``."""
+        admit, source = partial(self.admit_name, by, name), parent.repository if parent else ""
+        await self._access.require(by, Right.ADMIN, name.owner_id)
+        if home:
+            self._context.nodes.check_region(home)
+        try:
+            await self._writer.prepare()
+            if not self._catalog.enabled:
+                with self._writer.unlisted():
+                    return await self._edits.create(name, by=by, head=head, key=key, parent=source)
+            actor = (await admit()).name
+            if done := await self._done_before(ChangeKind.CREATE, name, key):
+                return done
+            await self.transitions.change(actor, await self._reservation(name, parent, home), admit)
+        except (Busy, AccessRefused):
+            raise
+        except NodeError as error:  # an entry alone is no repository
+            return self._failed(OutcomeKind.ABORTED, error)
+        found = self._catalog.lists.resolve(name)
+        if parent is None:
+            await require_local(found.key)
+        outcome = await self._writes.create(found, by=by, head=head, key=key, parent=source)
+        return replace(outcome, reason=f"{found} exists") if outcome.reason.endswith(" exists") else outcome
+
+    async def _reservation(self, name: RepositoryName, parent: Register | None, home: str) -> Callable[[Snapshot], Tags]:
+        """Returns the reserving edit. A fork uses its parent's nodes; a reused name its predecessor's, for earlier keys."""
+        catalog = self._catalog
+        if not catalog.complete and catalog.get(name.key) is None:
+            await self._writer.adopt(name.key)
+        reuse, former = True, catalog.get(catalog.id_of(name.key))
+        home = catalog.home_of(parent.repository) if parent else home
+        home = "" if home == self._context.nodes.home else home
+        if parent and former and former.state not in ("live", "abandoned"):
+            reuse = (await self._context.locator.find(catalog.id_of(name.key))).voters.nodes == parent.voters.nodes
+
+        def reserve(access: Snapshot) -> Tags:
+            if access.lists.holder(name.key):
+                return {}
+            placed_by = catalog.placement_id(parent.repository if parent else catalog.id_of(name.key))
+            voters = catalog.founders if not catalog.complete else parent.voters if parent else catalog.place(placed_by, home)
+            listing = Listing(
+                voters.nodes, placed_by=placed_by if parent or name.key in access.lists.entries else "", home=home
+            )
+            return naming.created(access, name, listing, self._context.entropy.txn_id()[-8:], reuse=reuse)
+
+        return reserve
+
+    async def delete(self, name: RepositoryName, *, by: Credential, key: str | None, permanent: bool = False) -> Outcome:
+        """See ``ports.Service``."""
+        admit = partial(self._access.require, by, Right.ADMIN, name)
+        who = await admit()
+        actor = who.name
+
+        def edit(access: Snapshot) -> Tags:
+            listing = _listing(access.lists, name, "live")
+            if listing.key != asked_of(name).key:  # the caller may believe that the rename has left a copy behind
+                reason = f"the repository was renamed to {listing.name}, and can be deleted only by that name"
+                raise AccessRefused(Decision(Ruling.HIDDEN, who, reason))
+            kept = access.lists.trash_days and not permanent and name.owner_id != SYSTEM
+            return naming.deleted(access, name.key, self.transitions.step("trashed" if kept else "erased", listing, actor, key))
+
+        try:
+            await self._writer.prepare()
+            if not self._catalog.enabled and (permanent or not self._writer.wants_trash):
+                with self._writer.unlisted():
+                    return await self._edits.delete(name, by=by, key=key)
+            await self._catalog.enable(actor)
+            if key is not None:
+                await self._catalog.refresh()
+            if done := await self._done_before(ChangeKind.DELETE, asked_of(name), key):
+                return done
+            await self._check_exists(name)
+            return await self._decided(name.key, actor, edit, admit)
+        except (Busy, AccessRefused):
+            raise
+        except NodeError as error:
+            return self._failed(OutcomeKind.REJECTED if isinstance(error, RepositoryAbsent) else OutcomeKind.ABORTED, error)
+
+    async def rename(
+        self, name: RepositoryName, new: RepositoryName, *, by: Credential, keep_access: bool = False
+    ) -> Outcome | None:
+        async def admit() -> Who:
+            await self._access.require(by, Right.ADMIN, name)
+            await self.admit_name(by, RepositoryName.parse(self._catalog.name_of(name.key)))
+            return await self.admit_name(by, new)
+
+        def edit(access: Snapshot) -> Tags:
+            listing = _listing(access.lists, name, "live")
+            step = self.transitions.step("renamed", listing, actor)
+            return naming.renamed(access, name.key, new, step, keep_access=keep_access)
+
+        actor = (await admit()).name
+        await self._check_exists(name)
+        if not self._catalog.enabled and new.key != name.key and await self._edits.exists(new):
+            raise NameTaken(new)
+        await self._catalog.enable(actor)
+        with await self._quotas.reserve_transfer(name.key, new.owner_id):
+            return await self._transition(name.key, actor, edit, admit)
+
+    # ------------------------------------------------------------ the trash
+
+    async def trash(self, by: Credential, after: str, limit: int) -> Sequence[tuple[RepoId, Listing]]:
+        who = await self._access.require(by, Right.FETCH, SELF)
+        await self._access.refresh()
+        access, ids = self._access.snapshot, self._catalog.trash.copy()
+        own = (each for each in ids if each > after and right_of(access, who, each) >= Right.ADMIN)
+        found = await asyncio.to_thread(heapq.nsmallest, limit, own) if len(ids) > limit else sorted(own)
+        return [(each, listing) for each in found if (listing := access.lists.get(each))]
+
+    async def undelete(self, repository: RepoId, new: RepositoryName | None, *, by: Credential) -> Outcome:
+        async def admit() -> Who:
+            who = await self._admit_trash(by, repository)
+            return await self.admit_name(by, new) if new else who
+
+        def edit(access: Snapshot) -> Tags:
+            listing = _listing(access.lists, RepositoryName.parse(repository), "trash")
+            step = self.transitions.step("undeleted", listing, actor)
+            return naming.undeleted(access, repository, new or RepositoryName.parse(listing.name), step)
+
+        actor = (await admit()).name
+        with await self._quotas.reserve_transfer(repository, new.owner_id) if new else nullcontext():
+            return await self._decided(repository, actor, edit, admit)
+
+    async def purge(self, repository: RepoId, *, by: Credential) -> Outcome:
+        def edit(access: Snapshot) -> Tags:
+            listing = _listing(access.lists, RepositoryName.parse(repository), "trash")
+            return naming.deleted(access, repository, self.transitions.step("erased", listing, actor))
+
+        admit = partial(self._admit_trash, by, repository)
+        actor = (await admit()).name
+        return await self._decided(repository, actor, edit, admit)
+
+    async def set_trash_days(self, days: int, *, by: Credential) -> None:
+        actor = (await self._access.require(by, Right.ADMIN)).name
+        await self._catalog.enable(actor)
+        await self._catalog.update(actor, lambda lists: {} if lists.trash_days == days else {TRASH_DAYS: b"%d" % days})
+
+    # ------------------------------------------------------------ shared steps
+
+    async def admit_name(self, by: Credential, name: RepositoryName) -> Who:
+        """Requires the right to take this name or give it up. Rights on a repository that had it before do not count."""
+        return await self._access.require(by, Right.ADMIN, name.key if name.key == REGISTER.key else name.owner_id)
+
+    async def _admit_trash(self, by: Credential, repository: RepoId) -> Who:
+        """Requires admin rights for a repository in the trash, where only rights on the owner count."""
+        return await self._access.require(by, Right.ADMIN, RepositoryName.parse(repository))
+
+    async def _check_exists(self, name: RepositoryName) -> None:
+        """Checks that it exists and that its voters can commit a label, without which the change would stay unfinished."""
+        await self._reads.look(name, Consistency.LINEARIZABLE)
+        if not (found := await self._context.locator.find(name.key, fresh=True)).exists:
+            raise RepositoryAbsent(f"repository {asked_of(name)} does not exist")
+        down = sorted(self._context.peers.heartbeats.unanswering.intersection(found.voters.nodes))
+        live = max(len(found.voters.nodes) - len(down), found.voters.majority)  # a majority has just answered
+        if live < (quorum := self._context.quorum(name.key, found.voters)):
+            raise ReadUnavailable(f"quorum not reachable ({live}/{quorum}): {', '.join(down)} unreachable; nothing was sent")
+
+    async def _decided(
+        self, repository: RepoId, actor: str, edit: Callable[[Snapshot], Tags], admit: Callable[[], Awaitable[Who]]
+    ) -> Outcome:
+        outcome = await self._transition(repository, actor, edit, admit)
+        assert outcome is not None, "a change of state is always written"
+        return outcome
+
+    async def _transition(
+        self, repository: RepoId, actor: str, edit: Callable[[Snapshot], Tags], admit: Callable[[], Awaitable[Who]]
+    ) -> Outcome | None:
+        """Returns the outcome of the repository's own change, or of the list's if another node has finished the transition."""
+        try:
+            written = await self.transitions.change(actor, edit, admit)
+        except NotWritten as error:
+            return error.outcome
+        if written is None:
+            return None
+        try:
+            return await self.transitions.finish(repository) or written
+        except NodeError as error:
+            reason = f"it is recorded, and is completed when the repository's voters answer ({error})"
+            return replace(written, kind=OutcomeKind.UNKNOWN, reason=reason)
+
+    async def _done_before(self, kind: ChangeKind, name: RepositoryName, key: str | None) -> Outcome | None:
+        """Returns the outcome of an earlier request with this key. A retry must not affect the name's next holder."""
+        repository = self._catalog.id_of(name.key)
+        for _ in range(NAMESAKES_MAX):
+            if key is None or (listing := self._catalog.get(repository)) is None:
+                break
+            if listing.last and listing.last.key == key:  # the list may be ahead of this node's copy
+                with suppress(ReadRefused):
+                    await self._reads.read(RepositoryName.parse(repository), Consistency.LINEARIZABLE)
+            if done := await self._writes.done_before(kind, RepositoryName.parse(repository), key):
+                return done
+            if listing.last and listing.last.key == key:  # this node has no copy of its history
+                raise RepositoryAbsent(f"{name} was deleted with this idempotency key")
+            repository = RepoId(listing.follows)
+        return None
+
+    def _failed(self, kind: OutcomeKind, error: NodeError) -> Outcome:
+        if isinstance(error, NotWritten) and error.outcome.kind is kind:
+            return error.outcome
+        return Outcome(kind, self._context.entropy.txn_id(), self._context.config.write_quorum, reason=str(error), sent=False)
+
+
+def _listing(lists: Lists, name: RepositoryName, state: State) -> Listing:
+    """Raises ``RepositoryAbsent`` unless the client's name still leads to this repository, and it is in that state."""
+    listing, asked = lists.get(name.key), asked_of(name)
+    if listing is None or listing.state != state or (asked is not name and lists.id_of(asked.key) != name.key):
+        raise RepositoryAbsent(f"{asked} is not in the trash" if state == "trash" else f"repository {asked} does not exist")
+    return listing

@@ -1,0 +1,153 @@
+"""``ports.Snapshots``: what a backup reads. It holds no lock and no turn while bytes travel, so no push waits for it."""
+
+from collections.abc import AsyncIterator, Sequence
+from contextlib import suppress
+
+from node.access.records import REGISTER, SYSTEM
+from node.ports.errors import ReadUnavailable, StorageError, TransportError
+from node.ports.journal import Held
+from node.ports.service import Consistency
+from node.ports.snapshots import LISTED, Copy, CopyPage, Signers
+from node.protocol.consensus.outcome import OutcomeKind
+from node.protocol.levels import LOWEST
+from node.protocol.messages import SUMMARY_PAGE, History, HistoryEntry, Summaries, Summary, SummaryPage
+from node.protocol.model.change import ChangeKind, PackRef, Request
+from node.protocol.model.ids import ORIGIN, NodeId, RepoId
+from node.protocol.model.names import RepositoryName
+from node.protocol.model.register import Register
+from node.protocol.recovery.snapshot import Snapshot
+from node.replica.context import Context
+from node.replica.registry import Registry
+from node.service.read.reads import Reads
+from node.service.write.writes import Writes, always
+
+ASK_S = 2.0
+COPIES_PAGE = 1000
+
+
+class NodeSnapshots:
+    """Of one node."""
+
+    def __init__(self, context: Context, registry: Registry, reads: Reads, writes: Writes) -> None:
+        self._context = context
+        self._registry = registry
+        self._reads = reads
+        self._writes = writes
+
+    @property
+    def signers(self) -> Signers:
+        records = self._context.nodes.records
+        return Signers(
+            self._context.config.cluster, {node: (*each.public_keys, *each.retired_keys) for node, each in records.items()}
+        )
+
+    async def copies(self, after: str, *, name: str = "", fresh: bool = False) -> CopyPage | None:
+        context, catalog = self._context, self._context.catalog
+        self._registry.check()
+        await (self._refresh() if fresh else catalog.source.load())
+        if not catalog.complete:
+            return None
+        own = [REGISTER.key] if after < REGISTER.key else []
+        ids = [catalog.id_of(name)] if name else sorted(catalog.ids(after, COPIES_PAGE) + own)[:COPIES_PAGE]
+        rows, found = await self._rows(ids), []
+        for key in ids:
+            if (listing := catalog.get(key)) or key == REGISTER.key:
+                state, first = (listing.state, listing.voters) if listing else ("live", catalog.founders)
+                position, voters = (rows[key].position, rows[key].voters) if key in rows else (ORIGIN, None)
+                gaps = context.fence.unrestored(key), key in context.transfers.unfilled
+                found.append(Copy(key, catalog.name_of(key), state, position, voters or first, *gaps))
+        return CopyPage(tuple(found), ids[-1] if len(ids) == COPIES_PAGE else None)
+
+    async def _rows(self, ids: Sequence[RepoId]) -> dict[RepoId, Held]:
+        """The journal's rows from the first to the last of these sorted ids."""
+        rows, after = dict[RepoId, Held](), ids[0][:-1] if ids else ""
+        while ids and after < ids[-1] and (page := await self._context.journal.held(after, COPIES_PAGE)):
+            rows.update((row.repository, row) for row in page)
+            after = page[-1].repository
+        return rows
+
+    async def _refresh(self) -> None:
+        """This node may not have heard yet of a new repository, or that the lists are enabled."""
+        if self._context.journal.levels.current.sending > LOWEST:
+            await self._context.catalog.refresh()
+
+    async def stored(self, repository: RepoId) -> Register:
+        return (await self._registry.get(repository)).register
+
+    async def known(self, node: NodeId, since: int) -> SummaryPage:
+        journal, catalog = self._context.journal, self._context.catalog
+        self._registry.check()
+        await self._refresh()
+        if catalog.complete:  # ids never leave the list (N1), so paging by offset may repeat one, and skips none
+            ids, reached = catalog.ids_at(since, SUMMARY_PAGE - (not since))
+            listed = tuple(Summary(each, ORIGIN) for each in (ids if since else (REGISTER.key, *ids)))
+            return SummaryPage(LISTED, reached, listed)
+        if node == self._context.config.me:
+            sequence, summaries = await journal.summaries(since, SUMMARY_PAGE)
+            return SummaryPage(journal.identity.journal, sequence, tuple(summaries))
+        try:
+            return await self._context.peers.ask(node, Summaries(since), timeout_s=ASK_S)
+        except TransportError as error:
+            raise ReadUnavailable(f"{node} does not list its repositories: {error}") from error
+
+    async def present(self, repository: RepoId, *, local: bool = False) -> Register:
+        return await self._reads.read(
+            RepositoryName.parse(repository), Consistency.LOCAL if local else Consistency.LINEARIZABLE
+        )
+
+    async def proof(self, register: Register) -> Snapshot:
+        """This node may have learned the change without its certificate (V2). The node that decided it has one."""
+        register = await self._with_value(register)
+        repository, version = register.repository, register.position.version
+        for node in (self._context.config.me, *register.voters.others(self._context.config.me)):
+            with suppress(TransportError):
+                for entry in await self._entries(node, repository, version):
+                    if entry.certificate is not None and entry.change.position == register.position:
+                        return Snapshot(register, entry)
+        advice = "try again; if it was lost with its node, any push brings a new one"
+        raise ReadUnavailable(f"no node that answers has the certificate of version {version}; {advice}")
+
+    async def _with_value(self, register: Register) -> Register:
+        """A change of release c5eb477 has no ``value``, so it proves no snapshot. One empty update after it does."""
+        context = self._context
+        last = await self._entries(context.config.me, register.repository, register.position.version)
+        if not last or last[0].change.value:
+            return register
+
+        request = Request(context.entropy.txn_id(), SYSTEM, context.config.me, context.clock.wall_ms())
+        outcome = await self._writes.submit(ChangeKind.UPDATE, RepositoryName.parse(register.name), request, always)
+        if outcome.kind is not OutcomeKind.COMMITTED:
+            raise ReadUnavailable(f"its first backup after the upgrade needs one write, which failed: {outcome.reason}")
+        return await self.present(register.repository)
+
+    async def _entries(self, node: NodeId, repository: RepoId, version: int) -> tuple[HistoryEntry, ...]:
+        if node == self._context.config.me:
+            return await self._context.journal.history(repository, version - 1, 1)
+        question = History(repository, version - 1, 1, with_packs=False)
+        return (await self._context.peers.ask(node, question, timeout_s=ASK_S)).entries
+
+    async def pack(self, repository: RepoId, name: str) -> AsyncIterator[bytes] | None:
+        register = (await self._registry.get(repository)).register
+        if register.packs.get(name) is None:  # the snapshot may have come from another voter
+            register = await self.present(repository)
+        listed = register.packs.get(name)
+        return None if listed is None else self._bytes(register, listed.pack)
+
+    async def _bytes(self, register: Register, pack: PackRef) -> AsyncIterator[bytes]:
+        """Ends early if a file is gone or cannot be read: the reader knows the sizes and the checksums."""
+        store = self._context.store
+        if inline := next(iter(store.inline([pack])), None) or await self._context.journal.inline_pack(pack):
+            yield inline.pack + inline.index
+            return
+        try:
+            for index in (False, True):
+                if (stream := await store.reader.open_pack(register.name, pack, index, 0)) is None:
+                    return
+                try:
+                    async for chunk in stream:
+                        yield chunk
+                finally:
+                    if (close := getattr(stream, "aclose", None)) is not None:
+                        await close()
+        except StorageError as error:
+            self._context.damage_signs.tell(register, f"{pack.name} cannot be read: {error}")

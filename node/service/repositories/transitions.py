@@ -1,0 +1,132 @@
+"""Finishes changes of a repository's name or state (N5, N6), and empties the trash.
+
+The change is already committed in the list of repositories. The rest is idempotent, so any node may do it: write the label,
+delete the repository if it is being erased, and clear ``pending``. Normally the node that received the request does it.
+"""
+
+import asyncio
+from collections.abc import Callable
+from dataclasses import replace
+from functools import partial
+
+import structlog
+
+from node.access.records import SYSTEM
+from node.access.snapshot import Snapshot
+from node.catalog import repository_edits as naming
+from node.catalog.repositories import Action, Event, Listing, Transition
+from node.catalog.repository_edits import Tags, Unfinished
+from node.ports.errors import Busy, NodeError, ReadUnavailable
+from node.protocol.consensus.outcome import Outcome, OutcomeKind
+from node.protocol.model.change import ChangeKind, Label, Request
+from node.protocol.model.ids import RepoId
+from node.protocol.model.names import RepositoryName
+from node.protocol.model.quorum import VoterSet
+from node.protocol.model.register import preferred
+from node.replica.context import Context
+from node.service.admin.lists import TRIES, ListWriter
+from node.service.write.writes import Admit, Writes, always
+
+ROUND_S = 5.0
+"""Interval between checks. A transition that is pending in two consecutive rounds counts as abandoned."""
+EXPIRY_ROUNDS = 12
+"""The trash is checked once in this many rounds."""
+
+log = structlog.get_logger()
+
+
+class Transitions:
+    """Finishes the transitions that this node starts, and those that other nodes have abandoned."""
+
+    def __init__(self, context: Context, writes: Writes, writer: ListWriter) -> None:
+        self._context = context
+        self._catalog = context.catalog
+        self._writes = writes
+        self._writer = writer
+
+    def step(self, action: Action, before: Listing, actor: str, key: str | None = None) -> Transition:
+        """Returns a transition that is based on the current version of the list."""
+        return Transition(action, before.name, actor, self._context.peers.heartbeats.wall_ms(), self._catalog.version, key)
+
+    async def change(self, actor: str, edit: Callable[[Snapshot], Tags], admit: Admit = always) -> Outcome | None:
+        """Calls ``ListWriter.change``, after finishing any earlier transition that blocks it."""
+        for _ in range(TRIES):
+            try:
+                return await self._writer.change(actor, edit, admit)
+            except Unfinished as earlier:
+                await self.finish(earlier.repository)
+        raise Busy("others keep renaming or deleting this repository")
+
+    async def finish(self, repository: RepoId) -> Outcome | None:
+        """Returns the outcome of the label or deletion, or ``None`` if another node has written it. Raises ``NodeError``."""
+        listing = self._catalog.get(repository)
+        if listing is None or not listing.pending or (step := listing.last) is None:
+            return None
+        label = Label(self._catalog.version, Event(step.action, listing.name, step.previous).text)
+        erases = step.action == "erased"
+        request = replace(self._request(step), label=label, key=None if erases else step.key)
+        outcome = await self._submit(ChangeKind.LABEL, repository, request, listed=step.version)
+        if erases:
+            outcome = await self._erase(repository, listing, step)
+        try:
+            await self._writer.change(step.by, lambda access: naming.finished(access.lists, repository, step))
+        except NodeError as error:  # the label is what the client waits for
+            if outcome is None:
+                raise ReadUnavailable(str(error)) from error
+        return outcome
+
+    async def _erase(self, repository: RepoId, listing: Listing, step: Transition) -> Outcome | None:
+        """Deletes the repository. Its ID may be reused afterwards, so the deletion names the previous deletion, which is read
+        while the list still says ``erasing``. A delayed duplicate is then rejected (N6)."""
+        found = await self._context.locator.find(repository, fresh=True)
+        await self._catalog.refresh()
+        if not found.exists or self._catalog.get(repository) != listing:
+            return None
+        return await self._submit(ChangeKind.DELETE, repository, self._request(step), after=found.deleted_at_version)
+
+    def _request(self, step: Transition) -> Request:
+        context = self._context
+        return Request(context.entropy.txn_id(), step.by, context.config.me, context.clock.wall_ms(), key=step.key)
+
+    async def _submit(
+        self, kind: ChangeKind, repository: RepoId, request: Request, *, listed: int | None = None, after: int | None = None
+    ) -> Outcome | None:
+        """``listed`` makes the coordinator reject a second label for one transition."""
+        outcome = await self._writes.submit(kind, RepositoryName.parse(repository), request, always, listed=listed, after=after)
+        if outcome.kind in (OutcomeKind.ABORTED, OutcomeKind.UNKNOWN):
+            raise ReadUnavailable(outcome.reason)
+        return outcome if outcome.kind is OutcomeKind.COMMITTED else None
+
+    # ------------------------------------------------------------ in the background
+
+    async def run(self) -> None:
+        """Runs until cancelled."""
+        await self._writer.run()
+        catalog = self._catalog
+        while True:
+            for _ in range(EXPIRY_ROUNDS):
+                before = {repository: catalog.get(repository) for repository in catalog.pending}
+                await asyncio.sleep(ROUND_S)
+                for repository, listing in before.items():
+                    if catalog.get(repository) == listing:
+                        await self._attend(repository)
+            now_ms = self._context.peers.heartbeats.wall_ms()
+            for repository in [each for each, until_ms in catalog.trash.items() if until_ms <= now_ms]:
+                await self._attend(repository)
+
+    async def _attend(self, repository: RepoId) -> None:
+        me, peers = self._context.config.me, self._context.peers
+        alive = {me, *peers.others} - peers.suspected
+        if preferred(repository, VoterSet.of(alive), alive) != me:
+            return
+        try:
+            await self.change(SYSTEM, partial(self._expired, repository))
+            await self.finish(repository)
+        except NodeError as error:
+            log.info("rename or deletion not finished yet", repository=repository, reason=str(error))
+
+    def _expired(self, repository: RepoId, access: Snapshot) -> Tags:
+        listing = access.lists.get(repository)
+        if listing is None or listing.state != "trash" or listing.until_ms > self._context.peers.heartbeats.wall_ms():
+            return {}
+        return {} if listing.outposts else naming.deleted(access, repository, self.step("erased", listing, SYSTEM))

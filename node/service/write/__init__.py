@@ -1,0 +1,1 @@
+"""Writes: pushes and other changes, and the checks that they must pass."""

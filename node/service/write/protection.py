@@ -1,0 +1,146 @@
+"""Checks the refs of a push whose objects are valid, against the repository's rules and then the operator's program.
+
+``access/protect.py`` evaluates the rules. git checks ancestry only for branches that this client may not rewind.
+"""
+
+from collections.abc import Callable, Sequence
+from typing import NamedTuple
+
+from node.access.protect import refused
+from node.access.rules import CLUSTER, Decision, Ruling, Who, client_of, right_of
+from node.catalog.repositories import Outpost, Resolved
+from node.common.concurrency_limiter import ConcurrencyLimiter
+from node.ports.errors import AccessRefused
+from node.ports.objects import Quarantine
+from node.protocol.model.change import RefUpdate
+from node.protocol.model.ids import RefName
+from node.protocol.model.names import RepositoryName
+from node.protocol.model.outpost_refs import conflict_ref, is_kept
+from node.replica.context import Context
+from node.replica.registry import Registry
+from node.service.access.authorizer import Access
+from node.service.write.revalidation import Revalidation
+
+REWINDS_MAX = 64
+"""The maximum number of refs in one push whose ancestry git checks."""
+
+JUDGED_S = 30.0
+"""How long a push waits for its turn with the program."""
+
+Refusals = dict[RefName, str]
+"""Per ref, why it is not written."""
+
+
+class ProtectionVerdict(NamedTuple):
+    """The refs of a push that are refused, and the state on which that decision was based."""
+
+    refusals: Refusals
+    grounds: object
+    """The access records that were used. They must be the same when the push has its turn."""
+    head: RefName | None
+    """The default branch as this node knew it. The node may be behind, so the coordinator compares it."""
+
+
+class Protector:
+    """Applies branch protection and ``pre_receive`` to this node's pushes."""
+
+    def __init__(self, context: Context, registry: Registry, access: Access) -> None:
+        self._open = context.config.access == "open"
+        config = context.config
+        self._program = config.pre_receive
+        self._judged = ConcurrencyLimiter(
+            "pushes judged by pre_receive",
+            at_once=config.pushes_max,
+            at_once_each=config.pushes_max,
+            waiting=config.writes_waiting_max,
+            wait_s=JUDGED_S,
+        )
+        """This is separate from the limit on packs, because the program may be slow, and access edits are packs too."""
+        self._registry = registry
+        self._access = access
+
+    def grounds(self, name: RepositoryName, who: Who) -> object:
+        """See ``ProtectionVerdict.grounds``."""
+        if self._open:
+            return None
+        access = self._access.snapshot
+        return access.repository(name.key).protect, right_of(access, who, name.key), access.groups.get(who.holder), who.refs
+
+    async def judge(
+        self,
+        name: RepositoryName,
+        who: Who,
+        say: Callable[[str], None],
+        updates: Sequence[RefUpdate],
+        quarantine: Quarantine,
+        revalidation: Revalidation,
+    ) -> ProtectionVerdict:
+        """Check a push. The rules refuse only on fresh records, as they may just have changed. ``say`` gets program output."""
+        judged = (
+            ProtectionVerdict({}, None, None)
+            if self._open
+            else await self._by_rules(name, who, updates, quarantine, revalidation)
+        )
+        if judged.refusals:
+            if not await self._access.ask():
+                reason = "this node cannot ask the others what protects these refs: push again"
+                raise AccessRefused(Decision(Ruling.UNKNOWN, who, reason))
+            judged = await self._by_rules(name, who, updates, quarantine, revalidation)
+        if isinstance(name, Resolved) and name.outpost and name.outpost.policy == "manual":
+            judged.refusals.update(await self._held(name.outpost, updates))
+        left = [update for update in updates if update.ref not in judged.refusals]
+        if self._program and left and (reason := await self._by_program(name, who, say, left, quarantine, revalidation)):
+            judged.refusals.update(dict.fromkeys((update.ref for update in left), reason))
+        return judged
+
+    async def _held(self, outpost: Outpost, updates: Sequence[RefUpdate]) -> Refusals:
+        refs, region = (await self._registry.get(outpost.id)).applied_register.refs, outpost.region
+        held = {
+            each.ref: conflict_ref(region, each.ref, each.old) for each in updates if is_kept(refs, region, each.ref, each.old)
+        }
+        return {
+            ref: f"it conflicts with home: merge or delete {kept}; see gitquorum repo conflicts" for ref, kept in held.items()
+        }
+
+    async def _by_rules(
+        self, name: RepositoryName, who: Who, updates: Sequence[RefUpdate], quarantine: Quarantine, revalidation: Revalidation
+    ) -> ProtectionVerdict:
+        register = (await self._registry.get(name.key)).applied_register
+        head, grounds = register.head, self.grounds(name, who)
+        found, if_rewound = refused(self._access.snapshot, who, name.key, head, updates, register.refs)
+        doubtful = [update for update in updates if update.ref in if_rewound]
+        for update in doubtful[:REWINDS_MAX]:
+            descends = await quarantine.descends(update.old, update.new)
+            if descends is None and await revalidation.helped("missing necessary objects"):
+                descends = await quarantine.descends(update.old, update.new)
+            if not descends:
+                found[update.ref] = f"fetch first{revalidation.excuse}" if descends is None else if_rewound[update.ref]
+        too_many = f"more than {REWINDS_MAX} protected refs in one push, push it again"
+        return ProtectionVerdict(
+            found | dict.fromkeys((update.ref for update in doubtful[REWINDS_MAX:]), too_many), grounds, head
+        )
+
+    async def _by_program(
+        self,
+        name: RepositoryName,
+        who: Who,
+        say: Callable[[str], None],
+        updates: Sequence[RefUpdate],
+        quarantine: Quarantine,
+        revalidation: Revalidation,
+    ) -> str:
+        if not await self._here(name) and not (await revalidation.moved() and await self._here(name)):
+            return f"repository does not exist{revalidation.excuse}"
+        assert self._program is not None
+        replica = await self._registry.get(name.key)
+        await replica.place()  # the program reads refs from disk, so they must be placed first (F2)
+        account = who.name if who.holder == CLUSTER else who.holder
+        environment = {
+            "GITQUORUM_ACCOUNT": account,
+            "GITQUORUM_REPOSITORY": self._access.snapshot.lists.shown(replica.applied_register),
+        }
+        async with self._judged.turn(name.key, client_of(who.name)):
+            return await quarantine.run_pre_receive(self._program, updates, environment, say)
+
+    async def _here(self, name: RepositoryName) -> bool:
+        return (await self._registry.get(name.key)).applied_register.exists

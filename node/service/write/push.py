@@ -1,0 +1,374 @@
+"""Runs a push from its first byte to its outcome. Every transport for git clients calls it; it knows nothing of HTTP.
+
+    select     take out bad names and duplicates                            ``bad_refs.py``
+    receive    git checks the pack in a quarantine                          ``storage/git/receive/quarantine.py``
+    examine    each new value exists, and its ref may point at it           ``storage/git/receive/ref_targets.py``
+    protect    the repository's rules and the operator's program allow it   ``protection.py``
+    reserve    its pack fits into the quotas                                ``quotas.py``
+    complete   during a sweep: it brings all that no ref reaches (K3)        ``storage/git/receive/completion.py``
+    point      the repository has the large files that it points to (L4)     ``lfs/pointers.py``
+    submit     copy large packs to a quorum (O3), let the coordinator decide
+
+A step that refuses a command takes it out, and the others go on; an atomic push ends there. Until ``submit`` nothing is visible
+and nothing is sent, and a client that vanishes leaves nothing behind. From then on the outcome does not depend on the client.
+
+Who may push is decided three times: before anything is read from the client; after ``receive``, which takes as long as the
+client likes; and when the push has its turn.
+"""
+
+from collections.abc import AsyncIterator, Callable, Sequence
+from dataclasses import dataclass, replace
+from functools import partial
+
+from node.access.records import REGISTER
+from node.access.rules import Credential
+from node.catalog.repositories import Resolved
+from node.maintenance.housekeeping.gc_roots import STORED_PREFIX
+from node.maintenance.repair.read_repair import ReadRepair
+from node.ports.errors import AccessRefused, Busy, DiskFailed, DiskRefused, NodeError, PackRefused, QuotaExceeded
+from node.ports.objects import EMPTY_PACK, Quarantine
+from node.ports.routing import current
+from node.ports.service import Command
+from node.ports.system import Clock
+from node.protocol.consensus.outcome import Outcome, OutcomeKind
+from node.protocol.messages import INLINE_PACK_BYTES_MAX
+from node.protocol.model.change import ChangeKind, RefUpdate, Request
+from node.protocol.model.ids import Oid, RefName, TxnId
+from node.protocol.model.names import RepositoryName
+from node.protocol.model.register import MARKED_MEANWHILE, Register
+from node.protocol.repack import size_of
+from node.protocol.unset import UNSET, Unset
+from node.replica.context import Context
+from node.replica.host import ReplicaHost
+from node.replica.registry import Registry
+from node.replica.transactions.times import Stopwatch
+from node.replica.transfer.distribute import Distributor
+from node.service.access.authorizer import Access
+from node.service.disk import Disk
+from node.service.read.reads import Reads
+from node.service.write.bad_refs import select
+from node.service.write.lfs_pointers import OPTION, lacking_files
+from node.service.write.protection import Protector, Refusals
+from node.service.write.pusher import ClientPusher, Pusher
+from node.service.write.quotas import QuotaService
+from node.service.write.revalidation import Revalidation
+from node.service.write.writes import Writes
+
+MARKS_MAX = 3
+"""How often a push is submitted if sweeps keep beginning before its turn."""
+ACCESS_VERSION_LEVEL = 3
+"""From this cluster level, a push to an outpost records ``Request.access_version``."""
+
+
+@dataclass(frozen=True, slots=True)
+class PushRequest:
+    """What the client sent. ``ports.Service.push`` describes the fields."""
+
+    name: RepositoryName
+    commands: Sequence[Command]
+    pack: AsyncIterator[bytes]
+    atomic: bool = False
+    shallow: Sequence[Oid] = ()
+    options: Sequence[bytes] = ()
+    progress: Callable[[str], None] = lambda line: None
+    key: str | None = None
+    stores: Oid | None = None
+    access_version: int | Unset = UNSET
+    """See ``Request.access_version``."""
+
+
+@dataclass(slots=True)
+class _Push:
+    """The state of one push, which the steps of ``Pushes`` advance."""
+
+    request: PushRequest
+    pusher: Pusher
+    revalidation: Revalidation
+    txn: TxnId
+    updates: Sequence[RefUpdate]
+    """The commands that no step has refused."""
+    refusals: Refusals
+    watch: Stopwatch
+    forwarded: bool = False
+    """The forwarding node may tell the client ``txn``, so a second submission keeps it."""
+    head: RefName | None = None
+    """The default branch that protection rules were applied with."""
+    deleted_at_version: int = 0
+    """The repository's last deletion when the pack was checked. Another one removes the objects that the pack links to."""
+    marked: int = 0
+    """The repository's last mark at that time (K3)."""
+    dropped: int = 0
+    """The repository's last drop of large files at that time (L5)."""
+    has_files: bool = False
+    """Whether the repository ever had a large file, so that pointers must be checked (L4)."""
+    unswept: bool = False
+    """Whether git may have seen objects that a sweep removes."""
+
+    def checked_against(self, register: Register) -> None:
+        self.marked, self.dropped = register.marked, register.dropped
+        self.has_files = register.files.count + register.dropped > 0
+
+
+class Pushes:
+    """Runs the pushes that one node receives."""
+
+    def __init__(
+        self,
+        context: Context,
+        registry: Registry,
+        distributor: Distributor,
+        disk: Disk,
+        read_repair: ReadRepair,
+        reads: Reads,
+        writes: Writes,
+        access: Access,
+        quotas: QuotaService,
+    ) -> None:
+        self._quotas = quotas
+        self._access = access
+        self.protector = Protector(context, registry, access)
+        self._context = context
+        self._registry = registry
+        self._reads = reads
+        self._writes = writes
+        self._distributor = distributor
+        self._read_repair = read_repair
+        self._disk = disk
+
+    async def push(
+        self,
+        name: RepositoryName,
+        commands: Sequence[Command],
+        pack: AsyncIterator[bytes],
+        *,
+        by: Credential,
+        atomic: bool = False,
+        shallow: Sequence[Oid] = (),
+        options: Sequence[bytes] = (),
+        progress: Callable[[str], None] = lambda line: None,
+        say: Callable[[str], None] = lambda text: None,
+        key: str | None = None,
+        stores: Oid | None = None,
+    ) -> Outcome:
+        """See ``ports.Service``."""
+        pusher = ClientPusher(self._access, self.protector, name, by, say)
+        await pusher.admit()
+        version: int | Unset = UNSET
+        if isinstance(name, Resolved) and name.outpost and self._context.journal.levels.current.active >= ACCESS_VERSION_LEVEL:
+            version = self._context.catalog.version  # no await lies between the decision and this line
+        txn = None
+        if (routed := current()) is not None:
+            txn, routed.txn = routed.txn, None
+        request = PushRequest(name, commands, pack, atomic, shallow, options, progress, key, stores, version)
+        return await self.take(request, pusher, txn)
+
+    async def take(self, request: PushRequest, pusher: Pusher, txn: TxnId | None = None) -> Outcome:
+        """Runs a push whose ``pusher`` has been admitted once."""
+        forwarded, txn = txn is not None, txn or self._context.entropy.txn_id()
+        client = type(pusher) is ClientPusher
+        updates, refusals = select(request.commands, self._context.journal.levels.current.active, client=client)
+        if not (updates or request.stores) or (request.atomic and refusals):
+            return _rejected(txn, refusals)
+
+        replica = await self._admit(request.name)
+        revalidation = Revalidation(self._reads, self._read_repair, request.name, replica.applied_register)
+        push = _Push(request, pusher, revalidation, txn, updates, refusals, Stopwatch("judge", 0.0), forwarded)
+        try:
+            quarantine = await self._receive(push)
+        except PackRefused:
+            await pusher.admit()  # recheck access: git's error reveals which objects exist
+            raise
+        async with quarantine:
+            await pusher.admit()
+            await self._examine(push, quarantine)
+            if not (push.updates or request.stores) or (request.atomic and push.refusals):
+                return _rejected(txn, push.refusals)
+            if client and self._quotas.limits(request.name.key):
+                return await self._decide_within_quotas(push, quarantine)
+            return await self._decide(push, quarantine)
+
+    async def _admit(self, name: RepositoryName) -> ReplicaHost:
+        """Refuses a push that this node cannot take now, before its pack is read."""
+        self._writes.check(name)
+        replica = await self._registry.get(name.key)
+        if self._disk.failed:
+            raise DiskFailed(self._disk.failed)
+        if self._disk.refuses(name.key, ChangeKind.UPDATE):
+            raise DiskRefused("disk full: this node accepts no pushes until there is free space")
+        return replica
+
+    async def _receive(self, push: _Push) -> Quarantine:
+        """Receives the pack. A small one is kept so that git can recheck it; before a large one, this node catches up."""
+        pack, clock = push.request.pack, self._context.clock
+        start, small = await _beginning(pack)
+        push.watch.since = clock.now()
+        if not small:
+            await push.revalidation.moved()
+        try:
+            return await self._quarantine(push, start, None if small else _Arriving(pack, push.watch, clock))
+        except PackRefused as error:
+            if not await push.revalidation.helped(str(error)):
+                raise PackRefused(f"{error}{push.revalidation.excuse}") from error
+            if not small:
+                raise PackRefused(f"{error} (this node lacked something that it has by now: push again)") from error
+        return await self._quarantine(push, start, None)
+
+    async def _quarantine(self, push: _Push, start: bytes, rest: AsyncIterator[bytes] | None) -> Quarantine:
+        name, shallow = push.request.name, push.request.shallow
+        replica = await self._registry.get(name.key)
+        register = replica.register
+        push.deleted_at_version = register.deleted_at_version
+        push.checked_against(register)
+        if replica.register.exists:
+            name = RepositoryName.parse(replica.register.name)  # the folder has the case that the creator chose
+        return await self._context.store.receive(
+            name, push.txn, start, rest, shallow, urgent=name == REGISTER, place=partial(self._place, push)
+        )
+
+    async def _place(self, push: _Push) -> None:
+        """Writes the repository's objects to disk, because git is about to read them (F2)."""
+        replica = await self._registry.get(push.request.name.key)
+        await push.revalidation.place_objects(replica)
+        push.deleted_at_version = min(push.deleted_at_version, replica.placed_register.deleted_at_version)
+        if replica.placed_register.exists:
+            await self._read_repair.whole(replica.placed_register, lately=True)
+        if not await replica.is_swept():
+            push.unswept = True
+
+    async def _examine(self, push: _Push, quarantine: Quarantine) -> None:
+        """Refuses updates with a bad target or a protected ref."""
+        fitting, faults = await quarantine.examine(push.updates)
+        if faults and await push.revalidation.helped("; ".join(faults.values())):
+            fitting, faults = await quarantine.examine(push.updates)
+        refusals = {ref: f"{reason}{push.revalidation.excuse}" for ref, reason in faults.items()}
+        if fitting:
+            barred, _, push.head = await push.pusher.protect(fitting, quarantine, push.revalidation)
+            refusals |= barred
+        push.updates = [update for update in fitting if update.ref not in refusals]
+        push.refusals |= refusals
+
+    async def _decide_within_quotas(self, push: _Push, quarantine: Quarantine) -> Outcome:
+        """Reserves quota and submits the push. If the pack does not fit, only the push's deletions are submitted."""
+        try:
+            reservation = await self._quotas.reserve(push.request.name.key, sum(map(size_of, quarantine.packs)))
+        except QuotaExceeded as error:
+            push.refusals |= {update.ref: str(error) for update in push.updates if not update.deletes}
+            push.updates = [update for update in push.updates if update.deletes]
+            if not push.updates or (push.request.atomic and push.refusals):
+                return replace(_rejected(push.txn, push.refusals), reason=str(error))
+            await quarantine.discard()
+            async with await self._quarantine(push, EMPTY_PACK, None) as empty:
+                return await self._decide(push, empty)
+        with reservation:
+            return await self._decide(push, quarantine)
+
+    async def _decide(self, push: _Push, quarantine: Quarantine) -> Outcome:
+        """Submits the push, and again if a sweep began while it waited."""
+        for _ in range(MARKS_MAX):
+            if push.unswept:
+                await self._complete(push, quarantine)
+            needs_files = push.has_files and OPTION not in push.request.options
+            if needs_files and (lacks := await lacking_files(self._registry, push.request.name, quarantine, push.revalidation)):
+                rejected = _rejected(push.txn, push.refusals | {update.ref: lacks for update in push.updates})
+                return rejected if push.updates else replace(rejected, reason=lacks)
+            outcome = await self._submit(push, quarantine)
+            if outcome.kind is not OutcomeKind.REJECTED or outcome.reason != MARKED_MEANWHILE:
+                break
+            push.unswept, push.txn = True, push.txn if push.forwarded else self._context.entropy.txn_id()
+            push.watch = Stopwatch("judge", self._context.clock.now())
+        return replace(outcome, rejections=(*push.refusals.items(), *outcome.rejections)) if push.refusals else outcome
+
+    async def _complete(self, push: _Push, quarantine: Quarantine) -> None:
+        """Adds to the push every object that it needs and no ref reaches, because a sweep keeps only reachable ones (K3)."""
+        replica = await self._registry.get(push.request.name.key)
+        register = replica.register
+        await replica.place_objects()
+        tips = {update.new for update in push.updates if not update.deletes}
+        try:
+            await quarantine.complete({push.request.stores} if push.request.stores else tips, register.refs)
+        except PackRefused as error:
+            raise PackRefused(f"{error} (the repository is being swept: fetch, and push again)") from error
+        push.checked_against(register)
+
+    async def _submit(self, push: _Push, quarantine: Quarantine) -> Outcome:
+        name, atomic, watch = push.request.name, push.request.atomic, push.watch
+        key = push.request.key
+        # Voters compare the mark only for a request with packs or updates, and older nodes would not find this root.
+        if push.request.stores and quarantine.packs and self._context.journal.levels.current.active >= 2:
+            key = STORED_PREFIX + push.request.stores
+        request = Request(
+            push.txn,
+            push.pusher.actor,
+            self._context.config.me,
+            self._context.clock.wall_ms(),
+            tuple(push.updates),
+            packs=quarantine.packs,
+            key=key,
+            marked=push.marked,
+            dropped=push.dropped,
+            access_version=push.request.access_version,
+        )
+        watch.enter("stage", self._context.clock.now())
+        small = {pack.sha256: pack for pack in quarantine.inline}
+        large = tuple(pack for pack in request.packs if pack.sha256 not in small)
+        problem = ""
+        try:
+            if large and (stale := await self._writes.stale(name, request, atomic, watch)):
+                return stale
+            await quarantine.promote()
+            await self._context.store.stage_inline([(pack, small[pack.sha256]) for pack in request.packs if pack not in large])
+            if large:
+                register = (await self._registry.get(name.key)).register
+                problem = await self._distributor.on_peers(register, large, push.request.progress)
+            if not problem:
+                size = sum(len(pack.pack) + len(pack.index) for pack in small.values())
+                watch.enter("queue", self._context.clock.now())
+                return await self._writes.submit(
+                    ChangeKind.UPDATE,
+                    name,
+                    request,
+                    push.pusher.admit,
+                    atomic=atomic,
+                    inline_bytes=size,
+                    after=push.deleted_at_version,
+                    judged_head=push.head,
+                    watch=watch,
+                )
+        except (Busy, AccessRefused):
+            raise
+        except NodeError as error:
+            problem = str(error)
+        return Outcome(OutcomeKind.ABORTED, request.txn, self._context.config.write_quorum, reason=problem, sent=False)
+
+
+class _Arriving(AsyncIterator[bytes]):
+    """The rest of a large pack. The stopwatch starts at its last byte, so that upload time is not charged to this node."""
+
+    def __init__(self, pack: AsyncIterator[bytes], watch: Stopwatch, clock: Clock) -> None:
+        self._pack = pack
+        self._watch = watch
+        self._clock = clock
+
+    async def __anext__(self) -> bytes:
+        chunk = await anext(self._pack)
+        self._watch.since = self._clock.now()
+        return chunk
+
+
+def _rejected(txn: TxnId, refusals: Refusals) -> Outcome:
+    return Outcome(OutcomeKind.REJECTED, txn, rejections=tuple(refusals.items()), sent=False)
+
+
+async def whole(pack: bytes) -> AsyncIterator[bytes]:
+    """Wraps a pack that is already in memory as a stream."""
+    yield pack
+
+
+async def _beginning(pack: AsyncIterator[bytes]) -> tuple[bytes, bool]:
+    """Returns the first bytes of a pack, and whether they are a complete small pack."""
+    head = bytearray()
+    async for chunk in pack:
+        head += chunk
+        if len(head) > INLINE_PACK_BYTES_MAX:
+            return bytes(head), False
+    return bytes(head), True

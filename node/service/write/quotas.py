@@ -1,0 +1,166 @@
+"""Quotas: the most bytes that a repository, or all repositories of an owner, may store.
+
+Usage is the size of one copy of the packs, their indexes and the large files that the journal lists. The node that takes a
+write checks it, and counts its own writes in progress. It sees those of other nodes only after they are committed and it has
+counted again, so writes through several nodes at once can exceed a quota. A refusal always rests on a new count.
+
+Methods take a repository's ID or an owner's name. Quotas apply to current names, and the trash counts toward its owner's quota.
+"""
+
+import asyncio
+from collections import defaultdict
+from collections.abc import Iterator, Mapping
+from contextlib import AbstractContextManager, contextmanager
+from dataclasses import dataclass, field
+from math import inf
+
+from node.access.records import SYSTEM, quota_of
+from node.common.text.sizes import size_text
+from node.ports.errors import QuotaExceeded, ReadUnavailable
+from node.ports.quotas import QuotaUsage
+from node.protocol.model.ids import RepoId
+from node.protocol.model.register import Register
+from node.protocol.repack import size_of
+from node.replica.context import Context
+from node.service.access.authorizer import Access
+
+COUNT_AGE_S_MAX = 1.0
+REST_TIMES = 10
+"""A slow count is reused for this many times as long as it took."""
+PAGE = 500
+
+
+@dataclass(slots=True)
+class _Tally:
+    """What one node knows of the usage under one quota."""
+
+    counted_bytes: int = 0
+    counted_at: float = -inf
+    took_s: float = 0.0
+    reserved_bytes: int = 0
+    """The bytes of writes that are in progress."""
+    written_bytes: int = 0
+    """The bytes of writes that have ended, with any outcome, since the last count began."""
+    counting: asyncio.Lock = field(default_factory=asyncio.Lock)
+
+    @property
+    def used_bytes(self) -> int:
+        return self.counted_bytes + self.reserved_bytes + self.written_bytes
+
+
+class QuotaService:
+    """Implements ``ports.Quotas``, and enforces quotas on this node's writes."""
+
+    def __init__(self, context: Context, access: Access) -> None:
+        self._context = context
+        self._access = access
+        self._tallies = defaultdict[str, _Tally](_Tally)
+        """The usage under each name for which a cluster admin has set a quota."""
+
+    def limits(self, repository: str) -> Mapping[str, int]:
+        """The quotas that apply to a repository, by name: its own and its owner's."""
+        records, name = self._access.snapshot.records, self._access.snapshot.lists.subject(repository)
+        owner = name.partition("/")[0]
+        names = () if owner == SYSTEM else (name, owner)
+        return {name: limit for name in names if (limit := quota_of(records.get(name))) is not None}
+
+    async def reserve(self, repository: str, size_bytes: int) -> AbstractContextManager[None]:
+        """Reserve space for a write. Enter the result at once, and exit it when the write ends. Raises as ``check`` does."""
+        await self.check(repository, size_bytes)
+        return _reserved([self._tallies[name] for name in self.limits(repository)], size_bytes)
+
+    async def check(self, repository: str, size_bytes: int) -> None:
+        """Raises ``QuotaExceeded`` if ``size_bytes`` more do not fit, or another ``NodeError`` if the usage is unknown."""
+        if size_bytes and await self._refusal(repository, size_bytes, fresh=False):
+            await self._access.ask()  # the quota may just have been raised
+            if refusal := await self._refusal(repository, size_bytes, fresh=True):
+                raise QuotaExceeded(refusal)
+
+    async def usage(self, name: str) -> QuotaUsage:
+        await self._access.ask()
+        name = self._access.snapshot.lists.subject(name)
+        return QuotaUsage(await self.count(name, exact=True), quota_of(self._access.snapshot.records.get(name)))
+
+    async def reserve_transfer(self, repository: RepoId, owner: str) -> AbstractContextManager[None]:
+        """Like ``reserve``, for a repository that passes to this owner."""
+        moves = self.limits(owner) and not self._context.catalog.name_of(repository).lower().startswith(f"{owner}/")
+        return await self.reserve(owner, await self._sum([repository], exact=True) if moves else 0)
+
+    async def count(self, name: str, *, exact: bool = False) -> int:
+        """The bytes of an owner, or of the repository that has this name. Unless ``exact``, a repository whose voters are all
+        unreachable counts as empty: it must not block writes to the others."""
+        self._context.fence.check()
+        catalog, prefix = self._context.catalog, f"{name}/"
+        if not catalog.complete:
+            return await self._count_here(name)
+        if "/" in name:
+            return await self._sum([each] if (each := catalog.lists.holder(name)) else [], exact=exact)
+        ids, after = {each for each in catalog.trash if catalog.lists.subject(each) == prefix}, prefix
+        while page := {key: each for key, each in catalog.names(after, PAGE) if key.startswith(prefix)}:
+            ids.update(page.values())
+            after = max(page)
+            await asyncio.sleep(0)
+        return await self._sum(sorted(ids), exact=exact)
+
+    async def _sum(self, ids: list[RepoId], *, exact: bool) -> int:
+        """Sum the repositories' sizes. Each counts as the largest of its home and its outposts, among those that answer."""
+        catalog = self._context.catalog
+        outposts = [outpost.id for each in map(catalog.get, ids) if each for outpost in each.outposts]
+        found = await self._context.locator.find_all([*ids, *outposts], sizes=True)
+        if exact and not found.keys() >= set(ids):
+            raise ReadUnavailable("the usage is unknown, because no voter of a repository answers")
+        sizes = defaultdict[RepoId, int](int)
+        for key, each in found.items():
+            home = catalog.lists.home_id(key)
+            sizes[home] = max(sizes[home], each.size_bytes)
+        return sum(sizes.values())
+
+    async def _count_here(self, name: str) -> int:
+        """Count from this node's journal. Until the list of repositories is complete, every node stores all of them."""
+        journal, total, after = self._context.journal, 0, f"{name}/"
+        if "/" in name:
+            return sum((await journal.sizes([RepoId(name)])).values())
+        while page := [
+            each.repository for each in await journal.repositories(after, PAGE) if each.repository.startswith(f"{name}/")
+        ]:
+            total, after = total + sum((await journal.sizes(page)).values()), page[-1]
+        return total
+
+    async def _refusal(self, repository: str, size_bytes: int, *, fresh: bool) -> str:
+        limits = self.limits(repository)
+        for name in limits:
+            await self._recount(name, fresh=fresh)
+        for name, limit in limits.items():  # there must be no await between this check and the reservation
+            if (used := self._tallies[name].used_bytes) + size_bytes > limit:
+                return (
+                    f"quota exceeded: {name} uses {size_text(used)} of {size_text(limit)}, and this needs "
+                    f"{size_text(size_bytes)} more; free some space, or ask a cluster admin"
+                )
+        return ""
+
+    async def _recount(self, name: str, *, fresh: bool) -> None:
+        tally, clock = self._tallies[name], self._context.clock
+        unless_after = clock.now() - (0 if fresh else max(COUNT_AGE_S_MAX, REST_TIMES * tally.took_s))
+        async with tally.counting:
+            if tally.counted_at <= unless_after:
+                began_at, written_bytes = clock.now(), tally.written_bytes
+                tally.counted_bytes, tally.counted_at = await self.count(name), began_at
+                tally.written_bytes -= written_bytes
+                tally.took_s = clock.now() - began_at
+
+
+def stored_bytes(register: Register) -> int:
+    """Return the number of bytes that a repository counts toward quotas."""
+    return sum(size_of(each.pack) for each in register.packs.values()) + register.files.size_bytes
+
+
+@contextmanager
+def _reserved(tallies: list[_Tally], size_bytes: int) -> Iterator[None]:
+    for tally in tallies:
+        tally.reserved_bytes += size_bytes
+    try:
+        yield
+    finally:
+        for tally in tallies:
+            tally.reserved_bytes -= size_bytes
+            tally.written_bytes += size_bytes

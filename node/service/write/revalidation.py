@@ -1,0 +1,81 @@
+"""Revalidation: a push is not refused for objects that only this node lacks.
+
+A load balancer may show a client the refs of one node and send its push to another that lags, or a file on this node may be
+damaged. git then misses committed objects. The node repairs the damage or catches up, and the push is checked again. A push
+that passes its checks costs no request to a peer.
+"""
+
+import asyncio
+from contextlib import suppress
+
+import structlog
+
+from node.maintenance.repair.read_repair import ReadRepair
+from node.ports.errors import Busy, ReadUnavailable, RepositoryAbsent
+from node.ports.service import Consistency
+from node.protocol.model.names import RepositoryName
+from node.protocol.model.register import Register
+from node.replica.host import ReplicaHost
+from node.service.read.reads import Reads
+
+CATCH_UP_S = 1.0
+"""How long one push waits, in all, for this node to catch up."""
+
+log = structlog.get_logger(__name__)
+
+
+class Revalidation:
+    """Brings this node up to date for one push, within ``CATCH_UP_S`` in total."""
+
+    def __init__(self, reads: Reads, read_repair: ReadRepair, name: RepositoryName, register: Register) -> None:
+        """``register`` is the value that this node knew when the push began."""
+        self._placed = True
+        self._reads = reads
+        self._read_repair = read_repair
+        self._name = name
+        self._register = register
+        self._position = register.position
+        self._repairs = read_repair.repair_number(name.key)
+        self._left_s = CATCH_UP_S
+        self._uncompared = ""
+
+    @property
+    def excuse(self) -> str:
+        """A suffix for a refusal that says why this node may lack committed data, or "" if it lacks nothing."""
+        if self._uncompared:
+            return f" (this node could not compare itself with the others: {self._uncompared}; try again)"
+        return "" if self._placed else " (this node has not written the latest pushes to its disk yet; try again)"
+
+    async def place_objects(self, replica: ReplicaHost) -> None:
+        """Writes committed objects to disk before git reads them. If that fails, ``excuse`` says so."""
+        self._placed = await replica.place_objects()
+
+    async def helped(self, refusal: str) -> bool:
+        """Try to repair or catch up after git reported ``refusal``. Return whether this node gained anything that it lacked.
+
+        Raises:
+            ReadUnavailable: this node's copy is damaged, and not repaired yet.
+        """
+        damaged = self._register.exists and await self._read_repair.failed(self._register, refusal, self._repairs)
+        self._repairs = self._read_repair.repair_number(self._name.key)
+        return damaged or await self.moved()
+
+    async def moved(self) -> bool:
+        """Catch up, and return whether this node has a newer version than at the last call or the start of the push."""
+        before, began_at = self._position, asyncio.get_running_loop().time()
+        with suppress(RepositoryAbsent):  # deleted meanwhile: the first refusal stands
+            await self._catch_up()
+        self._left_s -= asyncio.get_running_loop().time() - began_at
+        if self._position != before:
+            log.info("caught up for a push", repository=str(self._name), before=str(before), now=str(self._position))
+        return self._position != before
+
+    async def _catch_up(self) -> None:
+        try:
+            async with asyncio.timeout(max(self._left_s, 0.0)):
+                self._position = (await self._reads.read(self._name, Consistency.LINEARIZABLE)).position
+            self._uncompared = ""
+        except (ReadUnavailable, Busy, TimeoutError) as error:
+            self._uncompared = str(error) or f"not within {CATCH_UP_S:g} s"
+            with suppress(ReadUnavailable):  # it may have caught up with some changes before the time was over
+                self._position = (await self._reads.read(self._name, Consistency.LOCAL)).position

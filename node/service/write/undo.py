@@ -1,0 +1,101 @@
+"""Undo: the former values of a repository's refs, and the write that restores one.
+
+The reflog is a view of the repository's history. A restore is a push without objects, so rights, protection, ``pre_receive``
+and webhooks apply as usual, and a concurrent sweep cannot remove the restored objects (K3).
+"""
+
+import asyncio
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+
+from node.access.rules import Credential
+from node.ports.errors import PackRefused, RepositoryAbsent
+from node.ports.objects import EMPTY_PACK
+from node.ports.service import Command, Service
+from node.protocol.consensus.outcome import Outcome, OutcomeKind
+from node.protocol.model.change import Change, RefUpdate, Request
+from node.protocol.model.names import HIDDEN_PREFIX, RepositoryName
+from node.protocol.model.register import Register
+from node.service.write.push import whole
+
+VERSIONS_PER_READ = 128
+VERSIONS_MAX, UPDATES_MAX = 4096, 50_000
+"""A page ends after this many versions or updates have been searched, even if it is empty."""
+HOOK_OUTPUT_MAX = 500
+
+GONE = "its objects are not in the repository, or garbage collection has removed them; push it from a clone or a backup"
+
+
+class NotRestored(Exception):
+    """The ref was not changed. The message says why."""
+
+
+@dataclass(frozen=True, slots=True)
+class ReflogEntry:
+    version: int
+    request: Request
+    update: RefUpdate
+
+
+async def reflog(
+    service: Service, register: Register, ref: str, until: int, limit: int
+) -> tuple[list[ReflogEntry], int | None]:
+    """Returns the updates up to version ``until``, newest first, and the ``until`` of the next page.
+
+    ``ref`` is a full name, a short one, or empty for all refs. A version is never split, so a page may exceed ``limit``.
+    """
+    name, created = RepositoryName.parse(register.name), register.deleted_at_version + 1
+    until = min(until, register.position.version)
+    stop = max(created, until - VERSIONS_MAX)
+    entries: list[ReflogEntry] = []
+    size, searched = VERSIONS_PER_READ, 0
+    while until > stop and len(entries) < limit and searched < UPDATES_MAX:
+        size = min(size, until - stop)
+        changes = [entry.change for entry in await service.history(name, until - size, size)]
+        if not changes or changes[0].base.version != until - size:
+            raise RepositoryAbsent(f"repository {name} has just been deleted")
+        if len(changes) < size:  # the journal limits the bytes of one read
+            size = len(changes)
+            continue
+        searched += sum(change.update_count for change in changes)
+        until = await asyncio.to_thread(_collect, changes, ref, entries, limit)
+    return entries, until if until > created else None
+
+
+def _collect(changes: Sequence[Change], ref: str, entries: list[ReflogEntry], limit: int) -> int:
+    """Appends to ``entries``. Returns the newest version that was not searched."""
+    for change in reversed(changes):
+        entries += _entries_of(change, ref)
+        if len(entries) >= limit:
+            break
+    return change.base.version
+
+
+def _entries_of(change: Change, ref: str) -> Iterator[ReflogEntry]:
+    names = {ref} if ref.startswith("refs/") else {f"refs/{ref}", f"refs/tags/{ref}", f"refs/heads/{ref}"}
+    for request in reversed(change.requests):
+        for update in request.updates:
+            if (not ref or update.ref in names) and update.old != update.new and not update.ref.startswith(HIDDEN_PREFIX):
+                yield ReflogEntry(change.base.version + 1, request, update)
+
+
+async def restore_ref(service: Service, name: RepositoryName, update: RefUpdate, by: Credential) -> Outcome:
+    """Returns a committed, aborted or unknown outcome. Raises ``NotRestored``, and what ``Service.push`` raises."""
+    if update.deletes:
+        raise NotRestored("there is no former value to restore")
+    output = ""
+
+    def hear(text: str) -> None:
+        nonlocal output
+        output = (output + text)[:HOOK_OUTPUT_MAX]
+
+    try:
+        outcome = await service.push(name, [Command(update.ref, update.old, update.new)], whole(EMPTY_PACK), by=by, say=hear)
+    except PackRefused as error:
+        raise NotRestored(str(error)) from error
+    if outcome.kind is OutcomeKind.REJECTED:
+        reason = dict(outcome.rejections).get(update.ref, outcome.reason)
+        reason = reason.replace(", fetch first", "").replace("fetch first", "it has changed meanwhile")
+        reason = GONE if reason == "missing necessary objects" else reason
+        raise NotRestored(f"{reason}: {' '.join(output.split())}" if output.strip() else reason)
+    return outcome

@@ -1,0 +1,269 @@
+"""Creates, changes and deletes repositories for a client, and submits every change to the coordinator, which decides its
+outcome."""
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from dataclasses import replace
+from functools import partial
+
+from node.access.rules import Credential, Right, Who, client_of
+from node.catalog.repositories import folder_of
+from node.common.batcher import Batcher
+from node.common.concurrency_limiter import ConcurrencyLimiter
+from node.maintenance.housekeeping.garbage_collection import obstacle_to_sweep
+from node.maintenance.housekeeping.gc_roots import oldest_kept
+from node.maintenance.repair.read_repair import ReadRepair
+from node.ports.errors import AccessRefused, Busy, HistorySkipped, NodeError, ReadRefused, RepositoryAbsent
+from node.ports.routing import current
+from node.ports.service import Consistency
+from node.protocol.consensus.batch import Pending, form
+from node.protocol.consensus.outcome import Outcome, OutcomeKind
+from node.protocol.consensus.proposal import refusal
+from node.protocol.events import Submitted
+from node.protocol.model.change import ChangeKind, Request
+from node.protocol.model.ids import RefName
+from node.protocol.model.names import RepositoryName, check_name_level
+from node.protocol.model.register import LABELED_MEANWHILE
+from node.replica.context import Context
+from node.replica.registry import Registry
+from node.replica.transactions.lookup import Records
+from node.replica.transactions.times import Stopwatch
+from node.service.access.authorizer import Access
+from node.service.disk import Disk
+from node.service.read.reads import Reads
+
+Admit = Callable[[], Awaitable[object]]
+"""Raises ``AccessRefused`` unless this change is allowed now."""
+
+STALE_POLL_S = 1.0
+"""How long a large push that looks stale waits for a majority to confirm it."""
+
+
+async def always() -> None:
+    """Admits every write. Used for the node's own writes, whatever the repository's name or state."""
+
+
+class Writes:
+    """Submits one node's writes."""
+
+    def __init__(
+        self,
+        context: Context,
+        registry: Registry,
+        records: Records,
+        disk: Disk,
+        read_repair: ReadRepair,
+        reads: Reads,
+        access: Access,
+    ) -> None:
+        self._context = context
+        self._access = access
+        self._registry = registry
+        self._reads = reads
+        self._records = records
+        self._disk = disk
+        self._read_repair = read_repair
+        self._batcher = Batcher()
+        config = context.config
+        self.limiter = ConcurrencyLimiter(
+            "writes",
+            at_once=config.writes_max,
+            at_once_each=config.repository_writes_max,
+            waiting=config.writes_waiting_max,
+            wait_s=config.turn_wait_s,
+        )
+
+    async def create(
+        self,
+        name: RepositoryName,
+        *,
+        by: Credential,
+        head: RefName | None,
+        key: str | None,
+        after: int | None = None,
+        parent: str = "",
+    ) -> Outcome:
+        """Implements ``ports.Service.create``. ``Submitted`` documents ``after``."""
+
+        async def admit() -> Who:
+            await self._access.require(by, Right.ADMIN, name.owner_id)
+            return await self._access.require(by, Right.ADMIN, name.key)
+
+        return await self._alone(ChangeKind.CREATE, name, (await admit()).name, admit, key, head, after, parent)
+
+    async def delete(self, name: RepositoryName, *, by: Credential, key: str | None) -> Outcome:
+        admit = partial(self._access.require, by, Right.ADMIN, name.key)
+        return await self._alone(ChangeKind.DELETE, name, (await admit()).name, admit, key)
+
+    async def set_head(self, name: RepositoryName, head: RefName, *, by: Credential) -> Outcome:
+        admit = partial(self._access.require, by, Right.ADMIN, name.key)
+        return await self._alone(ChangeKind.UPDATE, name, (await admit()).name, admit, head=head)
+
+    async def mark(self, name: RepositoryName, *, by: Credential, now: bool) -> Outcome:
+        """Submits the mark that starts a garbage collection (K3)."""
+        context, admit = self._context, partial(self._access.require, by, Right.ADMIN, name.key)
+        actor = (await admit()).name
+        register = await self._reads.read(name, Consistency.LINEARIZABLE)
+        txn = context.entropy.txn_id()
+        if obstacle := obstacle_to_sweep(context, register):
+            return Outcome(OutcomeKind.REJECTED, txn, reason=obstacle, sent=False)
+        try:
+            keeps_from = register.position.version if now else await oldest_kept(context, register)
+            if now:
+                await context.peers.transport.renew_copies(empty=True)
+            at_ms = context.clock.wall_ms()
+            request = Request(txn, actor, context.config.me, at_ms, marked=register.marked, keeps_from=keeps_from)
+            return await self.submit(ChangeKind.MARK, name, request, admit, after=register.deleted_at_version)
+        except (Busy, AccessRefused):
+            raise
+        except NodeError as error:
+            return Outcome(OutcomeKind.ABORTED, txn, context.config.write_quorum, reason=str(error), sent=False)
+
+    async def deleted_at(self, name: RepositoryName) -> int:
+        """Returns the version of the last deletion known to this node, or 0."""
+        return (await self._registry.get(name.key)).register.deleted_at_version
+
+    async def make(self, name: RepositoryName, actor: str, admit: Admit) -> Outcome:
+        """Creates a repository for gitquorum's own use."""
+        return await self._alone(ChangeKind.CREATE, name, actor, admit)
+
+    async def _alone(
+        self,
+        kind: ChangeKind,
+        name: RepositoryName,
+        actor: str,
+        admit: Admit,
+        key: str | None = None,
+        head: RefName | None = None,
+        after: int | None = None,
+        parent: str = "",
+    ) -> Outcome:
+        txn = self._context.entropy.txn_id()
+        try:
+            self._registry.check()
+            if key is not None and (done := await self.done_before(kind, name, key)) is not None:
+                return done
+            request = Request(
+                txn, actor, self._context.config.me, self._context.clock.wall_ms(), head=head, key=key, parent=parent
+            )
+            outcome = await self.submit(kind, name, request, admit, after=after)
+            if key is not None and outcome.kind is OutcomeKind.REJECTED:
+                return await self.done_before(kind, name, key) or outcome
+        except (Busy, AccessRefused):
+            raise
+        except NodeError as error:
+            return Outcome(OutcomeKind.ABORTED, txn, self._context.config.write_quorum, reason=str(error), sent=False)
+        return outcome
+
+    async def done_before(self, kind: ChangeKind, name: RepositoryName, key: str) -> Outcome | None:
+        """Returns the original outcome for a repeated ``Idempotency-Key``, whichever node decided it."""
+        entry = await self._context.journal.find_key(name.key, key)
+        if entry is None:
+            return None
+        txn = next(request.txn for request in entry.change.requests if request.key == key)
+        if kind is not (ChangeKind.DELETE if entry.change.kind is ChangeKind.LABEL else entry.change.kind):
+            return Outcome(OutcomeKind.REJECTED, txn, reason="idempotency key was used for another request", sent=False)
+        certificate = entry.certificate
+        record = await self._records.find(txn)
+        votes = record.votes if record else ()
+        voters = entry.change.voters or (await self._registry.get(name.key)).voters
+        return Outcome(
+            OutcomeKind.COMMITTED,
+            txn,
+            certificate.quorum if certificate else self._context.quorum(name.key, voters),
+            len(voters.nodes),
+            votes,
+            position=entry.change.position,
+            change=entry.change,
+            certificate=certificate,
+        )
+
+    # ------------------------------------------------------------ shared with pushes
+
+    async def pushed_with(self, name: RepositoryName, key: str, version: int) -> Outcome | None:
+        """Returns the outcome of the push with this idempotency key, if any. Raises ``HistorySkipped``."""
+        journal = self._context.journal
+        written, skipped = await journal.history(name.key, version - 1, 1), await journal.skipped(name.key)
+        done = await self.done_before(ChangeKind.UPDATE, name, key)
+        if done is None and (skipped or not written):
+            raise HistorySkipped(name.key, skipped.start if skipped else version)
+        return done
+
+    def check(self, name: RepositoryName) -> None:
+        """Raises ``Busy`` if the queue of writes is full."""
+        self.limiter.check(name.key)
+
+    async def submit(
+        self,
+        kind: ChangeKind,
+        name: RepositoryName,
+        request: Request,
+        admit: Admit,
+        *,
+        atomic: bool = False,
+        inline_bytes: int = 0,
+        after: int | None = None,
+        judged_head: RefName | None = None,
+        watch: Stopwatch | None = None,
+        listed: int | None = None,
+    ) -> Outcome:
+        """Waits for a slot, then calls ``admit``, since the client may have lost the right while waiting. ``watch`` times the
+        phases of a push, and is in the phase ``queue``. A ``NodeError`` means that nothing was submitted."""
+        config, catalog = self._context.config, self._context.catalog
+        watch = watch or Stopwatch("queue", self._context.clock.now())
+        await self._read_repair.back(name.key)
+        replica = await self._registry.get(name.key)
+        register = replica.register
+        if kind is ChangeKind.CREATE:
+            check_name_level(name.key, self._context.journal.levels.current.active)
+        if config.me not in register.voters.nodes and not self._context.nodes.listed:
+            return Outcome(OutcomeKind.ABORTED, request.txn, reason="this node is no voter of this repository", sent=False)
+        if problem := self._disk.refuses(name.key, kind):
+            return Outcome(OutcomeKind.ABORTED, request.txn, config.write_quorum, reason=problem, sent=False)
+        created = folder_of(name) if kind is ChangeKind.CREATE else ""
+        async with self.limiter.turn(name.key, client_of(request.actor)):
+            batch = await self._batcher.join()
+            try:
+                for stale in (False, True):  # a request authorized against an outdated list is checked again (N5)
+                    if stale:
+                        await catalog.refresh()
+                        if not ((routed := current()) and routed.via):  # a forwarding node may name the first id
+                            request = replace(request, txn=self._context.entropy.txn_id())
+                    if admit is not always:
+                        listed = await catalog.confirm(name, register.labeled) if catalog.enabled else catalog.version
+                    await admit()
+                    # The deadline starts here: a queued request has not been sent to any voter.
+                    deadline_at = self._context.clock.now() + config.timing.of(request).prepare_s
+                    # No longer than this: the request holds a slot that others need, and its authorization grows stale.
+                    patient_until = deadline_at + config.prepare_timeout_s
+                    replica = await self._registry.get(name.key)  # again: it may have been closed while the request waited
+                    details = atomic, created, inline_bytes, patient_until, after, judged_head
+                    outcome = await replica.submit(Submitted(kind, request, deadline_at, *details, listed=listed), watch)
+                    if outcome.reason != LABELED_MEANWHILE or admit is always:
+                        break
+            except RepositoryAbsent:
+                return Outcome(OutcomeKind.REJECTED, request.txn, reason="repository does not exist", sent=False)
+            finally:
+                self._batcher.ended(batch)
+        return replace(outcome, reason=self._context.peers.explain(outcome.reason)) if outcome.reason else outcome
+
+    async def stale(self, name: RepositoryName, request: Request, atomic: bool, watch: Stopwatch) -> Outcome | None:
+        """Returns the rejection of a large push that conflicts with the committed state, or ``None``. A rejected pack is not
+        copied to any node. This node may be behind, so a majority has to confirm the conflict."""
+        context = self._context
+        pending = Pending.of(Submitted(ChangeKind.UPDATE, request, context.clock.now(), atomic))
+        if form((await self._registry.get(name.key)).register, [pending]).taken:
+            return None
+        try:
+            async with asyncio.timeout(STALE_POLL_S):
+                register = await self._reads.read(name, Consistency.LINEARIZABLE)
+        except (ReadRefused, Busy, TimeoutError):
+            return None
+        batch = form(register, [pending])
+        if batch.taken:
+            return None
+        (_, reason), *_ = batch.rejected
+        outcome = refusal(OutcomeKind.REJECTED, pending, reason, register.voters, context.config.write_quorum)
+        context.transactions.begin(name.key, ChangeKind.UPDATE, request, watch)
+        context.transactions.end(request.txn, outcome)
+        return outcome

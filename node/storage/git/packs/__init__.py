@@ -1,0 +1,1 @@
+"""Stages, indexes, repacks and removes pack files."""

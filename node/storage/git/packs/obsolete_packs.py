@@ -1,0 +1,175 @@
+"""Removes packs from a repository while git processes are reading it, in three steps (K4).
+
+    left out   the multi-pack index no longer lists the pack. A git that has an older index would search nowhere else
+    hidden     its ``.idx`` is renamed. A git that has listed it fails to open it and uses another pack. Peers can fetch it
+    deleted    its files are removed. A git that has opened the index would open the pack only when it needs it
+
+Each step waits for all git processes that started before the previous step. The files are the only state.
+
+A change may find an obsolete pack in the repository and therefore not stage it. So the packs to remove are chosen in one step
+of the event loop. A change that checked earlier holds the pack, which then stays. One that checks later finds the pack absent
+and stages it. The pack is then spared, or written again once the removal has released the lock.
+"""
+
+import asyncio
+import os
+import shutil
+import time
+from collections.abc import AsyncIterator, Callable, Collection
+from collections.abc import Set as AbstractSet
+from contextlib import asynccontextmanager, suppress
+from pathlib import Path
+from weakref import WeakValueDictionary
+
+from node.ports.errors import PackRefused
+from node.ports.object_checker import INDEX_OVER_PACKS
+from node.ports.packing import PackFiles
+from node.protocol.messages import INLINE_PACK_BYTES_MAX, InlinePack
+from node.protocol.model.register import Register
+from node.storage.files import fsync
+from node.storage.git.packs.multi_pack_index import drop_index, named_in_index
+from node.storage.git.packs.pack_files import HIDDEN
+from node.storage.git.packs.packfile import describe_small, verify_small
+from node.storage.git.packs.stage import DiskStage, Leaving
+from node.storage.git.process import Git
+from node.storage.git.repositories import Repositories
+
+POLL_S = 0.1
+"""How often to check whether git processes have ended."""
+
+_SUFFIXES = (".idx", ".rev", ".bitmap", ".keep", ".promisor", ".mtimes", ".pack", HIDDEN)
+"""A pack's files, in order of deletion. Most exist only if another program has run git in the repository."""
+
+
+class DiskObsoletePacks:
+    """Implements ``ports.ObsoletePacks`` for all repositories. The caller runs one repository's steps in sequence."""
+
+    def __init__(self, git: Git, repositories: Repositories, stage: DiskStage) -> None:
+        self._git = git
+        self._threads = git.threads
+        self._repositories = repositories
+        self._stage = stage
+        self._turn = asyncio.Lock()
+        self._locks: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
+
+    @asynccontextmanager
+    async def kept(self, name: str) -> AsyncIterator[None]:
+        """Blocks the removal of packs, for ``git fsck``, which reports damage if it cannot open a pack that it has listed."""
+        async with self._locks.setdefault(name, asyncio.Lock()):
+            yield
+
+    async def survey(self, name: str) -> PackFiles:
+        return await self._threads.run(lambda: _survey(self._repositories.locations.need(name) / "objects" / "pack"))
+
+    async def leave_out(self, name: str, obsolete_packs: AbstractSet[str]) -> None:
+        async with self.kept(name):
+            await self._threads.finish(self._repositories.indexes.leave_out, name, frozenset(obsolete_packs))
+
+    async def outlast_gits(self, name: str) -> None:
+        earlier = self._git.reading(self._repositories.locations.path(name))
+        while earlier := earlier & self._git.reading(self._repositories.locations.path(name)):  # noqa: ASYNC110  (threads end them)
+            await asyncio.sleep(POLL_S)
+
+    async def remove(
+        self, placed: Register, hide: AbstractSet[str], delete: AbstractSet[str], needed: Callable[[], Collection[str] | None]
+    ) -> tuple[int, int]:
+        name = placed.name
+        async with self.kept(name), self._turn:
+            try:
+                if (staying := needed()) is None:
+                    return 0, 0
+                held = self._stage.held_names(placed.repository, placed.position.version)
+                going = frozenset(hide | delete).difference(staying, held)
+                self._stage.leaving = leaving = Leaving(name, going, set())
+                return await self._threads.finish(self._remove, leaving, hide)
+            finally:
+                self._stage.leaving = None
+                self._repositories.indexes.left_out.pop(name, None)
+
+    def _remove(self, leaving: Leaving, hide: AbstractSet[str]) -> tuple[int, int]:
+        """Takes the lock separately for each pack, so that no push waits long (K8)."""
+        name, count, freed = leaving.repository, 0, 0
+        folder = self._repositories.locations.need(name)
+        for pack in sorted(leaving.names - named_in_index(folder)):
+            base = f"{folder}/objects/pack/{pack}"
+            with self._repositories.writes.removing(name) as gone:
+                if pack in leaving.spared:
+                    continue
+                if pack in hide:
+                    gone.add(f"{base}.idx")
+                    _hide(base)
+                elif not os.path.lexists(f"{base}.idx"):  # otherwise a push has restored the pack, and its removal starts over
+                    count, freed = count + 1, freed + _delete(base, gone)
+        fsync(folder / "objects" / "pack")
+        return count, freed
+
+    async def drop_torn(self, name: str, listed: Collection[str]) -> None:
+        await self._threads.finish(self._drop_torn, name, listed)
+
+    def _drop_torn(self, name: str, listed: Collection[str]) -> None:
+        folder = self._repositories.locations.find(name)
+        if folder is None or not (packs := folder / "objects" / "pack").is_dir():
+            return
+        with self._repositories.writes.removing(name) as gone:
+            indexed = named_in_index(folder)
+            torn = {pack for pack in _survey(packs).shown | indexed if pack not in listed and _torn(packs, pack)}
+            if torn & indexed:
+                gone.add(f"{folder}/{INDEX_OVER_PACKS}")
+                drop_index(folder)
+                fsync(packs)
+            for pack in torn:
+                _delete(f"{packs}/{pack}", gone)
+
+
+def _survey(packs: Path) -> PackFiles:
+    files = {file for file in os.listdir(packs) if file.startswith("pack-")}
+    shown = frozenset(file.removesuffix(".idx") for file in files if file.endswith(".idx"))
+    hidden_s: dict[str, float] = {}
+    now = time.time()
+    for pack in {file.partition(".")[0] for file in files} - shown:
+        if (last := next((pack + suffix for suffix in (HIDDEN, ".pack") if pack + suffix in files), None)) is not None:
+            with suppress(FileNotFoundError):
+                found = os.lstat(f"{packs}/{last}")
+                since = found.st_mtime if last.endswith(HIDDEN) else found.st_ctime
+                hidden_s[pack] = abs(now - since)  # a clock may have been set back
+    return PackFiles(shown, hidden_s)
+
+
+def _hide(base: str) -> None:
+    with suppress(FileNotFoundError):
+        os.unlink(base + HIDDEN)  # between two links to one file, rename(2) does nothing
+    with suppress(FileNotFoundError):
+        os.rename(f"{base}.idx", base + HIDDEN)
+        _touch(base + HIDDEN)  # record when it was hidden; the ctime would change again when a staged link is removed
+
+
+def _touch(path: str) -> None:
+    """Only a file's owner may set its time, so another user's file (``git gc`` as root) is replaced by a copy."""
+    try:
+        os.utime(path)
+    except PermissionError:
+        os.replace(shutil.copyfile(path, f"{path}.lock"), path)
+
+
+def _delete(base: str, gone: set[str]) -> int:
+    """Deletes the pack's files and returns the bytes freed."""
+    freed = 0
+    for path in (base + suffix for suffix in _SUFFIXES):
+        with suppress(FileNotFoundError):
+            freed += os.lstat(path).st_size
+            gone.add(path)
+            os.unlink(path)
+    return freed
+
+
+def _torn(packs: Path, name: str) -> bool:
+    """Returns whether the pack is incomplete. Small packs are verified; large ones were synced before their rename."""
+    files = [packs / f"{name}{suffix}" for suffix in (".pack", ".idx")]
+    try:
+        if sum(file.stat().st_size for file in files) <= INLINE_PACK_BYTES_MAX:
+            content = [file.read_bytes() for file in files]
+            ref = describe_small(name, *content)
+            verify_small(ref, InlinePack(ref.sha256, *content))
+    except (FileNotFoundError, ValueError, PackRefused):
+        return True
+    return False

@@ -1,0 +1,94 @@
+"""Writes, links and reads a pack's two files in a repository. All functions block, and the caller holds the lock."""
+
+import os
+import secrets
+import stat
+from collections.abc import Mapping
+from contextlib import suppress
+from pathlib import Path
+
+from node.ports.errors import DiskRefused
+from node.protocol.messages import InlinePack
+from node.protocol.model.change import PackRef
+from node.protocol.model.ids import Digest
+from node.storage.files import rewrite_all
+from node.storage.git.refs import Touched
+
+HIDDEN = ".replaced"
+"""The suffix of an obsolete pack's index. Without an ``.idx`` file, git does not see the pack (K4)."""
+
+
+class Sources:
+    """Where ``apply`` finds packs: small ones in memory, large ones in the stage."""
+
+    def __init__(self, small: Mapping[Digest, InlinePack], stage: Path) -> None:
+        self.small = small
+        self.stage = stage
+
+
+def pack_base(repository: Path, pack: PackRef) -> str:
+    """The path of a pack's files without their suffix."""
+    return f"{repository}/objects/pack/{pack.name}"
+
+
+def holds(base: str | Path, pack: PackRef) -> bool:
+    """Whether ``base`` + .pack and .idx exist in full length."""
+    return _size(base, ".pack") == pack.size_bytes and _size(base, ".idx") == pack.index_size_bytes
+
+
+def read_whole(pack: PackRef, base: str) -> InlinePack | None:
+    """Reads a pack and its index, even if the pack is hidden. Returns ``None`` if a file is missing or has the wrong size."""
+    for suffix in (".idx", HIDDEN):
+        if _size(base, ".pack") == pack.size_bytes and _size(base, suffix) == pack.index_size_bytes:
+            with suppress(FileNotFoundError):
+                return read_pack(pack, base, suffix)
+    return None
+
+
+def read_pack(pack: PackRef, base: str, suffix: str = ".idx") -> InlinePack:
+    with open(f"{base}.pack", "rb", buffering=0) as content, open(base + suffix, "rb", buffering=0) as index:
+        return InlinePack(pack.sha256, content.read(), index.read())
+
+
+def _size(base: str | Path, suffix: str) -> int:
+    """Returns the file's size, or -1 if it is missing or its mode forbids reading (which root would not notice)."""
+    try:
+        found = os.lstat(f"{base}{suffix}")
+    except FileNotFoundError:
+        return -1
+    return found.st_size if found.st_mode & stat.S_IRUSR else -1
+
+
+def add_pack(folder: Path, pack: PackRef, sources: Sources, touched: Touched, *, written: bool = False) -> None:
+    """Adds the pack to the repository. ``written`` means that this process has just written its files."""
+    base = pack_base(folder, pack)
+    small = sources.small.get(pack.sha256)
+    here = (written or small is None) and holds(base, pack)
+    if not here and small is not None:
+        write_small(base, small)
+    elif not here:
+        link_staged(base, pack, sources.stage)
+    for suffix in (".pack", ".idx"):
+        touched.file(base + suffix, written=not here)
+    if os.access(base + HIDDEN, os.F_OK):  # the pack was obsolete, and has been pushed again (K4)
+        touched.written.add(base + HIDDEN)
+        os.unlink(base + HIDDEN)
+
+
+def write_small(base: str, pack: InlinePack) -> None:
+    for suffix, content in ((".pack", pack.pack), (".idx", pack.index)):
+        rewrite_all(base + suffix, f"{base.rpartition('/')[0]}/tmp_{os.urandom(8).hex()}", content, 0o444)
+
+
+def link_staged(base: str, pack: PackRef, stage: Path) -> None:
+    """Staged files are synced already. They are linked, not moved: the same pack may be staged for another change too."""
+    staged = stage / pack.sha256
+    if not holds(staged, pack):
+        raise DiskRefused(f"objects are missing: {pack.name} is neither staged nor in the repository")
+    for suffix in (".pack", ".idx"):
+        temporary = Path(base).with_name(f"tmp_{secrets.token_hex(8)}")
+        os.link(staged.with_name(staged.name + suffix), temporary)
+        try:
+            temporary.replace(base + suffix)
+        finally:
+            temporary.unlink(missing_ok=True)  # between two links to one file, rename(2) does nothing and reports success

@@ -1,0 +1,66 @@
+"""Coordinates the writers of each repository's multi-pack-index; ``multi_pack_index.py`` has the file itself. Blocking."""
+
+import threading
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from pathlib import Path
+
+from node.ports.object_checker import INDEX_OVER_PACKS
+from node.protocol.model.change import PackRef
+from node.storage.files import fsync
+from node.storage.git.locations import Locations
+from node.storage.git.packs.multi_pack_index import beside_index, drop_index, named_in_index, rewrite_index, write_index
+from node.storage.git.packs.pack_files import holds, pack_base
+from node.storage.git.process import Git
+from node.storage.git.write_tracker import LOCKS, WriteTracker, stripe
+
+
+class PackIndexes:
+    """The multi-pack-indexes of all repositories."""
+
+    def __init__(self, locations: Locations, writes: WriteTracker) -> None:
+        self._locations = locations
+        self._writes = writes
+        self._indexing = [threading.Lock() for _ in range(LOCKS)]
+        self.left_out: dict[str, frozenset[str]] = {}
+        """Packs that are about to be removed, which the multi-pack index must not list again (K4)."""
+
+    def index_packs(self, git: Git, name: str, *, anew: bool = False) -> str:
+        """Runs git to write the index, without reading the old one if ``anew``. Returns git's error, or an empty string."""
+        folder = self._locations.find(name)
+        if folder is None:
+            return ""  # deleted meanwhile
+        with self._index_of(name, folder):
+            return (rewrite_index if anew else write_index)(git, folder, self.left_out.get(name, frozenset()))
+
+    def adopt_index(self, name: str, files: Sequence[Path], packs: Sequence[PackRef]) -> None:
+        """Moves a bitmap and then its index into the repository, unless one of their packs is gone by now (K5)."""
+        folder = self._locations.need(name)
+        target = folder / "objects" / "pack"
+        with self._index_of(name, folder), self._writes.lock(name):
+            if all(holds(pack_base(folder, pack), pack) for pack in packs):
+                moved = {file.replace(target / file.name) for file in files}
+                for older in set(beside_index(target)) - moved:
+                    older.unlink()
+
+    def leave_out(self, name: str, packs: frozenset[str]) -> None:
+        """Durably removes the index if it lists one of these packs, and keeps them out of later ones (K4). It is rebuilt after
+        ``NEW_PACKS`` more packs, not now, because startup removes git's lock files only from unsynced repositories."""
+        folder = self._locations.need(name)
+        with self._index_of(name, folder):
+            self.left_out[name] = packs
+            if packs & named_in_index(folder):
+                drop_index(folder)
+            fsync(folder / INDEX_OVER_PACKS)
+            fsync(folder / "objects" / "pack")
+
+    @contextmanager
+    def _index_of(self, name: str, folder: Path) -> Iterator[None]:
+        """Allows one writer of the multi-pack index at a time. Changes can still be written to the repository."""
+        with self._indexing[stripe(name)]:
+            self._writes.stat_cache.writes(name, INDEX_OVER_PACKS)
+            try:
+                yield
+            finally:
+                with self._writes.lock(name):
+                    self._writes.stat_cache.wrote(name, folder, [f"{folder}/{INDEX_OVER_PACKS}"])

@@ -1,0 +1,435 @@
+"""Reads packs and their indexes without git: checksums, names, types, and whether a small pack is a bomb.
+
+Reference: gitformat-pack(5). git validates the packs that clients send (``quarantine.py``). This module does only what must be
+cheap (no process), or must be known *before* git gets the pack:
+
+- ``scan`` walks the entries of a small pack and adds up their inflated sizes. 317 bytes can hold a delta that makes
+  500 MiB out of 64 KiB: git itself never makes a delta whose source is less than about half its target
+  (``try_delta``), so ``EXPANSION_MAX`` is generous. It inflates at most 1,032 times the small pack, and keeps only the
+  parents of its commits.
+- ``verify_*`` are a voter's checks of a pack: SHA-256 of both files, the pack's trailer, and the index's two (O2).
+- ``Pack`` says whether an object is in it, and of which type, from headers alone, so a huge blob is never loaded.
+"""
+
+import os
+import re
+import struct
+import zlib
+from collections.abc import Iterable, Iterator, Mapping
+from dataclasses import dataclass, replace
+from enum import IntEnum
+from hashlib import sha1, sha256
+from pathlib import Path
+
+from dulwich.errors import ApplyDeltaError
+from dulwich.pack import apply_delta
+
+from node.ports.errors import PackRefused
+from node.protocol.messages import InlinePack
+from node.protocol.model.change import PackRef
+from node.protocol.model.ids import Digest, Oid
+
+EXPANSION_MAX = 16
+"""How many times larger than its source a delta's target may be."""
+EXPANSION_FREE_BYTES = 32 * 1024**2
+"""Targets up to this size are exempt from ``EXPANSION_MAX``."""
+TAG_BYTES_MAX = 1024**2
+COMMITS_MAX = 64
+"""The maximum number of commits whose parents ``scan`` returns."""
+
+Parents = Mapping[Oid, tuple[Oid, ...]]
+"""Maps commits to their parents, at most the first eight."""
+_PARENTS = re.compile(rb"tree [0-9a-f]{40}\n((?:parent [0-9a-f]{40}\n){0,8})")
+
+_HEADER = struct.Struct(">4sLL")
+_WORD = struct.Struct(">L")
+_LONG = struct.Struct(">Q")
+_INDEX_MAGIC = b"\xfftOc\x00\x00\x00\x02"
+_HASH_BYTES = 20
+_CHUNK_BYTES = 1024**2
+_DELTA_HEADER_BYTES_MAX = 20
+"""Two sizes of 64 bits. Reading a longer number takes quadratic time."""
+_ENTRY_BYTES_MAX = 32
+"""The header of an entry: its type and size, and the position of its source."""
+_PIECE_BYTES = 4096
+_NAMES_AT = 8 + 256 * 4
+"""Where the names begin in an index: after the magic number and the 256 counts."""
+
+
+class EntryKind(IntEnum):
+    """Types of pack entries, by git's numbers."""
+
+    COMMIT = 1
+    TREE = 2
+    BLOB = 3
+    TAG = 4
+    OFS_DELTA = 6
+    REF_DELTA = 7
+
+
+class MalformedPack(Exception):
+    """These bytes are not a pack or index. Never leaves this package."""
+
+
+@dataclass(frozen=True, slots=True)
+class PackEntry:
+    """The header of one entry."""
+
+    kind: EntryKind
+    size: int
+    """The inflated size. For a delta, that of the delta itself."""
+    data_at: int
+    base: int | Oid | None
+    """The offset or name of a delta's source."""
+
+
+def entry_at(data: bytes, offset: int) -> PackEntry:
+    """Raises ``MalformedPack``."""
+    try:
+        byte = data[offset]
+        kind, size, shift, at = (byte >> 4) & 7, byte & 15, 4, offset + 1
+        while byte & 128:
+            byte = data[at]
+            size |= (byte & 127) << shift
+            shift, at = shift + 7, at + 1
+            if shift > 63:
+                raise MalformedPack("entry size overflows")
+        if kind == EntryKind.OFS_DELTA:
+            distance, at = _distance(data, at)
+            return PackEntry(EntryKind.OFS_DELTA, size, at, offset - distance)
+        if kind == EntryKind.REF_DELTA:
+            return PackEntry(EntryKind.REF_DELTA, size, at + _HASH_BYTES, Oid(data[at : at + _HASH_BYTES].hex()))
+        return PackEntry(EntryKind(kind), size, at, None)
+    except (IndexError, ValueError) as error:
+        raise MalformedPack("bad entry") from error
+
+
+def _distance(data: bytes, at: int) -> tuple[int, int]:
+    byte = data[at]
+    at += 1
+    distance = byte & 127
+    while byte & 128:
+        byte = data[at]
+        at += 1
+        distance = ((distance + 1) << 7) | (byte & 127)
+        if distance > 1 << 62:
+            raise MalformedPack("delta offset overflows")
+    return distance, at
+
+
+def delta_sizes(head: bytes) -> tuple[int, int]:
+    """(source size, target size) from the first bytes of an inflated delta. Raises ``MalformedPack``."""
+    sizes, at, head = [], 0, head[:_DELTA_HEADER_BYTES_MAX]
+    try:
+        for _ in range(2):
+            size, shift, more = 0, 0, True
+            while more:
+                byte = head[at]
+                size |= (byte & 127) << shift
+                shift, at, more = shift + 7, at + 1, bool(byte & 128)
+            sizes.append(size)
+    except IndexError as error:
+        raise MalformedPack("bad delta") from error
+    return sizes[0], sizes[1]
+
+
+# ---------------------------------------------------------------- before git gets the pack
+
+
+def scan(pack: bytes, inflated_bytes_max: int) -> Parents | None:
+    """Walks a small, complete pack. Returns the parents of its undeltified commits, which are valid only once git has accepted
+    the pack. Returns ``None`` if the pack cannot be read to its end; git will report why.
+
+    Raises:
+        PackRefused: it is readable so far, but too large when inflated.
+    """
+    try:
+        end, parents = _scan(pack, inflated_bytes_max)
+    except (MalformedPack, zlib.error, struct.error):
+        return None
+    if end + _HASH_BYTES < len(pack):
+        raise PackRefused("pack has junk at the end")
+    return parents if end + _HASH_BYTES == len(pack) else None
+
+
+def _scan(pack: bytes, inflated_bytes_max: int) -> tuple[int, Parents]:
+    magic, _version, count = _HEADER.unpack_from(pack)
+    if magic != b"PACK":
+        raise MalformedPack("no pack")
+    total, at, parents = 0, _HEADER.size, dict[Oid, tuple[Oid, ...]]()
+    for _ in range(count):
+        entry = entry_at(pack, at)
+        total += entry.size
+        _bound(total, inflated_bytes_max)
+        head, at = _inflate(pack, entry)
+        if entry.base is not None:
+            source, target = delta_sizes(head)
+            if target > max(EXPANSION_FREE_BYTES, EXPANSION_MAX * source):
+                raise PackRefused(f"delta expands {source} bytes to {target}, which no honest pack does")
+            total += target
+            _bound(total, inflated_bytes_max)
+        elif entry.kind is EntryKind.COMMIT and len(head) == entry.size and len(parents) < COMMITS_MAX:
+            parents |= _parents(head)
+    return at, parents
+
+
+def _parents(commit: bytes) -> Parents:
+    """Parses a commit's parents as git does: only the lines that directly follow the tree count."""
+    oid, found = Oid(sha1(b"commit %d\0%b" % (len(commit), commit)).hexdigest()), _PARENTS.match(commit)
+    return {oid: tuple(map(Oid, found[1].decode().split()[1::2]))} if found else {}
+
+
+def _bound(total: int, most: int) -> None:
+    if total > most:
+        raise PackRefused(f"objects inflate to more than {most} bytes")
+
+
+def _inflate(pack: bytes, entry: PackEntry) -> tuple[bytes, int]:
+    """Returns the entry's first inflated bytes and the next entry's offset. Keeps only one chunk in memory."""
+    stream = zlib.decompressobj()
+    rest, head, size = pack[entry.data_at :], b"", 0
+    while not stream.eof:
+        out = stream.decompress(rest, _CHUNK_BYTES)
+        rest = stream.unconsumed_tail
+        head = head or out
+        size += len(out)
+        if size > entry.size or (not out and not rest and not stream.eof):
+            raise MalformedPack("bad zlib stream")
+    if size != entry.size:
+        raise MalformedPack("declared size is wrong")
+    return head, len(pack) - len(stream.unused_data)
+
+
+# ---------------------------------------------------------------- checksums
+
+
+def describe(name: str, pack: Path, index: Path) -> PackRef:
+    """Returns the ``PackRef`` for files that git has just written and checked."""
+    return PackRef(name, *_sha256(pack), *_sha256(index))
+
+
+def describe_small(name: str, pack: bytes, index: bytes) -> PackRef:
+    return PackRef(name, Digest(sha256(pack).hexdigest()), len(pack), Digest(sha256(index).hexdigest()), len(index))
+
+
+def _sha256(path: Path) -> tuple[Digest, int]:
+    digest, size = sha256(), 0
+    for piece in _pieces(path):
+        digest.update(piece)
+        size += len(piece)
+    return Digest(digest.hexdigest()), size
+
+
+def verify_small(ref: PackRef, inline: InlinePack) -> None:
+    """Raises ``PackRefused``."""
+    if inline.sha256 != ref.sha256:
+        raise PackRefused(f"{ref.name}: another pack came in its place")
+    _verify(ref, _sums([inline.pack]), _sums([inline.index]))
+
+
+def verify_files(ref: PackRef, pack: Path, index: Path) -> None:
+    """Raises ``PackRefused``. Reads both once."""
+    _verify(ref, _sums(_pieces(pack)), _sums(_pieces(index)))
+
+
+@dataclass(frozen=True, slots=True)
+class _Sums:
+    """The values by which a pack or an index is verified. Both files end in a SHA-1 of everything before it."""
+
+    size: int
+    sha256: str
+    head: bytes
+    body: bytes
+    """SHA-1 of all but the last 20 bytes."""
+    tail: bytes
+    """The last 40 bytes."""
+
+
+def _sums(pieces: Iterable[bytes]) -> _Sums:
+    whole, body, size, head, tail = sha256(), sha1(), 0, b"", b""
+    for piece in pieces:
+        whole.update(piece)
+        size += len(piece)
+        head = head or piece[:8]
+        held = tail + piece
+        body.update(held[: -2 * _HASH_BYTES])
+        tail = held[-2 * _HASH_BYTES :]
+    body.update(tail[:-_HASH_BYTES])
+    return _Sums(size, whole.hexdigest(), head, body.digest(), tail)
+
+
+def _pieces(path: Path) -> Iterator[bytes]:
+    with path.open("rb", buffering=0) as file:
+        while piece := file.read(_CHUNK_BYTES):
+            yield piece
+
+
+def _verify(ref: PackRef, pack: _Sums, index: _Sums) -> None:
+    for what, found, wanted in (
+        ("pack", pack, (ref.size_bytes, ref.sha256)),
+        ("index", index, (ref.index_size_bytes, ref.index_sha256)),
+    ):
+        if (found.size, found.sha256) != wanted:
+            raise PackRefused(f"{ref.name}: checksum of the {what} does not match")
+    trailer = pack.tail[-_HASH_BYTES:]
+    if trailer != pack.body or trailer.hex() != ref.name.removeprefix("pack-"):
+        raise PackRefused(f"{ref.name}: the pack's own checksum does not match")
+    if index.head != _INDEX_MAGIC:
+        raise PackRefused(f"{ref.name}: not a version 2 index")
+    if index.body != index.tail[-_HASH_BYTES:]:
+        raise PackRefused(f"{ref.name}: the index's own checksum does not match")
+    if index.tail[:_HASH_BYTES] != trailer:
+        raise PackRefused(f"{ref.name}: the index belongs to another pack")
+
+
+# ---------------------------------------------------------------- lookups
+
+
+class Pack:
+    """One pack with its index; a context manager. It reads the files instead of mapping them: if a mapped file is emptied, this
+    process ends with SIGBUS. Every method raises ``MalformedPack`` for damaged data."""
+
+    def __init__(self, base: str | Path) -> None:
+        """``base`` is the path without ``.pack`` or ``.idx``."""
+        self._base = base
+        self._pack: int | None = None
+        self._index = _open(base, ".idx")
+        try:
+            head = _exactly(self._index, 0, _NAMES_AT)
+            if head[:8] != _INDEX_MAGIC:
+                raise MalformedPack("not a version 2 index")
+        except MalformedPack:
+            self.close()
+            raise
+        self._before = (0, *struct.unpack_from(">256L", head, 8))
+        """For each byte value, the number of object names that begin with a lower byte."""
+
+    def __len__(self) -> int:
+        return int(self._before[-1])
+
+    def offset(self, oid: Oid) -> int | None:
+        """The object's offset in the pack, or ``None``."""
+        wanted = bytes.fromhex(oid)
+        low, high = self._before[wanted[0]], self._before[wanted[0] + 1]
+        while low < high:
+            middle = (low + high) // 2
+            name = _exactly(self._index, _NAMES_AT + middle * _HASH_BYTES, _HASH_BYTES)
+            if name == wanted:
+                return self._offset(middle)
+            low, high = (middle + 1, high) if name < wanted else (low, middle)
+        return None
+
+    def names(self, first: int, end: int) -> bytes:
+        """Returns the concatenated object names whose first byte is in ``range(first, end)``."""
+        low, high = self._before[first], self._before[min(end, 256)]
+        return _exactly(self._index, _NAMES_AT + low * _HASH_BYTES, (high - low) * _HASH_BYTES)
+
+    def _offset(self, number: int) -> int:
+        offsets = _NAMES_AT + len(self) * (_HASH_BYTES + _WORD.size)
+        offset = int(_WORD.unpack(_exactly(self._index, offsets + number * _WORD.size, _WORD.size))[0])
+        if offset & 1 << 31:
+            at = offsets + len(self) * _WORD.size + (offset ^ 1 << 31) * _LONG.size
+            return int(_LONG.unpack(_exactly(self._index, at, _LONG.size))[0])
+        return offset
+
+    def kind(self, oid: Oid) -> EntryKind | None:
+        """The object's type, from headers alone; ``None`` if it is not in this pack."""
+        at = self.offset(oid)
+        while at is not None:
+            entry = self._entry(at)
+            if entry.base is None:
+                return entry.kind
+            at = self._source(entry.base)
+        return None
+
+    def tag_target(self, oid: Oid) -> Oid:
+        """The target of a tag object in this pack. Also raises ``MalformedPack`` for an absurdly large tag."""
+        line = self._text(self.offset(oid)).partition(b"\n")[0]
+        if not line.startswith(b"object ") or len(line) != 47:
+            raise MalformedPack("no tag")
+        return Oid(line[7:].decode("ascii"))
+
+    def content(self, oid: Oid) -> bytes:
+        """Returns the content of an object of at most ``TAG_BYTES_MAX``."""
+        return self._text(self.offset(oid))
+
+    def _text(self, at: int | None) -> bytes:
+        """Returns the content of a small object, with its deltas applied."""
+        deltas, left = list[bytes](), TAG_BYTES_MAX
+        while at is not None:
+            entry = self._entry(at)
+            if entry.size > left:
+                raise MalformedPack("tag too large")
+            left -= entry.size
+            text = self._inflated(entry)
+            if entry.base is None:
+                return _patched(text, deltas)
+            deltas.append(text)
+            at = self._source(entry.base)
+        raise MalformedPack("not here")
+
+    def _inflated(self, entry: PackEntry) -> bytes:
+        stream, text, at = zlib.decompressobj(), b"", entry.data_at
+        try:
+            while not stream.eof and len(text) <= entry.size and (piece := os.pread(self._data, _PIECE_BYTES, at)):
+                text += stream.decompress(piece, entry.size + 1 - len(text))
+                at += len(piece) - len(stream.unconsumed_tail)
+        except zlib.error as error:
+            raise MalformedPack("bad zlib stream") from error
+        if len(text) != entry.size:
+            raise MalformedPack("declared size is wrong")
+        return text
+
+    def _entry(self, at: int) -> PackEntry:
+        entry = entry_at(os.pread(self._data, _ENTRY_BYTES_MAX, at), 0)
+        if not isinstance(entry.base, int):
+            return replace(entry, data_at=at + entry.data_at)
+        if not 0 < at + entry.base < at:
+            raise MalformedPack("a delta's source comes before it")
+        return replace(entry, data_at=at + entry.data_at, base=at + entry.base)
+
+    def _source(self, base: int | Oid) -> int | None:
+        return base if isinstance(base, int) else self.offset(base)
+
+    @property
+    def _data(self) -> int:
+        if self._pack is None:
+            self._pack = _open(self._base, ".pack")
+        return self._pack
+
+    def close(self) -> None:
+        os.close(self._index)
+        if self._pack is not None:
+            os.close(self._pack)
+
+    def __enter__(self) -> "Pack":
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+
+def _open(base: str | Path, suffix: str) -> int:
+    try:
+        return os.open(f"{base}{suffix}", os.O_RDONLY | os.O_CLOEXEC)
+    except FileNotFoundError as error:
+        raise MalformedPack("a file of this pack is gone") from error
+
+
+def _exactly(descriptor: int, at: int, size: int) -> bytes:
+    found = os.pread(descriptor, size, at)
+    if len(found) != size:
+        raise MalformedPack("the index ends too early")
+    return found
+
+
+def _patched(text: bytes, deltas: list[bytes]) -> bytes:
+    """Applies ``deltas`` to ``text`` in reverse order."""
+    for delta in reversed(deltas):
+        if delta_sizes(delta)[1] > TAG_BYTES_MAX:
+            raise MalformedPack("tag too large")
+        try:
+            text = b"".join(apply_delta(text, delta))
+        except ApplyDeltaError as error:
+            raise MalformedPack("bad delta") from error
+    return text

@@ -1,0 +1,182 @@
+"""Repacks or sweeps packs with git in a scratch repository (``scratch_repository.py``), and verifies the result (K2, K3).
+
+The scratch repository links only the chosen packs, so git cannot add other objects. Verification depends only on checksums, so
+its result is the same on every node and at any time.
+"""
+
+import asyncio
+import os
+import struct
+from collections.abc import Callable, Collection, Iterable, Sequence
+from collections.abc import Set as AbstractSet
+from hashlib import file_digest
+from itertools import product
+from pathlib import Path
+from typing import TypeVar
+
+from node.ports.errors import PackRefused
+from node.protocol.model.change import PackRef
+from node.protocol.model.ids import Digest, Oid
+from node.protocol.model.register import Register
+from node.storage.git.packs.bitmap import make_bitmap
+from node.storage.git.packs.multi_pack_index import bitmap_of, named_in_index
+from node.storage.git.packs.pack_files import pack_base
+from node.storage.git.packs.packfile import MalformedPack, Pack, describe, verify_files
+from node.storage.git.packs.scratch_repository import ScratchRepository, in_scratch
+from node.storage.git.packs.stage import UNPROPOSED_S, DiskStage
+from node.storage.git.process import Git
+from node.storage.git.read import lfs_pointers as pointers
+from node.storage.git.repositories import Repositories
+
+T = TypeVar("T")
+
+_SUFFIXES = (".pack", ".idx")
+
+NICE = 19
+NAMES_AT_ONCE = 20_000
+"""Roughly how many object names are held in memory at once."""
+
+
+class DiskRepacker:
+    """Implements ``ports.Repacker``. It works in ``quarantine``, which the next start empties."""
+
+    def __init__(self, quarantine: Path, git: Git, repositories: Repositories, stage: DiskStage) -> None:
+        self._quarantine = quarantine
+        self._git = git
+        self._repositories = repositories
+        self._stage = stage
+        self._turn = asyncio.Lock()
+
+    async def join(self, name: str, packs: Sequence[PackRef]) -> PackRef:
+        return await self._make(name, packs, "--stdin-packs", [f"{pack.name}.pack" for pack in packs])
+
+    async def sweep(self, name: str, packs: Sequence[PackRef], roots: Collection[Oid]) -> PackRef:
+        return await self._make(name, packs, "--revs", roots)
+
+    async def check(self, name: str, joined: PackRef, replaced: Sequence[PackRef]) -> None:
+        await self._check(joined, lambda _, base: _difference(base, _bases(self._repositories.locations.need(name), replaced)))
+
+    async def check_swept(self, swept: PackRef, roots: Collection[Oid]) -> None:
+        await self._check(swept, lambda scratch, base: _surplus(scratch, base, roots))
+
+    async def pointed_to(self, name: str, packs: Sequence[PackRef], staged: Sequence[PackRef]) -> set[Digest]:
+        def search(scratch: ScratchRepository) -> set[Digest]:
+            bases = {pack: Path(pack_base(self._repositories.locations.need(name), pack)) for pack in packs}
+            for pack, base in (bases | {pack: self._stage.base(pack) for pack in staged}).items():
+                scratch.take(base)
+                verify_files(pack, *(Path(f"{base}{suffix}") for suffix in _SUFFIXES))
+            return set(pointers.at_hand(scratch).values())
+
+        return await self._in_turn(search)
+
+    async def reached_bytes(self, name: str, roots: Collection[Oid]) -> int:
+        def measure(scratch: ScratchRepository) -> int:
+            scratch.borrow(self._repositories.locations.need(name))
+            return int(scratch.git(["rev-list", "--objects", "--disk-usage", "--stdin"], roots)) if roots else 0
+
+        return await self._in_turn(measure)
+
+    async def in_bitmap(self, name: str) -> AbstractSet[str]:
+        def named() -> set[str]:
+            folder = self._repositories.locations.need(name)
+            return named_in_index(folder) if bitmap_of(folder) else set()
+
+        return await self._git.threads.run(named)
+
+    async def make_bitmap(self, register: Register) -> None:
+        def make(scratch: ScratchRepository) -> None:
+            folder, packs = self._repositories.locations.need(register.name), register.needs(0).packs
+            _bases(folder, packs)  # verify the indexes first: a bitmap would preserve the errors of a damaged one
+            files = make_bitmap(scratch, folder, packs, {ref.oid for ref in register.refs.values()})
+            self._repositories.indexes.adopt_index(register.name, files, packs)
+
+        await in_scratch(self._git, self._quarantine, NICE, make)
+
+    async def _in_turn(self, work: Callable[[ScratchRepository], T]) -> T:
+        """Runs one job at a time, at the lowest priority, so that pushes do not wait for maintenance (K8)."""
+        async with self._turn:
+            return await in_scratch(self._git, self._quarantine, NICE, work)
+
+    async def _make(self, name: str, packs: Sequence[PackRef], mode: str, lines: Iterable[str]) -> PackRef:
+        staged: list[PackRef] = []
+
+        def make(scratch: ScratchRepository) -> PackRef:
+            repository, linked = self._repositories.locations.need(name), scratch.folder / "pack"
+            for pack, suffix in product(packs, _SUFFIXES):
+                os.link(pack_base(repository, pack) + suffix, linked / f"{pack.name}{suffix}")
+            for pack in packs:
+                verify_files(pack, *(linked / f"{pack.name}{suffix}" for suffix in _SUFFIXES))
+            new = "pack-" + scratch.git(["pack-objects", mode, "--delta-base-offset", "--quiet", "pack"], lines)
+            try:
+                made = describe(new, scratch.folder / f"{new}.pack", scratch.folder / f"{new}.idx")
+            except ValueError as error:
+                raise PackRefused(f"git pack-objects made no pack: {error}") from error
+            self._stage.adopt(scratch.folder, made)
+            staged.append(made)
+            return made
+
+        try:
+            made = await self._in_turn(make)
+        finally:
+            for pack in staged:  # also if the job was interrupted in its last moment
+                self._stage.keep(pack.sha256, UNPROPOSED_S)
+        self._stage.keep(made.sha256)
+        return made
+
+    async def _check(self, staged: PackRef, flaw: Callable[[ScratchRepository, str], str]) -> None:
+        """Checks that this node's git builds the same index, then calls ``flaw`` with the pack's path without its suffix."""
+        inline = self._stage.small.get(staged.sha256)
+
+        def check(scratch: ScratchRepository) -> None:
+            pack, index = (scratch.folder / "pack" / f"{staged.name}{suffix}" for suffix in _SUFFIXES)
+            if inline is None:
+                os.link(f"{self._stage.base(staged)}.pack", pack)
+            else:
+                pack.write_bytes(inline.pack)
+            made = scratch.git(["index-pack", "-o", f"pack/{index.name}", f"pack/{pack.name}"])
+            if f"pack-{made}" != staged.name or describe(staged.name, pack, index) != staged:
+                raise PackRefused(f"{staged.name}: git makes another index of it")
+            try:
+                if problem := flaw(scratch, str(pack.with_suffix(""))):
+                    raise PackRefused(f"{staged.name} {problem}")
+            except MalformedPack as error:
+                raise PackRefused(f"{staged.name} cannot be compared: {error}") from error
+
+        try:
+            await self._in_turn(check)
+        finally:
+            self._stage.keep(staged.sha256, UNPROPOSED_S)
+
+
+def _bases(repository: Path, packs: Sequence[PackRef]) -> list[str]:
+    """Raises ``PackRefused`` unless their indexes have the right checksums."""
+    bases = [pack_base(repository, each) for each in packs]
+    for each, base in zip(packs, bases, strict=True):
+        with open(f"{base}.idx", "rb") as file:
+            if file_digest(file, "sha256").hexdigest() != each.index_sha256:
+                raise PackRefused(f"{each.name}: checksum of the index does not match")
+    return bases
+
+
+def _surplus(scratch: ScratchRepository, swept: str, roots: Collection[Oid]) -> str:
+    """Reports unreachable objects, which may have dangling links. git sees only this pack, and fails on a missing object."""
+    reached = int(scratch.git(["rev-list", "--objects", "--count", "--stdin"], roots)) if roots else 0
+    with Pack(swept) as pack:
+        return "" if len(pack) == reached else f"has {len(pack)} objects, and refs reach {reached}"
+
+
+def _difference(joined: str, replaced: Sequence[str]) -> str:
+    """Reports a missing or extra object. An extra one may have dangling links, and a later push could build on it."""
+    with Pack(joined) as new:
+        step = max(1, 256 * NAMES_AT_ONCE // max(len(new), 1))
+        for first in range(0, 256, step):
+            before: set[tuple[bytes]] = set()
+            for base in replaced:
+                with Pack(base) as old:
+                    before.update(struct.iter_unpack("20s", old.names(first, first + step)))
+            after = set(struct.iter_unpack("20s", new.names(first, first + step)))
+            if lacking := before - after:
+                return f"lacks object {min(lacking)[0].hex()}"
+            if surplus := after - before:
+                return f"has object {min(surplus)[0].hex()}, which no replaced pack has"
+    return ""

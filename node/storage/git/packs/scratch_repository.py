@@ -1,0 +1,104 @@
+"""A scratch repository: a folder of its own in which git makes or checks one pack. Nothing in a repository is changed."""
+
+import os
+import secrets
+from collections.abc import Callable, Iterable, Sequence
+from io import BufferedReader, RawIOBase
+from pathlib import Path
+from subprocess import Popen
+from typing import IO, TypeVar, cast
+
+from node.ports.errors import DiskFull, DiskRefused, PackRefused
+from node.protocol.messages import InlinePack
+from node.storage.git.process import Git, Spawned, git_words
+from node.storage.git.receive.index_pack import name_alternate, remove
+
+T = TypeVar("T")
+
+_SETTINGS = {"pack.threads": "1", "core.fsync": "none", "pack.indexVersion": "2", "pack.writeReverseIndex": "false"}
+
+
+async def in_scratch(git: Git, quarantine: Path, nice: int, work: Callable[["ScratchRepository"], T]) -> T:
+    """Runs ``work`` in a thread. A cancellation ends git."""
+    scratch = ScratchRepository(git, quarantine / f".bench-{secrets.token_hex(8)}", nice)
+    job = git.threads.finish(scratch.do, work)
+    job.hurry = scratch.interrupt
+    return await job
+
+
+class ScratchRepository:
+    """One job's folder and git process. All methods but ``interrupt`` run in a worker thread."""
+
+    def __init__(self, git: Git, folder: Path, nice: int) -> None:
+        self.folder = folder
+        self._nice = nice
+        self._repository: Path | None = None
+        self._git = git
+        self._spawned: Spawned | None = None
+        self._interrupted = False
+
+    def do(self, work: Callable[["ScratchRepository"], T]) -> T:
+        try:
+            self.folder.mkdir()
+            (self.folder / "pack").mkdir()
+            return work(self)
+        finally:
+            remove(self.folder)
+
+    def interrupt(self) -> None:
+        self._interrupted = True
+        if self._spawned is not None:
+            self._spawned.kill()
+
+    def borrow(self, repository: Path) -> None:
+        """Makes the repository's objects visible to git."""
+        (self.folder / "info").mkdir()
+        name_alternate(str(self.folder), repository)
+        self._repository = repository
+
+    def take(self, pack: InlinePack | Path) -> None:
+        """Makes this pack visible to git. A path is given without its suffix."""
+        base = self.folder / "pack" / f"taken-{secrets.token_hex(8)}"
+        if isinstance(pack, InlinePack):
+            base.with_suffix(".pack").write_bytes(pack.pack)
+            base.with_suffix(".idx").write_bytes(pack.index)
+        else:
+            for suffix in (".pack", ".idx"):
+                os.link(f"{pack}{suffix}", base.with_suffix(suffix))
+
+    def git(self, arguments: Sequence[str], lines: Iterable[str] = ()) -> str:
+        """Runs git with ``lines`` as input, and returns its output as text."""
+        return self.output(arguments, lines).decode("ascii", "replace").strip()
+
+    def output(self, arguments: Sequence[str], lines: Iterable[str]) -> bytes:
+        return self._run(arguments, lambda process: process.communicate("".join(f"{line}\n" for line in lines).encode())[0])
+
+    def read(self, arguments: Sequence[str], reader: Callable[[IO[bytes]], T]) -> T:
+        """Runs git without input and streams its output to ``reader``, for output that is too large for memory."""
+
+        def talk(process: "Popen[bytes]") -> T:
+            with BufferedReader(cast(RawIOBase, process.stdout)) as output:
+                return reader(output)
+
+        return self._run(arguments, talk)
+
+    def _run(self, arguments: Sequence[str], talk: Callable[["Popen[bytes]"], T]) -> T:
+        git = self._git
+        environment = git.environment(_SETTINGS, {"GIT_DIR": str(git.home), "GIT_OBJECT_DIRECTORY": str(self.folder)})
+        self._spawned = spawned = git.spawn(arguments, environment, self.folder, nice=self._nice)
+        spawned.reads_in(self._repository or self.folder)
+        if self._nice:
+            spawned.began_at = None  # its run time is meaningless at low priority
+        try:
+            git.memory.add(spawned)
+            if self._interrupted:
+                raise DiskRefused("called off")
+            output = talk(spawned.process)
+            code, errors = spawned.wait()
+        finally:
+            spawned.end()
+        if "No space left on device" in errors or "Disk quota exceeded" in errors:
+            raise DiskFull("disk full")
+        if code:
+            raise PackRefused(f"git {arguments[0]} ended with {code}: {git_words(errors)}")
+        return output

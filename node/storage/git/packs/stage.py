@@ -1,0 +1,444 @@
+"""The stage: packs of changes that are not applied yet, by checksum; small ones in memory, large ones as files.
+
+A small pack (O1) waits in memory from its prepare until the journal has it. From then on the journal's copy counts, and the one
+in memory is only a cache. A large pack is a claim check: ``.stage/{sha256}.pack`` and ``.idx``. They are complete, verified and
+fsynced before they get these names. ``.part`` files are downloads, which continue from their length.
+An abandoned ``.part`` file is removed after ``UNPROPOSED_S``.
+
+Two changes may name the same pack (a retry under a new id, the same push into two repositories). So a change that looks for its
+packs (``missing``) becomes one of their holders, until it is applied or discarded. A pack without holders is condemned, and
+removed after ``CONDEMNED_S``, so that a change which is proposed again still finds it. A large pack that no change has named
+yet waits longer (``UNCLAIMED_S``), because its push may still be in progress here or on another node. If that push was refused,
+or its client went away, no message says so, and every node removes the pack after this time. Leftovers of a crash are swept at
+start, except what the journal names.
+
+Only the event loop uses the dictionaries, and only worker threads access the files.
+"""
+
+import asyncio
+import contextlib
+import os
+import secrets
+import time
+from collections import OrderedDict
+from collections.abc import AsyncIterator, Callable, Iterable, Iterator
+from dataclasses import dataclass
+from functools import partial
+from pathlib import Path
+
+import structlog
+
+from node.ports.errors import Busy, DiskFull, PackRefused
+from node.protocol.messages import InlinePack
+from node.protocol.model.change import Change, Needs, PackRef
+from node.protocol.model.ids import Digest, RepoId
+from node.storage.files import fsync, write_all
+from node.storage.git.packs.pack_files import holds
+from node.storage.git.packs.packfile import verify_files, verify_small
+from node.storage.threads import Threads, wait_shielded
+
+MEMORY_BYTES_MAX = 64 * 1024**2
+HASHED_HERE_BYTES_MAX = 64 * 1024
+"""The most that is hashed on the event loop (G3). Hashing this much costs about as much as handing it to a thread."""
+PENDING_S = 120.0
+"""A small pack that is unclaimed for this long is in the journal, or was never needed. It may make room for others."""
+
+CONDEMNED_S = 60.0
+REAP_S = 1.0
+"""Packs that become due within this time are removed together."""
+UNCLAIMED_S = 2 * 3600.0
+"""Twice as long as a peer may take to download a pack (``node.replica.transfer.distribute``); counted from the last request for
+it."""
+UNPROPOSED_S = 600.0
+"""Like ``UNCLAIMED_S``, for broken downloads and packs that no client awaits. They must be gone soon after a sweep (K3)."""
+WRITE_BYTES = 1024**2
+"""Downloads are written in pieces of this size, each with one call to a thread."""
+
+Read = Callable[[bool, int], AsyncIterator[bytes]]
+
+log = structlog.get_logger()
+
+
+@dataclass(slots=True)
+class Held:
+    """A small pack in memory."""
+
+    inline: InlinePack
+    since: float
+    released: bool = False
+
+    @property
+    def size(self) -> int:
+        return len(self.inline.pack) + len(self.inline.index)
+
+
+@dataclass(frozen=True, slots=True)
+class Leaving:
+    """Packs that are being removed from a repository. They count as absent even while their files exist (K4)."""
+
+    repository: str
+    names: frozenset[str]
+    spared: set[str]
+    """Packs that a change has asked for meanwhile."""
+
+
+class SmallPacks:
+    """Small packs in memory, bounded. A pending pack is never dropped to make room."""
+
+    def __init__(self, bytes_max: int = MEMORY_BYTES_MAX, now: Callable[[], float] = time.monotonic) -> None:
+        self._bytes_max = bytes_max
+        self._now = now
+        self._held: OrderedDict[Digest, Held] = OrderedDict()
+        self._bytes = 0
+
+    def add(self, packs: Iterable[InlinePack]) -> None:
+        """Raises ``Busy`` if memory is full of pending packs."""
+        for inline in packs:
+            self._drop(inline.sha256)
+            held = Held(inline, self._now())
+            self._make_room(held.size)
+            self._held[inline.sha256] = held
+            self._bytes += held.size
+
+    def get(self, sha256: Digest) -> InlinePack | None:
+        held = self._held.get(sha256)
+        return held.inline if held else None
+
+    def release(self, sha256: Digest) -> None:
+        """The pack is no longer needed. It stays until its memory is needed, or ``drop_released``."""
+        if sha256 in self._held:
+            self._held[sha256].released = True
+            self._held.move_to_end(sha256, last=False)
+
+    def drop_released(self, sha256: Digest) -> None:
+        if (held := self._held.get(sha256)) and held.released:
+            self._drop(sha256)
+
+    def _make_room(self, size: int) -> None:
+        expired = self._now() - PENDING_S
+        while self._bytes + size > self._bytes_max:
+            droppable = next((key for key, held in self._held.items() if held.released or held.since < expired), None)
+            if droppable is None:
+                raise Busy("too many small packs are waiting for their votes")
+            self._drop(droppable)
+
+    def _drop(self, sha256: Digest) -> None:
+        held = self._held.pop(sha256, None)
+        self._bytes -= held.size if held else 0
+
+    def __repr__(self) -> str:
+        return f"<SmallPacks {len(self._held)} packs {self._bytes}/{self._bytes_max} bytes>"
+
+
+class DiskStage:
+    """Small and large packs, and the changes that need them."""
+
+    def __init__(self, folder: Path, threads: Threads, spare_bytes: Callable[[], int], small: SmallPacks | None = None) -> None:
+        self.folder = folder
+        self.small = small or SmallPacks()
+        self._threads = threads
+        self._spare_bytes = spare_bytes
+        self._downloads: dict[Digest, tuple[asyncio.Task[None], list[None]]] = {}
+        self._holders: dict[Digest, set[str]] = {}
+        self._held: dict[tuple[Digest, str], tuple[RepoId, int, str]] = {}
+        """For each pack and holder, the holder's repository and version, and the pack's name."""
+        self.leaving: Leaving | None = None
+        self._condemned: dict[Digest, float] = {}
+        """When each pack is removed, unless it is needed again before."""
+        self._dying: set[Digest] = set()
+        """Packs that are being removed now. They count as absent, whatever the disk says."""
+        self._reaper: asyncio.TimerHandle | None = None
+
+    # ------------------------------------------------------------ which change needs which pack
+
+    def hold(self, change: Change | Needs, packs: Iterable[PackRef]) -> None:
+        """Records that ``change`` needs these packs."""
+        position = change.position
+        for pack in packs:
+            self._holders.setdefault(pack.sha256, set()).add(position.digest)
+            self._held[pack.sha256, position.digest] = change.repository, position.version, pack.name
+            self._condemned.pop(pack.sha256, None)
+            if self.leaving is not None:
+                self.leaving.spared.add(pack.name)
+
+    def held_names(self, repository: RepoId, placed: int) -> set[str]:
+        """Returns the packs held by changes after version ``placed`` (K4). Earlier changes may still have stale holds."""
+        return {name for key, version, name in self._held.values() if key == repository and version > placed}
+
+    def let_go(self, change: Change | Needs, packs: Iterable[PackRef]) -> None:
+        """These packs are absent, so ``change`` does not hold them. A broken download may have left a part of one."""
+        for pack in packs:
+            self._strike(pack.sha256, change.position.digest)
+            self.keep(pack.sha256, UNPROPOSED_S)
+
+    def keep(self, sha256: Digest, wait_s: float | None = None) -> None:
+        """Schedules a received or requested pack for later removal, unless a change holds it."""
+        if not self._holders.get(sha256):
+            self._condemned[sha256] = time.monotonic() + (wait_s or UNCLAIMED_S)
+            self._schedule()
+
+    def asked(self, sha256: Digest) -> None:
+        """Postpones the removal of a pack that a peer is downloading. If no change holds it, its push is still in progress."""
+        if (at := self._condemned.get(sha256)) is not None:
+            self.keep(sha256, None if at - time.monotonic() > UNPROPOSED_S else UNPROPOSED_S)
+
+    def keep_always(self, sha256s: Iterable[str]) -> None:
+        """Keeps packs until the next start: the journal names them, but the stage does not know for which change."""
+        for sha256 in sha256s:
+            self._holders.setdefault(Digest(sha256), set()).add("journal")
+
+    def release(self, *changes: Change | Needs) -> None:
+        """Releases the packs of changes that are applied, or never can be."""
+        self._release([(pack.sha256, change.position.digest) for change in changes for pack in change.packs])
+
+    def release_up_to(self, repository: RepoId, version: int) -> None:
+        """Releases the packs of all changes up to ``version``, which is now written to the repository."""
+        self._release([hold for hold, (key, at, _) in self._held.items() if key == repository and at <= version])
+
+    def _release(self, holds: Iterable[tuple[Digest, str]]) -> None:
+        at = time.monotonic() + CONDEMNED_S
+        for sha256, holder in holds:
+            if self._strike(sha256, holder):
+                self._condemned[sha256] = min(at, self._condemned.get(sha256, at))
+                self.small.release(sha256)
+        self._schedule()
+
+    def _strike(self, sha256: Digest, holder: str) -> bool:
+        """Removes a holder, and returns whether the pack has none left."""
+        holders = self._holders.get(sha256, set())
+        holders.discard(holder)
+        self._held.pop((sha256, holder), None)
+        if not holders:
+            self._holders.pop(sha256, None)
+        return not holders
+
+    def _due(self) -> list[Digest]:
+        """Returns the packs that are due for removal. From now on they count as absent."""
+        now = time.monotonic()
+        due = [sha256 for sha256, at in self._condemned.items() if at < now and sha256 not in self._downloads]
+        for sha256 in due:
+            del self._condemned[sha256]
+            self.small.drop_released(sha256)
+        self._dying.update(due)
+        return due
+
+    def _schedule(self) -> None:
+        """Sets the timer that removes condemned packs. A pack that is condemned later is not due before it fires."""
+        if self._condemned and self._reaper is None:
+            delay_s = max(min(min(self._condemned.values()) - time.monotonic(), CONDEMNED_S), REAP_S)
+            self._reaper = asyncio.get_running_loop().call_later(delay_s, self._reap)
+
+    def _reap(self) -> None:
+        self._reaper = None
+        if due := self._due():
+            self._threads.finish(self._unlink, due).add_done_callback(partial(self._reaped, due))
+        self._schedule()
+
+    def _reaped(self, due: list[Digest], removal: "asyncio.Future[None]") -> None:
+        self._dying.difference_update(due)
+        if error := removal.exception():  # the next start sweeps what is left
+            log.debug("staged packs not removed", error=str(error))
+
+    def _unlink(self, sha256s: Iterable[str]) -> None:
+        for sha256 in sha256s:
+            for suffix in (".idx", ".pack", ".pack.part", ".idx.part"):
+                if os.path.lexists(path := f"{self.folder}/{sha256}{suffix}"):  # most packs are small, and have no files
+                    Path(path).unlink(missing_ok=True)
+
+    # ------------------------------------------------------------ small packs
+
+    async def add_small(self, packs: list[tuple[PackRef, InlinePack]]) -> None:
+        """Raises ``PackRefused`` if a checksum is wrong, ``Busy`` if there is no room."""
+        if not self.add_tiny(packs):
+            await self._threads.run(_verify_all, packs)
+            self._add(packs)
+
+    def add_tiny(self, packs: list[tuple[PackRef, InlinePack]]) -> bool:
+        """Like ``add_small``, but on the event loop. Returns false if the packs are too large for that (G3)."""
+        size = 0
+        for _, inline in packs:
+            size += len(inline.pack) + len(inline.index)
+        if size > HASHED_HERE_BYTES_MAX:
+            return False
+        _verify_all(packs)
+        self._add(packs)
+        return True
+
+    def _add(self, packs: list[tuple[PackRef, InlinePack]]) -> None:
+        for pack, inline in packs:
+            self.small.add((inline,))
+            self._condemned.pop(pack.sha256, None)
+
+    # ------------------------------------------------------------ large packs
+
+    def base(self, pack: PackRef) -> Path:
+        """The path of the staged files without their suffix."""
+        return self.folder / pack.sha256
+
+    def has(self, pack: PackRef) -> bool:
+        return pack.sha256 not in self._dying and holds(self.base(pack), pack)
+
+    def forget(self, pack: PackRef) -> None:
+        """Drops the staged files, which cannot be trusted; in a thread."""
+        self._unlink([pack.sha256])
+
+    def adopt(self, folder: Path, pack: PackRef) -> None:
+        """Durably moves a pack and its index from a quarantine to the stage. Runs in a thread."""
+        with self._or_nothing(pack):
+            for suffix in (".pack", ".idx"):
+                source = folder / f"{pack.name}{suffix}"
+                if source.exists():
+                    fsync(source)
+                    source.replace(self.folder / f"{pack.sha256}{suffix}")
+            fsync(self.folder)
+
+    async def link(self, base: str, pack: PackRef) -> bool:
+        """Hard-links the files at ``base`` into the stage. Returns false if they are damaged or have 65,000 links."""
+        if pack.sha256 in self._dying or pack.sha256 in self._downloads:
+            return False
+        if self._condemned.get(pack.sha256, 0) < time.monotonic() + UNPROPOSED_S:
+            self.keep(pack.sha256, UNPROPOSED_S)
+        return await self._threads.finish(self._link, base, pack)
+
+    def _link(self, base: str, pack: PackRef) -> bool:
+        if self.has(pack):
+            return True
+        parts = [self.folder / f"{pack.sha256}.{secrets.token_hex(8)}{suffix}" for suffix in (".pack", ".idx")]
+        try:
+            try:
+                for part in parts:
+                    os.link(base + part.suffix, part)
+            except OSError:
+                return False
+            self._accept(pack, *parts)
+        except PackRefused:
+            return False
+        finally:
+            for part in parts:
+                part.unlink(missing_ok=True)
+        return True
+
+    async def download(self, pack: PackRef, read: Read) -> None:
+        """Downloads what is missing. Callers that want the same pack share one download. It ends with its last caller."""
+        while pack.sha256 in self._dying:  # noqa: ASYNC110  (as long as one unlink)
+            await asyncio.sleep(0.01)
+        if await self._threads.run(self.has, pack):
+            self.keep(pack.sha256)
+            return
+        task, waiters = self._downloads.get(pack.sha256) or self._begin(pack, read)
+        waiters.append(None)
+        try:
+            await asyncio.shield(task)
+        finally:
+            waiters.pop()
+            if not waiters and not task.done():
+                task.cancel()
+                await wait_shielded(task)
+        self.keep(pack.sha256)
+
+    def _begin(self, pack: PackRef, read: Read) -> tuple[asyncio.Task[None], list[None]]:
+        task = asyncio.create_task(self._download(pack, read), name=f"stage {pack.name}")
+        self._downloads[pack.sha256] = task, []
+        task.add_done_callback(lambda _: self._downloads.pop(pack.sha256, None))
+        return self._downloads[pack.sha256]
+
+    async def _download(self, pack: PackRef, read: Read) -> None:
+        if pack.size_bytes + pack.index_size_bytes > self._spare_bytes():
+            raise DiskFull("disk full")
+        parts = [self.folder / f"{pack.sha256}{suffix}.part" for suffix in (".pack", ".idx")]
+        sizes = (pack.size_bytes, pack.index_size_bytes)
+        try:
+            for part, size, index in zip(parts, sizes, (False, True), strict=True):
+                await self._resume(part, size, partial(read, index))
+            await self._threads.finish(self._accept, pack, *parts)
+        finally:
+            self.keep(pack.sha256, UNPROPOSED_S)
+
+    async def _resume(self, part: Path, size: int, read: Callable[[int], AsyncIterator[bytes]]) -> None:
+        offset = await self._threads.run(_usable, part, size)
+        if offset == size:
+            return
+        chunks = read(offset)
+        held = bytearray()
+        try:
+            async for chunk in chunks:
+                held += chunk
+                if offset + len(held) > size:
+                    raise PackRefused(f"more than {size} bytes came")
+                if len(held) >= WRITE_BYTES:
+                    offset += await self._append(part, held)
+        finally:
+            if held and offset + len(held) <= size:
+                offset += await self._append(part, held)
+            if (close := getattr(chunks, "aclose", None)) is not None:
+                await close()
+        if offset != size:
+            raise PackRefused(f"only {offset} of {size} bytes came")
+
+    async def _append(self, part: Path, held: bytearray) -> int:
+        """Writes the bytes received so far, so that the next try can continue from there."""
+        piece = bytes(held)
+        held.clear()
+        await self._threads.finish(_append, part, piece)
+        return len(piece)
+
+    def _accept(self, pack: PackRef, part: Path, index_part: Path) -> None:
+        try:
+            verify_files(pack, part, index_part)
+        except PackRefused:
+            part.unlink()
+            index_part.unlink()
+            raise
+        with self._or_nothing(pack):
+            for source, suffix in ((part, ".pack"), (index_part, ".idx")):
+                source.chmod(0o444)
+                fsync(source)
+                source.replace(self.folder / f"{pack.sha256}{suffix}")
+            fsync(self.folder)
+
+    @contextlib.contextmanager
+    def _or_nothing(self, pack: PackRef) -> Iterator[None]:
+        """Drops files that could not be made durable, so that they are received or downloaded again. After a failed fsync the
+        next one succeeds, whatever happened to the bytes, so a resumed download would be trusted wrongly."""
+        try:
+            yield
+        except OSError:
+            with contextlib.suppress(OSError):
+                self._unlink([pack.sha256])
+            raise
+
+    async def close(self) -> None:
+        """Ends the downloads. Their parts stay for the next start if the journal still names them."""
+        tasks = [task for task, _ in self._downloads.values()]
+        for task in tasks:
+            task.cancel()
+        if tasks:
+            await asyncio.wait(tasks)
+        if self._reaper is not None:
+            self._reaper.cancel()
+
+
+def _verify_all(packs: Iterable[tuple[PackRef, InlinePack]]) -> None:
+    for pack, inline in packs:
+        verify_small(pack, inline)
+
+
+def _usable(part: Path, size: int) -> int:
+    """The length of a partial download. One that is too long is deleted."""
+    part.parent.mkdir(exist_ok=True)  # the stage may have been deleted together with the repository's files
+    try:
+        there = part.stat().st_size
+    except FileNotFoundError:
+        return 0
+    if there > size:
+        part.unlink()
+        return 0
+    return there
+
+
+def _append(part: Path, piece: bytes) -> None:
+    descriptor = os.open(part, os.O_WRONLY | os.O_CREAT | os.O_APPEND | os.O_NOFOLLOW | os.O_CLOEXEC, 0o644)
+    try:
+        write_all(descriptor, piece)
+    finally:
+        os.close(descriptor)

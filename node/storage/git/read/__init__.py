@@ -1,0 +1,1 @@
+"""Reads objects for clients and peers."""

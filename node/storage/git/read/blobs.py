@@ -1,0 +1,47 @@
+"""Reads small blobs by object ID from the packs of a repository."""
+
+from collections.abc import Collection, Mapping
+from contextlib import suppress
+from pathlib import Path
+
+from dulwich.objects import Blob
+
+from node.protocol.model.ids import Oid
+from node.storage.git.packs.packfile import MalformedPack, Pack
+from node.storage.git.process import Git
+
+
+def read_blobs(git: Git, folder: Path, oids: Collection[Oid], newest: str = "") -> Mapping[Oid, bytes]:
+    """Returns the blobs that exist and match their IDs. Runs in a worker thread, and keeps all of them in memory.
+
+    For speed, git is not started if all are in the pack at ``newest``: a revoked token works until its record is read."""
+    if newest:
+        with suppress(MalformedPack, OSError), Pack(newest) as pack:
+            found = {oid: pack.content(oid) for oid in oids}
+            if all(_is(oid, content) for oid, content in found.items()):
+                return found
+    return _by_git(git, folder, oids)
+
+
+def _is(oid: str, content: bytes) -> bool:
+    return Blob.from_string(content).id == oid.encode()
+
+
+def _by_git(git: Git, folder: Path, oids: Collection[Oid]) -> Mapping[Oid, bytes]:
+    spawned = git.spawn(["cat-file", "--batch"], git.environment({}, {"GIT_DIR": str(folder)}), folder)
+    try:
+        output, _ = spawned.process.communicate("".join(f"{oid}\n" for oid in oids).encode())
+    finally:
+        spawned.end()
+    found: dict[Oid, bytes] = {}
+    at = 0
+    while (end := output.find(b"\n", at)) >= 0:
+        oid, kind, *size = output[at:end].decode("ascii", "replace").split()
+        at = end + 1
+        if not size:
+            continue  # "missing"
+        content = output[at : at + int(size[0])]
+        at += len(content) + 1
+        if kind == "blob" and _is(oid, content):
+            found[Oid(oid)] = content
+    return found

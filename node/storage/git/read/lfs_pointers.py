@@ -1,0 +1,55 @@
+"""Finds the pointers to large files in packs (L4, L5). Blocking."""
+
+from collections.abc import Iterator
+from typing import IO
+
+from node.ports.errors import PackRefused
+from node.protocol.model.ids import Digest, Oid
+from node.protocol.model.lfs_pointers import SIZES, file_named_by
+from node.storage.git.packs.packfile import EntryKind, MalformedPack
+from node.storage.git.packs.scratch_repository import ScratchRepository
+from node.storage.git.receive.small_pack import SmallPack
+
+BLOBS_AT_ONCE = 10_000
+
+
+def in_tiny(pack: bytes) -> dict[Oid, Digest] | None:
+    """Finds the pointers without starting git. Returns ``None`` if the pack is too large for that."""
+    try:
+        objects = SmallPack(pack).objects
+    except MalformedPack:
+        return None
+    blobs = ((name, found.content) for name, found in objects.items() if found.kind is EntryKind.BLOB)
+    return {Oid(name.hex()): file for name, content in blobs if (file := file_named_by(content))}
+
+
+def at_hand(scratch: ScratchRepository) -> dict[Oid, Digest]:
+    """Finds the pointers in all packs of the scratch repository, reachable or not."""
+    listing = ["cat-file", "--batch-all-objects", "--unordered", "--buffer", "--batch-check"]
+    small, found = scratch.read(listing, _small_blobs), dict[Oid, Digest]()
+    for first in range(0, len(small), BLOBS_AT_ONCE):
+        oids = small[first : first + BLOBS_AT_ONCE]
+        output = scratch.output(["cat-file", "--buffer", "--batch=%(objectsize)"], oids)
+        found |= {oid: file for oid, blob in zip(oids, _contents(output), strict=True) if (file := file_named_by(blob))}
+    return found
+
+
+def _small_blobs(listing: IO[bytes]) -> list[Oid]:
+    small = []
+    for line in listing:
+        oid, kind, *size = line.split()
+        if not size:
+            raise PackRefused(f"object {oid.decode()} is missing")
+        if kind == b"blob" and int(size[0]) in SIZES:
+            small.append(Oid(oid.decode()))
+    return small
+
+
+def _contents(output: bytes) -> Iterator[bytes]:
+    at = 0
+    while at < len(output):
+        start = output.index(b"\n", at) + 1
+        if not (size := output[at : start - 1]).isdigit():
+            raise PackRefused(f"object {size.decode()}")
+        at = start + int(size) + 1
+        yield output[start : at - 1]

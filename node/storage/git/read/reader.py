@@ -1,0 +1,118 @@
+"""Reads objects for clients and peers. All work on files runs in threads."""
+
+import asyncio
+import os
+from collections.abc import AsyncGenerator, AsyncIterator, Collection, Mapping, Sequence
+from functools import partial
+from pathlib import Path
+from typing import IO
+
+from node.ports.object_reader import Export, Log, RemoteArchive
+from node.protocol.messages import InlinePack
+from node.protocol.model.change import PackRef
+from node.protocol.model.ids import Oid
+from node.storage.git.packs.pack_files import HIDDEN, pack_base
+from node.storage.git.packs.stage import DiskStage
+from node.storage.git.process import Git
+from node.storage.git.read.blobs import read_blobs
+from node.storage.git.read.upload_pack import export, pack_between, safe_protocol, upload_pack
+from node.storage.git.receive.ancestry import descends
+from node.storage.git.repositories import Repositories
+from node.storage.threads import Threads
+
+READ_BYTES = 256 * 1024
+
+
+class DiskReader:
+    """Implements ``ports.ObjectReader``."""
+
+    def __init__(self, git: Git, repositories: Repositories, stage: DiskStage) -> None:
+        self._git = git
+        self._threads = git.threads
+        self._repositories = repositories
+        self._stage = stage
+
+    async def read_small(self, name: str, packs: Sequence[PackRef]) -> tuple[InlinePack, ...]:
+        held = [inline for pack in packs if (inline := self._stage.small.get(pack.sha256)) is not None]
+        here = {inline.sha256 for inline in held}
+        others = [pack for pack in packs if pack.sha256 not in here]
+        return (*held, *(await self._threads.run(self._repositories.locations.read_packs, name, others) if others else ()))
+
+    async def read_blobs(self, name: str, oids: Collection[Oid]) -> Mapping[Oid, bytes]:
+        newest = self._repositories.newest_pack.get(name, "")
+        return await self._threads.run(lambda: read_blobs(self._git, self._repositories.locations.need(name), oids, newest))
+
+    async def open_pack(self, name: str, pack: PackRef, index: bool, offset: int) -> AsyncIterator[bytes] | None:
+        held = self._stage.small.get(pack.sha256)
+        if held is not None:
+            return _memory((held.index if index else held.pack)[offset:])
+        opening = self._threads.finish(self._open, name, pack, index, offset)
+        try:
+            file = await opening
+        except asyncio.CancelledError:
+            if opening.exception() is None and (unwanted := opening.result()) is not None:
+                unwanted.close()
+            raise
+        if file is not None:
+            self._stage.asked(pack.sha256)
+        return None if file is None else _Reading(file, self._threads)
+
+    def upload_pack(self, name: str, *, protocol: str, request: bytes) -> AsyncGenerator[bytes, None]:
+        return upload_pack(self._git, partial(self._repositories.locations.need, name), safe_protocol(protocol), request)
+
+    def export(self, name: str, wanted: Export | RemoteArchive | Log) -> AsyncGenerator[bytes, None]:
+        return export(self._git, partial(self._repositories.locations.need, name), wanted)
+
+    def pack_between(
+        self, source: str, target: str, tips: Collection[Oid], known: Collection[Oid]
+    ) -> AsyncGenerator[bytes, None]:
+        return pack_between(self._git, self._repositories.locations.need, source, target, tips, known)
+
+    async def contains(self, first: str, second: str, commit: Oid, ancestor: Oid) -> bool:
+        one, other = await self._threads.run(lambda: [self._repositories.locations.need(name) for name in (first, second)])
+        return bool(await descends(self._git, one, str(other / "objects"), ancestor, commit))
+
+    async def size_bytes(self, name: str) -> int:
+        return await self._threads.run(self._repositories.locations.size_bytes, name)
+
+    def _open(self, name: str, pack: PackRef, index: bool, offset: int) -> IO[bytes] | None:
+        folder = self._repositories.locations.find(name) if name else None  # no name until the creation reaches this node
+        suffix, size = (".idx", pack.index_size_bytes) if index else (".pack", pack.size_bytes)
+        paths = [f"{self._stage.base(pack)}{suffix}"]
+        if folder is not None:
+            paths += [pack_base(folder, pack) + each for each in ((suffix, HIDDEN) if index else (suffix,))]
+        for path in paths:
+            try:
+                file = Path(path).open("rb", buffering=0)  # noqa: SIM115 - its reader closes it
+            except FileNotFoundError:
+                continue
+            if os.fstat(file.fileno()).st_size == size:
+                file.seek(offset)
+                return file
+            file.close()
+        return None
+
+
+async def _memory(content: bytes) -> AsyncIterator[bytes]:
+    yield content
+
+
+class _Reading:
+    """The bytes of an open file, read in threads. The file is closed at its end, or by ``aclose``."""
+
+    def __init__(self, file: IO[bytes], threads: Threads) -> None:
+        self._file = file
+        self._threads = threads
+
+    def __aiter__(self) -> "_Reading":
+        return self
+
+    async def __anext__(self) -> bytes:
+        chunk = b"" if self._file.closed else await self._threads.finish(self._file.read, READ_BYTES)
+        if not chunk:
+            self._file.close()
+            raise StopAsyncIteration
+        return chunk
+
+    async def aclose(self) -> None:
+        self._file.close()

@@ -1,0 +1,175 @@
+"""Streams the output of ``git upload-pack --stateless-rpc`` for one fetch request, with back-pressure. Downloads work alike.
+
+The request is written while the answer is read, so neither can block the other. The process starts with the first read. It
+ends, with its child, when the iterator is closed or exhausted.
+
+The beginning of the answer is held back: git usually meets damage before it has sent much, and then the client need not
+notice. After that every piece is passed on as it comes, including git's keep-alives.
+"""
+
+import asyncio
+import re
+from collections.abc import AsyncGenerator, Callable, Collection, Iterator
+from contextlib import aclosing, suppress
+from pathlib import Path
+
+from node.ports.errors import FetchBroke, FetchRefused
+from node.ports.object_reader import Export, Log, RemoteArchive
+from node.protocol.model.ids import ZERO_OID, Oid
+from node.storage.git.process import READ_BYTES, Git, GitProcess, Spawned, git_words
+from node.storage.git.receive.index_pack import objects_of
+
+HELD_BYTES = 1024**2
+"""Most fetches are shorter, so their clients get a whole answer or none. Git writes this much in some milliseconds."""
+HELD_S, HELD_QUIET_S = 1.0, 10.0
+"""How long the beginning is held back if a person waits for git's progress, and if the client asked for none."""
+
+NICE = 10
+"""Gives votes, pushes and repairs priority: sixteen fetches would otherwise leave the node a seventeenth of the CPU."""
+
+PROTOCOL_LENGTH_MAX = 256
+_PROTOCOL = re.compile(r"version=[012](?::[a-z0-9-]+(?:=[A-Za-z0-9._/-]+)?)*")
+
+_REASON = re.compile(rb"([0-9a-f]{4})(?:ERR |\x03)")
+"""Matches the start of a packet in which git reports a fatal error."""
+
+DIED = 128
+_OURS = re.compile(r"error: (?!object \w+ is a )|fatal: (Out of memory|mmap failed|git upload-pack: unable to fork)")
+"""Matches the start of git's error if the request was not the cause. Text quoted from a request only appears later."""
+
+SETTINGS = {
+    "pack.threads": "2",
+    "pack.useBitmaps": "true",
+    "pack.allowPackReuse": "false",  # else git copies a delta of a pushed thin pack without its base, if no ref reaches that
+    "uploadpack.allowSidebandAll": "true",
+    "uploadpackfilter.sparse:oid.allow": "false",
+}
+"""With a sparse filter any reader can make pack-objects die, which looks like damage."""
+
+SNAPSHOT_SETTINGS = {"pack.window": "0"}
+"""Settings for ``clone --depth 1`` of one branch. On Flask, Starlette and git, searching for new deltas among the files of one
+commit took two fifths of the CPU time, and saved 0 to 4% of the bytes."""
+_WANT = re.compile(rb"want ([0-9a-f]{40})")
+_DEPTH_1 = re.compile(rb"000cdeepen 1|000ddeepen 1\n")
+
+
+def safe_protocol(text: str) -> str:
+    """The client's ``Git-Protocol`` header if it is valid, else an empty string: it becomes an environment variable."""
+    return text if len(text) <= PROTOCOL_LENGTH_MAX and _PROTOCOL.fullmatch(text) else ""
+
+
+def upload_pack(git: Git, find: Callable[[], Path], protocol: str, request: bytes) -> AsyncGenerator[bytes, None]:
+    """``find`` returns the repository's folder; it runs in a thread. Raises its errors, ``FetchBroke``, ``ShortOfMemory``."""
+
+    def spawn() -> Spawned:
+        folder = find()
+        extra = {"GIT_PROTOCOL": protocol} if protocol else {}
+        arguments = ["upload-pack", "--stateless-rpc", "--strict", str(folder)]
+        snapshot = _DEPTH_1.search(request) and b"have " not in request and len(set(_WANT.findall(request))) == 1
+        settings = SETTINGS | (SNAPSHOT_SETTINGS if snapshot else {})
+        spawned = git.spawn(arguments, git.environment(settings, extra), folder, nice=NICE)
+        git.memory.add(spawned)
+        return spawned
+
+    return _streamed(git, spawn, request, HELD_QUIET_S if b"no-progress" in request else HELD_S)
+
+
+def export(git: Git, find: Callable[[], Path], wanted: Export | RemoteArchive | Log) -> AsyncGenerator[bytes, None]:
+    """Streams an archive, log, blob or patch. Raises the same errors as ``upload_pack``."""
+    request = b""
+    if isinstance(wanted, RemoteArchive):
+        arguments = ["upload-archive", "."]
+        request = wanted.request
+    elif isinstance(wanted, Log):
+        paths = ["--name-status", "--no-renames", "--diff-merges=first-parent"] if wanted.paths else []
+        revisions = [wanted.tip] if wanted.known == ZERO_OID else [wanted.tip, f"^{wanted.known}"]
+        order = ["--topo-order"] if wanted.count > 1 else []
+        arguments = ["log", "-z", f"-{wanted.count}", f"--format={wanted.format}", *order, *paths, *revisions, "--"]
+    elif wanted.form == "blob":
+        arguments = ["cat-file", "blob", wanted.oid]
+    elif wanted.form == "patch":
+        arguments = ["format-patch", "--stdout", "--no-signature", "--root", "-1", wanted.oid]
+    else:
+        arguments = ["archive", f"--format={wanted.form}", f"--prefix={wanted.prefix}", wanted.oid]
+
+    def spawn() -> Spawned:
+        folder = find()
+        spawned = git.spawn(arguments, git.environment({}, {"GIT_DIR": str(folder)}), folder, nice=NICE)
+        git.memory.add(spawned)
+        return spawned
+
+    return _streamed(git, spawn, request, HELD_S)
+
+
+async def pack_between(
+    git: Git, find: Callable[[str], Path], source: str, target: str, tips: Collection[Oid], known: Collection[Oid]
+) -> AsyncGenerator[bytes, None]:
+    """Implements ``ports.ObjectReader.pack_between``."""
+
+    def spawn() -> Spawned:
+        folder = find(source)
+        extra = {"GIT_DIR": str(git.home), **objects_of(find(target), str(folder / "objects"))}
+        arguments = ["pack-objects", "--revs", "--stdout", "--delta-base-offset", "--quiet"]
+        spawned = git.spawn(arguments, git.environment({"pack.threads": "1"}, extra), folder, nice=NICE)
+        git.memory.add(spawned)
+        return spawned
+
+    request = await git.threads.run(lambda: "".join((*(f"{oid}\n" for oid in tips), *(f"^{oid}\n" for oid in known))).encode())
+    async with aclosing(_streamed(git, spawn, request, HELD_S)) as pieces:
+        async for piece in pieces:
+            yield piece
+
+
+async def _streamed(git: Git, spawn: Callable[[], Spawned], request: bytes, held_s: float) -> AsyncGenerator[bytes, None]:
+    async with await git.start(spawn) as process:
+        feeding = asyncio.create_task(_feed(process, request), name="upload-pack request")
+        try:
+            held, ended = await _beginning(process, held_s)
+            if not ended:
+                for piece in _pieces(held):
+                    yield piece
+                held = b""
+                while piece := await process.read():
+                    yield piece
+        finally:
+            feeding.cancel()
+            await asyncio.wait([feeding])
+        process.release()
+        code, errors = await git.threads.finish(process.spawned.wait)
+    if code:
+        raise _failure(code, errors, held)
+    for piece in _pieces(held):
+        yield piece
+
+
+def _failure(code: int, errors: str, held: bytes) -> FetchBroke:
+    """Classifies a failure as the client's or the node's (W1). upload-pack exits with ``DIED`` on an invalid request."""
+    said, answer = git_words(errors) or f"git upload-pack failed ({code})", held if _says_why(held) else b""
+    return (FetchRefused if code == DIED and not _OURS.match(errors) else FetchBroke)(said, answer)
+
+
+def _pieces(held: bytes) -> Iterator[bytes]:
+    return (held[at : at + READ_BYTES] for at in range(0, len(held), READ_BYTES))
+
+
+def _says_why(answer: bytes) -> bool:
+    """Returns whether the last packet is an error message. Without one, the client only sees a truncated response."""
+    return any(int(found[1], 16) == len(answer) - found.start() for found in _REASON.finditer(answer))
+
+
+async def _beginning(process: GitProcess, held_s: float) -> tuple[bytes, bool]:
+    """Returns the beginning of git's output, and whether that is all of it."""
+    held = bytearray()
+    with suppress(TimeoutError):
+        async with asyncio.timeout(held_s):
+            while len(held) < HELD_BYTES:
+                piece = await process.read()
+                if not piece:
+                    return bytes(held), True
+                held += piece
+    return bytes(held), False
+
+
+async def _feed(process: GitProcess, request: bytes) -> None:
+    if await process.feed(request):
+        process.end_input()

@@ -1,0 +1,1 @@
+"""Receives a push, and validates its pack in quarantine."""

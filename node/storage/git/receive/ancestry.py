@@ -1,0 +1,36 @@
+"""Detects whether a push rewinds a branch, by searching the new commit's history for the old one."""
+
+from pathlib import Path
+
+from node.protocol.model.ids import Oid
+from node.storage.git.packs.packfile import Parents
+from node.storage.git.process import Git, Spawned
+from node.storage.git.receive.index_pack import objects_of
+
+
+def leads_to(parents: Parents, old: Oid, new: Oid) -> bool:
+    """Returns whether the pushed commits prove that ``new`` descends from ``old``, as is usual. If not, use ``descends``."""
+    seen, left = {new}, [new]
+    while left:
+        found = set(parents.get(left.pop(), ())) - seen
+        if old in found:
+            return True
+        seen |= found
+        left += found
+    return False
+
+
+async def descends(git: Git, repository: Path, quarantine: str | None, old: Oid, new: Oid) -> bool | None:
+    """Runs git to check whether ``new`` descends from ``old``. Returns ``None`` if git fails, usually for a missing commit."""
+
+    def spawn() -> Spawned:
+        environment = git.environment({}, {"GIT_DIR": str(git.home), **objects_of(repository, quarantine)})
+        return git.spawn(["merge-base", "--is-ancestor", old, new], environment, git.home)
+
+    async with await git.start(spawn) as process:
+        process.end_input()
+        while await process.read():
+            pass
+        process.release()
+        code, _ = await git.threads.finish(process.spawned.wait)
+    return {0: True, 1: False}.get(code)

@@ -1,0 +1,44 @@
+"""Makes a push independent of the objects that a sweep removes (K3).
+
+``index-pack`` only checks that the repository has the objects that a pack links to. During a sweep that is not enough: only
+objects reachable from refs are sure to stay. So git repacks the push, as would a client that knows only these refs.
+"""
+
+import os
+from collections.abc import Collection
+from itertools import chain
+from pathlib import Path
+
+from node.ports.errors import DiskRefused
+from node.protocol.messages import InlinePack
+from node.protocol.model.ids import Oid
+from node.protocol.model.refs import RefTable
+from node.storage.git.packs.packfile import MalformedPack
+from node.storage.git.packs.scratch_repository import ScratchRepository
+from node.storage.git.receive.index_pack import Indexed, remove, written
+
+
+def completed(
+    source: InlinePack | Path | None,
+    repository: Path,
+    tips: Collection[Oid],
+    refs: RefTable,
+    folder: str,
+    scratch: ScratchRepository,
+) -> Indexed | None:
+    """Repacks the push into the new ``folder``. ``source`` is its pack, or the pack's path without a suffix. Blocking."""
+    if source is not None:
+        scratch.take(source)
+    scratch.borrow(repository)
+    os.makedirs(f"{folder}/pack")
+    lines = chain(tips, {f"^{ref.oid}" for ref in refs.values()})
+    name = scratch.git(
+        ["pack-objects", "--revs", "--non-empty", "--delta-base-offset", "--quiet", f"{folder}/pack/pack"], lines
+    )
+    if not name:
+        remove(folder)
+        return None
+    try:
+        return written(folder, f"pack-{name}")
+    except (ValueError, MalformedPack) as error:
+        raise DiskRefused("what git wrote is not on this node's disk any more") from error

@@ -1,0 +1,71 @@
+"""Runs the operator's program to validate a push, with the interface of git's ``pre-receive`` hook.
+
+It gets a line of old, new and ref for each update, and finds the pushed objects through its environment. What it prints goes to
+the client. Any exit code but 0 refuses the push.
+"""
+
+import asyncio
+import os
+from collections.abc import Callable, Mapping, Sequence
+from pathlib import Path
+
+from node.ports.errors import PreReceiveBroke
+from node.protocol.model.change import RefUpdate
+from node.storage.git.process import Git, GitProcess, Spawned
+from node.storage.git.receive.index_pack import objects_of
+
+HOOK_S = 10.0
+SAID_BYTES_MAX = 64 * 1024
+"""How much of the hook's output is sent to the client."""
+
+_SHELL = '"$0" 2>&1; exit $?'
+"""The shell merges stderr into stdout and waits for the program, so the output ends when the program does."""
+
+
+async def run_pre_receive(
+    git: Git,
+    program: Path,
+    repository: Path,
+    quarantine: str | None,
+    updates: Sequence[RefUpdate],
+    environment: Mapping[str, str],
+    say: Callable[[str], None],
+) -> str:
+    """Returns why the hook refused the push, or an empty string. ``say`` gets stdout and stderr. Raises ``PreReceiveBroke``."""
+
+    def spawn() -> Spawned:
+        objects = objects_of(repository, quarantine)
+        where = {"GIT_DIR": str(repository), "GIT_QUARANTINE_PATH": objects["GIT_OBJECT_DIRECTORY"], **objects}
+        whole = git.environment({}, {**where, **environment})
+        return git.spawn(["-c", _SHELL, str(program)], whole, repository, binary="/bin/sh")
+
+    if not os.access(program, os.X_OK):
+        raise PreReceiveBroke("this node cannot run its pre-receive hook: tell its operator")
+    try:
+        async with asyncio.timeout(HOOK_S), await git.start(spawn) as process:
+            lines = "".join(f"{update.old} {update.new} {update.ref}\n" for update in updates)
+            said = await _answer(process, lines.encode())
+            process.release()
+            code, _ = await git.threads.finish(process.spawned.wait)
+    except TimeoutError:
+        raise PreReceiveBroke(f"pre-receive hook took more than {HOOK_S:g} s") from None
+    say(said.decode("utf-8", "replace"))
+    return "pre-receive hook declined" if code else ""
+
+
+async def _answer(process: GitProcess, lines: bytes) -> bytes:
+    """Feeds ``lines`` to the hook, which need not read them, and returns its output."""
+    feeding = asyncio.create_task(_feed(process, lines), name="pre-receive hook's input")
+    said = b""
+    try:
+        while piece := await process.read():
+            said = (said + piece)[:SAID_BYTES_MAX]
+    finally:
+        feeding.cancel()
+        await asyncio.wait([feeding])
+    return said
+
+
+async def _feed(process: GitProcess, lines: bytes) -> None:
+    if await process.feed(lines):
+        process.end_input()

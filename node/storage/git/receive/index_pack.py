@@ -1,0 +1,268 @@
+"""``git index-pack`` in a quarantine: the process that validates a client's pack. Everything here blocks, and runs in threads.
+
+Each process has its own quarantine folder as its object directory, with the repository's objects as alternates. It runs in a
+separate git directory (``.git-home``), so that only the repository's objects can influence it.
+
+``--strict`` does three things (git 2.39, ``builtin/index-pack.c``): fsck of every object, with the severities below; every
+object that an object of the pack links to must be in the pack or in the repository, with the right type
+(``did not receive expected object``); SHA-1 collision detection. docs/design.md explains why this amounts to a full
+connectivity check here.
+
+The client receives git's own ``error:`` and ``fatal:`` lines, with local paths removed.
+"""
+
+import os
+import re
+import select
+import shutil
+import time
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import IO
+
+from node.ports.errors import DiskFull, DiskRefused, PackRefused
+from node.protocol.messages import INLINE_PACK_BYTES_MAX, InlinePack
+from node.protocol.model.change import PackRef
+from node.storage.git.packs.packfile import MalformedPack, Pack, Parents, describe, describe_small
+from node.storage.git.process import Git, Spawned, git_words
+
+IGNORED = (
+    "badName",
+    "missingNameBeforeEmail",
+    "missingSpaceBeforeEmail",
+    "badEmail",
+    "missingEmail",
+    "badDate",
+    "badDateOverflow",
+    "zeroPaddedDate",
+    "missingSpaceBeforeDate",
+    "badTimezone",
+    "multipleAuthors",
+    "zeroPaddedFilemode",
+)
+"""The ignored fsck checks, which concern authors, dates and the spelling of modes. All others keep git's severity; docs/git.md
+has the full table. git fails on an unknown name, but 2.31 knows all of these."""
+
+_STRICT = "--strict=" + ",".join(f"{name}=ignore" for name in IGNORED)
+
+OUTPUT_BYTES_MAX = 64 * 1024
+POLL_MS = 100
+"""How often a thread that waits for git checks for a timeout or an interruption."""
+
+WHOLE_FILES = "if a large file was changed, send it whole: git -c core.bigFileThreshold=16m push"
+"""A delta costs git twice the file's size in memory, while a whole file costs almost nothing."""
+
+_STAND_IN = "base"
+"""The alternate of a prestarted process: an empty repository, until ``point`` links the real one's packs into it."""
+
+_RESULT = re.compile(rb"^pack\t([0-9a-f]{40})$", re.MULTILINE)
+
+_SKELETON = {
+    "HEAD": b"ref: refs/heads/none\n",
+    "config": b"[core]\n\trepositoryformatversion = 0\n\tbare = true\n",
+}
+
+HOME_PARTS = ("refs", "objects", *_SKELETON)
+
+_SETTINGS = {
+    # Small packs live in the journal; large ones are synced when they are promoted.
+    "core.fsync": "none",
+    "core.createObject": "rename",
+    "pack.indexVersion": "2",
+    "pack.writeReverseIndex": "false",
+}
+
+
+@dataclass(frozen=True, slots=True)
+class Indexed:
+    """A pack that git has validated and indexed."""
+
+    folder: str
+    """The object directory that holds the pack."""
+    ref: PackRef
+    inline: InlinePack | None
+    """Its content, if it is small."""
+    parents: Parents = field(default_factory=dict)
+    """The parents of the commits that were parsed during validation."""
+
+
+class OutOfMemory(PackRefused):
+    """git needs more memory for this pack than it may use."""
+
+
+class IndexPack:
+    """One process and its output folder. It validates exactly one pack, for one repository (G1)."""
+
+    def __init__(self, git: Git, folder: str, threads: int = 1) -> None:
+        """Each of the ``threads`` holds a file, its delta base and the delta in memory."""
+        self.folder = folder
+        self._threads = threads
+        self._interrupted = False
+        self.timeout_s = git.limits.cpu_s_max * 2.0
+        self._git = git
+        self._spawned: Spawned | None = None
+
+    @property
+    def started(self) -> bool:
+        return self._spawned is not None
+
+    @property
+    def ready(self) -> bool:
+        """Whether the process is running and its folder still exists."""
+        return (
+            self._spawned is not None and self._spawned.process.poll() is None and os.path.isdir(f"{self.folder}/{_STAND_IN}")
+        )
+
+    def start(self, repository: Path | None) -> Spawned:
+        """Starts git. If ``repository`` is ``None``, the process waits for ``point``."""
+        git = self._git
+        os.mkdir(self.folder)
+        os.mkdir(f"{self.folder}/info")
+        if repository is not None:
+            name_alternate(self.folder, repository)
+        else:
+            os.makedirs(f"{self.folder}/{_STAND_IN}/objects")
+            name_alternate(self.folder, Path(self.folder, _STAND_IN))
+        limits = f"--max-input-size={git.limits.pack_bytes_max}", f"--threads={self._threads}"
+        arguments = ["index-pack", "--stdin", "--fix-thin", _STRICT, *limits]
+        environment = git.environment(_SETTINGS, {"GIT_DIR": str(git.home), "GIT_OBJECT_DIRECTORY": self.folder})
+        self._spawned = git.spawn(arguments, environment, git.home)
+        self._spawned.reads_in(repository or Path(self.folder))
+        if repository is None:
+            self._spawned.began_at = None
+        else:
+            git.memory.add(self._spawned)
+        return self._spawned
+
+    def point(self, repository: Path) -> None:
+        """Assigns a repository to a prestarted process. Must be called before the first byte is sent."""
+        assert self._spawned is not None
+        os.symlink(f"{repository}/objects/pack", f"{self.folder}/{_STAND_IN}/objects/pack")
+        self._spawned.reads_in(repository)
+        self._spawned.began_at = time.monotonic()
+        self._git.memory.add(self._spawned)
+
+    def index(self, pack: bytes) -> Indexed:
+        """Feeds git a whole pack and returns its ``verdict``. Avoids ``Popen.communicate``, which sleeps until the exit."""
+        assert self._spawned is not None
+        stdin, stdout = self._spawned.process.stdin, self._spawned.process.stdout
+        assert stdin is not None
+        assert stdout is not None
+        os.set_blocking(stdin.fileno(), False)
+        pipes, output, give_up_at = select.poll(), b"", time.monotonic() + self.timeout_s
+        pipes.register(stdin, select.POLLOUT)
+        pipes.register(stdout, select.POLLIN)
+        while not self._interrupted and time.monotonic() < give_up_at:
+            for pipe, _ in pipes.poll(POLL_MS):
+                if pipe == stdout.fileno():
+                    if not (piece := os.read(pipe, OUTPUT_BYTES_MAX)):
+                        return self.verdict(output)
+                    output = (output + piece)[:OUTPUT_BYTES_MAX]
+                elif not (pack := _unwritten(pipe, pack)):
+                    pipes.unregister(pipe)
+                    stdin.close()
+        raise self.too_slow()
+
+    def interrupt(self) -> None:
+        """Ends ``index``, from another thread."""
+        self._interrupted = True
+
+    def too_slow(self) -> PackRefused:
+        return PackRefused(f"index-pack took more than {self.timeout_s:.0f} s")
+
+    def verdict(self, output: bytes) -> Indexed:
+        """Reaps git, which has ended its ``output``. Raises ``PackRefused``, ``DiskRefused`` or ``ShortOfMemory``."""
+        assert self._spawned is not None
+        code, errors = self._spawned.wait()
+        found = _RESULT.search(output)
+        if code != 0 or found is None:
+            raise self._refusal(code, errors)
+        try:
+            return written(self.folder, f"pack-{found[1].decode('ascii')}")
+        except (ValueError, MalformedPack) as error:  # the folder has been replaced
+            raise DiskRefused("what git wrote is not on this node's disk any more") from error
+
+    def received(self, size_bytes: int) -> IO[bytes] | None:
+        """Opens a failed git's temporary pack, if it has at least ``size_bytes``. It stays readable after ``discard``."""
+        found = next(Path(self.folder, "pack").glob("tmp_pack_*"), None)
+        return None if found is None or found.stat().st_size < size_bytes else found.open("rb", buffering=0)
+
+    def discard(self) -> None:
+        """Ends the process, and removes the folder."""
+        if self._spawned is not None:
+            self._spawned.end()
+        remove(self.folder)
+
+    def _refusal(self, code: int, errors: str) -> PackRefused | DiskRefused:
+        if "No space left on device" in errors or "Disk quota exceeded" in errors:
+            return DiskFull("disk full")
+        words = git_words(errors)
+        if "ut of memory" in words or "unable to create thread" in words:
+            return OutOfMemory(f"{words}; {WHOLE_FILES}")
+        if code < 0:
+            limit = f"index-pack was stopped by signal {-code}: more than {self._git.limits.cpu_s_max} s of CPU time?"
+            return PackRefused(f"{words}; {limit}" if words else limit)
+        return PackRefused(words or f"index-pack failed ({code})")
+
+
+def written(folder: str, name: str) -> Indexed:
+    """Describes the pack that git wrote to this object directory. Raises ``ValueError`` or ``MalformedPack`` if it is gone."""
+    base = f"{folder}/pack/{name}"
+    pack, index = f"{base}.pack", f"{base}.idx"
+    Pack(base).close()  # raises unless it has an index
+    if os.path.getsize(pack) + os.path.getsize(index) > INLINE_PACK_BYTES_MAX:
+        return Indexed(folder, describe(name, Path(pack), Path(index)), None)
+    with open(pack, "rb", buffering=0) as first, open(index, "rb", buffering=0) as second:
+        content = first.read(), second.read()
+    ref = describe_small(name, *content)
+    return Indexed(folder, ref, InlinePack(ref.sha256, *content))
+
+
+def _unwritten(pipe: int, data: bytes) -> bytes:
+    """Writes once and returns the rest of ``data``, or nothing if git has stopped reading (its verdict says why)."""
+    try:
+        return data[os.write(pipe, data) :]
+    except BrokenPipeError:
+        return b""
+
+
+def make_home(home: Path) -> None:
+    """Creates the git directory that index-pack runs in, which is also the empty HOME of every git process."""
+    for folder in (home, home / "refs", home / "objects"):
+        folder.mkdir(exist_ok=True)
+    for name, content in _SKELETON.items():
+        if not (home / name).is_file() or (home / name).read_bytes() != content:
+            (home / name).write_bytes(content)
+
+
+def name_alternate(folder: str, repository: Path) -> None:
+    """Lets a git whose object directory is ``folder`` see the objects of ``repository``, if that exists."""
+    objects = f"{repository}/objects"
+    if os.path.isdir(objects):
+        with open(f"{folder}/info/alternates", "wb") as file:
+            file.write(os.fsencode(_quoted(objects)) + b"\n")
+
+
+def objects_of(repository: Path, quarantine: str | None) -> dict[str, str]:
+    """Returns the environment variables that let git see the repository's objects, and those of a push if it has any."""
+    objects = repository / "objects"
+    if quarantine is None:
+        return {"GIT_OBJECT_DIRECTORY": str(objects)}
+    found = {"GIT_OBJECT_DIRECTORY": quarantine}
+    if objects.is_dir():
+        found["GIT_ALTERNATE_OBJECT_DIRECTORIES"] = _quoted(objects)
+    return found
+
+
+def remove(folder: str | Path) -> None:
+    """Removes a quarantine folder and its contents, if it exists."""
+    try:
+        shutil.rmtree(folder)
+    except FileNotFoundError:
+        return
+
+
+def _quoted(path: str | Path) -> str:
+    """Quotes a path in C style, for a list of alternates."""
+    escaped = str(path).replace("\\", "\\\\").replace('"', '\\"')
+    return f'"{escaped}"'

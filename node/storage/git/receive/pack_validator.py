@@ -1,0 +1,119 @@
+"""Validates a small pack in a single thread job, using a prestarted ``git index-pack``.
+
+git opens packs only when it needs an object, and it needs none before it has read a pack's header. So a process can start
+before there is a push, and get its repository's packs with it (G1). Its list of alternates does not change meanwhile: git 2.56
+reads that at its start. This saves about two thirds of the time. Few processes wait, and they end when the node is idle.
+"""
+
+import asyncio
+import os
+import re
+from dataclasses import replace
+from pathlib import Path
+
+import structlog
+
+from node.common.tasks import Tasks
+from node.ports.errors import DiskRefused, PackRefused
+from node.protocol.model.ids import TxnId
+from node.storage.git.packs.packfile import scan
+from node.storage.git.process import Git
+from node.storage.git.receive.index_pack import Indexed, IndexPack, name_alternate
+
+PREPARE_AFTER_S = 0.02
+"""The delay before the next process is prestarted, so that the response reaches the client first."""
+
+_LACKS = re.compile("did not receive expected object|unresolved delta")
+
+log = structlog.get_logger()
+
+
+class PackValidator:
+    """Validates the small packs of one node, each in a folder below ``quarantine``; ended by ``close``."""
+
+    def __init__(self, quarantine: Path, git: Git) -> None:
+        self._quarantine = quarantine
+        self._git = git
+        self._warm: dict[IndexPack, asyncio.TimerHandle] = {}
+        """The prestarted processes, each with its expiry timer."""
+        self._coming = 0
+        """The number of processes that are being started."""
+        self._tasks = Tasks()
+        self._closed = False
+
+    async def validate(self, pack: bytes, repository: Path, txn: TxnId) -> Indexed:
+        """Validates the pack. The caller removes the result's folder. Raises like ``IndexPack.verdict``, leaving no files."""
+        indexed = None
+        if self._warm:
+            waiting, timer = self._warm.popitem()  # use the newest, so that surplus ones expire
+            timer.cancel()
+            indexed = await self._by(waiting, pack, repository)
+        indexed = indexed or await self._by(IndexPack(self._git, f"{self._quarantine}/{txn}"), pack, repository)
+        assert indexed is not None
+        return indexed
+
+    def replenish(self) -> None:
+        """Prestarts a process for the next push. Call it after a push has ended, so that it does not delay the vote."""
+        if not self._closed and len(self._warm) + self._coming < self._git.limits.warm_max:
+            self._coming += 1
+            self._tasks.spawn(self._warm_up())
+
+    async def close(self) -> None:
+        """Discards the prestarted processes. They are gone once the worker threads have finished."""
+        self._closed = True
+        await self._tasks.finished()
+        for waiting in list(self._warm):
+            self._expire(waiting)
+
+    async def _by(self, process: IndexPack, pack: bytes, repository: Path) -> Indexed | None:
+        threads, indexed = self._git.threads, None
+        job = threads.finish(self._job, process, pack, repository)
+        job.hurry = process.interrupt
+        try:
+            indexed = await job
+        finally:
+            if indexed is None:
+                await threads.finish(process.discard)
+        return indexed
+
+    def _job(self, process: IndexPack, pack: bytes, repository: Path) -> Indexed | None:
+        """Runs in a thread. Returns ``None`` if a prestarted process cannot decide, and a new one has to validate (G2)."""
+        parents = scan(pack, self._git.limits.inflated_bytes_max)
+        waited = process.started
+        if waited and not process.ready:
+            return None
+        if waited:
+            process.point(repository)
+        else:
+            process.start(repository)
+        try:
+            indexed = process.index(pack)
+        except PackRefused as refused:
+            if waited and _LACKS.search(str(refused)):
+                return None
+            raise
+        if waited:
+            name_alternate(process.folder, repository)  # or later processes would open each pack by two paths
+        if parents is None:
+            raise PackRefused("pack cannot be read")
+        return replace(indexed, parents=parents)
+
+    async def _warm_up(self) -> None:
+        process = IndexPack(self._git, f"{self._quarantine}/.warm-{os.urandom(8).hex()}")
+        try:
+            await asyncio.sleep(PREPARE_AFTER_S)
+            if not self._closed:
+                await self._git.threads.finish(process.start, None)
+                idle_s = self._git.limits.warm_idle_s
+                self._warm[process] = asyncio.get_running_loop().call_later(idle_s, self._expire, process)
+        except DiskRefused as error:  # the next push starts its own process, and reports the error to its client
+            log.debug("no git waits for the next push", reason=str(error))
+        finally:
+            self._coming -= 1
+            if process not in self._warm:
+                self._git.threads.submit(process.discard)
+
+    def _expire(self, process: IndexPack) -> None:
+        """Discards a prestarted process. Files that cannot be removed now are removed at the next start."""
+        self._warm.pop(process).cancel()
+        self._git.threads.submit(process.discard)

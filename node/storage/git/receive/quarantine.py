@@ -1,0 +1,338 @@
+"""Receives one push: git validates the pack in an isolated folder, and the pack is then promoted or discarded.
+
+A small pack is received whole (``pack_validator.py``) and kept in memory, to be included in messages and in the journal. A
+larger one is streamed to git with back-pressure, limited by size and free space; ``promote`` makes it durable in the stage.
+Small and large packs each have ``pushes_max`` slots. While others wait, a large pack must keep a minimum rate.
+"""
+
+import asyncio
+import os
+import secrets
+import time
+from collections.abc import AsyncIterator, Callable, Collection, Mapping, Sequence
+from contextlib import asynccontextmanager
+from functools import partial
+from hashlib import sha1
+from pathlib import Path
+from types import TracebackType
+from typing import IO
+
+from node.common.counts import Load
+from node.ports.errors import Busy, DiskFull, PackRefused, ShortOfMemory
+from node.ports.objects import EMPTY_PACK, Place
+from node.protocol.messages import InlinePack
+from node.protocol.model.change import PackRef, RefUpdate
+from node.protocol.model.ids import Digest, Oid, RefName, TxnId
+from node.protocol.model.refs import RefTable
+from node.storage.git.packs.multi_pack_index import TRAILER_BYTES
+from node.storage.git.packs.pack_files import pack_base
+from node.storage.git.packs.scratch_repository import ScratchRepository, in_scratch
+from node.storage.git.packs.stage import DiskStage
+from node.storage.git.process import READ_BYTES, Git, GitProcess
+from node.storage.git.read import lfs_pointers as pointers
+from node.storage.git.receive.ancestry import descends, leads_to
+from node.storage.git.receive.completion import completed
+from node.storage.git.receive.hook import run_pre_receive
+from node.storage.git.receive.index_pack import OUTPUT_BYTES_MAX, Indexed, IndexPack, OutOfMemory, remove
+from node.storage.git.receive.pack_validator import PackValidator
+from node.storage.git.receive.ref_targets import ObjectLookup
+from node.storage.git.refs import storable
+from node.storage.threads import Threads
+
+TURN_WAIT_S = 15.0
+"""How long a push waits for a slot before the client is told to retry."""
+
+PACE_BYTES_PER_S = 32 * 1024
+PACE_GRACE_S = 5.0
+"""While others wait, a large pack must arrive at this rate, once it has held its slot for the grace period."""
+
+INDEX_THREADS = min(os.cpu_count() or 1, 4)
+"""The number of threads that resolve the deltas of a large pack."""
+
+DISK_CHECK_BYTES = 16 * 1024**2
+"""Free space is checked again after this many bytes."""
+
+
+class IntakeTurns:
+    """The slots and resources that all intakes share."""
+
+    def __init__(self, quarantine: Path, git: Git, stage: DiskStage, spare_bytes: Callable[[], int]) -> None:
+        self.quarantine = quarantine
+        self.git = git
+        self.validator = PackValidator(quarantine, git)
+        self.stage = stage
+        self.limits = limits = git.limits
+        self.threads = git.threads
+        self.spare_bytes = spare_bytes
+        self._small = asyncio.Semaphore(limits.pushes_max)
+        self._large = asyncio.Semaphore(limits.pushes_max)
+        self._waiting = {True: 0, False: 0}
+        """The number of waiting packs, keyed by whether they are small."""
+        self._running = self._refused = 0
+
+    @property
+    def load(self) -> Load:
+        """The combined load of small and large packs."""
+        return Load(self._running, sum(self._waiting.values()), 2 * self.limits.pushes_max, self._refused)
+
+    @property
+    def crowded(self) -> bool:
+        """Whether a large pack is waiting for its turn."""
+        return self._waiting[False] > 0
+
+    @asynccontextmanager
+    async def turn(self, *, small: bool) -> AsyncIterator[None]:
+        """Holds a slot, or raises ``Busy``. Small packs have their own slots, so they never wait for a slow upload."""
+        turns = self._small if small else self._large
+        self._waiting[small] += 1
+        try:
+            async with asyncio.timeout(TURN_WAIT_S if turns.locked() else None):
+                await turns.acquire()
+        except TimeoutError as error:
+            self._refused += 1
+            raise Busy(f"{self.limits.pushes_max} packs are being indexed; try again later") from error
+        finally:
+            self._waiting[small] -= 1
+        self._running += 1
+        try:
+            yield
+        finally:
+            self._running -= 1
+            turns.release()
+
+
+class Intake:
+    """Receives one pack for the repository at ``repository``, which need not exist."""
+
+    def __init__(self, shared: IntakeTurns, repository: Path, txn: TxnId, shallow: Sequence[Oid], place: Place) -> None:
+        self.shared = shared
+        self.repository = repository
+        self.place = place
+        self.small = False
+        """Whether the pack was received whole, and so may have used a prestarted process."""
+        self._fed_bytes = 0
+        """The size of a large pack, once all of it has been fed to git."""
+        self._txn = txn
+        self._shallow = tuple(shallow)
+
+    async def receive(self, head: bytes, rest: AsyncIterator[bytes] | None, *, urgent: bool) -> "ReceivedObjects":
+        """Implements ``ports.ObjectStore.receive``."""
+        if not urgent and self.shared.spare_bytes() <= 0:
+            raise DiskFull("disk full")
+        if rest is None and head == EMPTY_PACK:
+            return ReceivedObjects(self, None)
+        return ReceivedObjects(self, await self._by_git(head, rest))
+
+    async def _by_git(self, head: bytes, rest: AsyncIterator[bytes] | None) -> Indexed:
+        await self.place()
+        try:
+            async with self.shared.turn(small=rest is None):
+                if rest is None:
+                    self.small = True
+                    return await self.shared.validator.validate(head, self.repository, self._txn)
+                return await self._streamed(head, rest)
+        except PackRefused as refused:
+            lacks = self._shallow and "did not receive expected object" in str(refused)
+            if lacks and not await self.shared.threads.run(self._has_all, self._shallow):
+                raise PackRefused("shallow update not allowed") from refused
+            raise
+
+    async def _streamed(self, head: bytes, rest: AsyncIterator[bytes]) -> Indexed:
+        """Indexes a large pack. If git runs out of memory with several threads, retries with one, which needs less."""
+        threads, folder = self.shared.threads, f"{self.shared.quarantine}/{self._txn}"
+        index_pack = IndexPack(self.shared.git, folder, INDEX_THREADS)
+        try:
+            try:
+                return await self._index(index_pack, head, rest)
+            except (OutOfMemory, ShortOfMemory):
+                size_bytes = self._fed_bytes - TRAILER_BYTES  # git writes the checksum last, after the bases of a thin pack
+                again = INDEX_THREADS > 1 and size_bytes > 0
+                if not (again and (received := await threads.finish(index_pack.received, size_bytes))):
+                    raise
+            with received:
+                await threads.finish(index_pack.discard)
+                index_pack = IndexPack(self.shared.git, f"{folder}-again")
+                return await self._index(index_pack, b"", _sealed(received, size_bytes, threads))
+        except BaseException:
+            await threads.finish(index_pack.discard)
+            raise
+
+    async def _index(self, index_pack: IndexPack, head: bytes, rest: AsyncIterator[bytes]) -> Indexed:
+        async with await self.shared.git.start(index_pack.start, self.repository) as process:
+            await self._feed(process, head, rest)
+            output = await _output(process, index_pack)
+            process.release()
+            return await self.shared.threads.finish(index_pack.verdict, output)
+
+    async def _feed(self, process: GitProcess, head: bytes, rest: AsyncIterator[bytes]) -> None:
+        """Streams the pack to git. If git stops reading, it has an error to report, and the rest is ignored."""
+        fed, looked, began_at = len(head), 0, time.monotonic()
+        going = await process.feed(head)
+        async for chunk in rest:
+            fed += len(chunk)
+            if fed > self.shared.limits.pack_bytes_max:
+                raise PackRefused(f"pack exceeds maximum allowed size ({self.shared.limits.pack_bytes_max} bytes)")
+            spent_s = time.monotonic() - began_at
+            if self.shared.crowded and spent_s > PACE_GRACE_S and fed < spent_s * PACE_BYTES_PER_S:
+                raise PackRefused("too slow while other pushes wait for their turn; try again later")
+            if fed - looked > DISK_CHECK_BYTES:
+                looked = fed
+                if self.shared.spare_bytes() <= 0:
+                    raise DiskFull("disk full")
+            if not going or not (going := await process.feed(chunk)):
+                break
+        else:
+            self._fed_bytes = fed
+        process.end_input()
+
+    def _has_all(self, oids: Sequence[Oid]) -> bool:
+        with ObjectLookup([self.repository / "objects" / "pack"]) as here:
+            return all(here.kind(oid) is not None for oid in oids)
+
+
+class ReceivedObjects:
+    """Implements ``ports.Quarantine``: the validated objects of one push."""
+
+    def __init__(self, intake: Intake, indexed: Indexed | None) -> None:
+        """``indexed`` is ``None`` for a push without objects."""
+        self._intake = intake
+        self._shared = intake.shared
+        self._repository = intake.repository
+        self._staged = False
+        self._take(indexed)
+
+    def _take(self, indexed: Indexed | None) -> None:
+        self._folder = indexed.folder if indexed else None
+        self._parents = indexed.parents if indexed else {}
+        self.packs: tuple[PackRef, ...] = (indexed.ref,) if indexed else ()
+        self.inline: tuple[InlinePack, ...] = (indexed.inline,) if indexed and indexed.inline else ()
+
+    async def examine(self, updates: Sequence[RefUpdate]) -> tuple[tuple[RefUpdate, ...], Mapping[RefName, str]]:
+        if all(update.new in self._parents and update.peeled is None and storable(update.ref) for update in updates):
+            return tuple(updates), {}  # any ref may point at a commit
+        await self._intake.place()
+        return await self._shared.threads.run(self._examine, updates)
+
+    def _examine(self, updates: Sequence[RefUpdate]) -> tuple[tuple[RefUpdate, ...], Mapping[RefName, str]]:
+        own = [Path(self._folder, "pack")] if self._folder else []
+        staged = [self._shared.stage.base(pack) for pack in self.packs] if self._staged else []
+        with ObjectLookup([*own, self._repository / "objects" / "pack"], staged) as objects:
+            return objects.examine(updates)
+
+    async def descends(self, old: Oid, new: Oid) -> bool | None:
+        if leads_to(self._parents, old, new):
+            return True
+        await self._intake.place()
+        async with self._shared.turn(small=True):
+            return await descends(self._shared.git, self._repository, self._folder, old, new)
+
+    async def run_pre_receive(
+        self, program: Path, updates: Sequence[RefUpdate], environment: Mapping[str, str], say: Callable[[str], None]
+    ) -> str:
+        await self._intake.place()
+        return await run_pre_receive(self._shared.git, program, self._repository, self._folder, updates, environment, say)
+
+    @property
+    def _source(self) -> InlinePack | Path | None:
+        """The pack, or its path without a suffix."""
+        if self.inline or not self.packs:
+            return next(iter(self.inline), None)
+        return Path(self._folder, "pack", self.packs[0].name) if self._folder else self._shared.stage.base(self.packs[0])
+
+    async def pointers(self) -> Mapping[Oid, Digest]:
+        shared, source = self._shared, self._source
+        if source is None:
+            return {}
+        if isinstance(source, InlinePack) and (found := pointers.in_tiny(source.pack)) is not None:  # bounded work (G3)
+            return found
+
+        def search(scratch: ScratchRepository) -> Mapping[Oid, Digest]:
+            scratch.take(source)
+            return pointers.at_hand(scratch)
+
+        async with shared.turn(small=isinstance(source, InlinePack)):
+            return await in_scratch(shared.git, shared.quarantine, 0, search)
+
+    async def known(self, oids: Collection[Oid], packs: Sequence[PackRef]) -> Collection[Oid]:
+        def look() -> set[Oid]:
+            with ObjectLookup([], [Path(pack_base(self._repository, pack)) for pack in packs]) as objects:
+                return {oid for oid in oids if objects.kind(oid)}
+
+        await self._intake.place()
+        return await self._shared.threads.run(look)
+
+    async def complete(self, tips: Collection[Oid], refs: RefTable) -> None:
+        shared, before = self._shared, self._folder
+        if tips and shared.spare_bytes() <= 0:
+            raise DiskFull("disk full")
+        source = self._source
+        self._folder = folder = f"{shared.quarantine}/.whole-{secrets.token_hex(8)}"
+        try:
+            async with shared.turn(small=not isinstance(source, Path)):
+                work = partial(completed, source, self._repository, tips, refs, folder)
+                indexed = await in_scratch(shared.git, shared.quarantine, 0, work) if tips else None
+        finally:
+            if before is not None:
+                shared.threads.submit(remove, before)
+        self._take(indexed)
+        self._staged = False
+        if indexed and indexed.ref.size_bytes > shared.limits.pack_bytes_max:
+            raise PackRefused(f"pack exceeds maximum allowed size ({shared.limits.pack_bytes_max} bytes)")
+
+    async def promote(self) -> None:
+        large = [pack for pack in self.packs if pack.sha256 not in {inline.sha256 for inline in self.inline}]
+        if large and not self._staged and self._folder is not None:
+            await self._shared.threads.finish(self._adopt, large)
+            for pack in large:
+                self._shared.stage.keep(pack.sha256)
+            self._staged = True
+            await self.discard()
+
+    def _adopt(self, packs: Sequence[PackRef]) -> None:
+        assert self._folder is not None
+        for pack in packs:
+            self._shared.stage.adopt(Path(self._folder, "pack"), pack)
+
+    async def discard(self) -> None:
+        folder, self._folder = self._folder, None
+        if folder is not None:
+            await self._shared.threads.finish(remove, folder)
+
+    async def __aenter__(self) -> "ReceivedObjects":
+        return self
+
+    async def __aexit__(
+        self, kind: type[BaseException] | None, value: BaseException | None, trace: TracebackType | None
+    ) -> None:
+        """Removes the quarantine in the background. Files that cannot be removed now are removed at the next start."""
+        folder, self._folder = self._folder, None
+        if folder is not None:
+            self._shared.threads.submit(remove, folder)
+        if self._intake.small:
+            self._shared.validator.replenish()
+
+    def __repr__(self) -> str:
+        where = "staged" if self._staged else "in quarantine" if self._folder else "empty"
+        return f"<ReceivedObjects {len(self.packs)} packs, {len(self.inline)} inline, {where}>"
+
+
+async def _output(process: GitProcess, index_pack: IndexPack) -> bytes:
+    """Returns git's few lines of stdout, which it closes when it is done."""
+    output = b""
+    try:
+        async with asyncio.timeout(index_pack.timeout_s):
+            while chunk := await process.read():
+                output = (output + chunk)[:OUTPUT_BYTES_MAX]
+    except TimeoutError as error:
+        raise index_pack.too_slow() from error
+    return output
+
+
+async def _sealed(received: IO[bytes], size_bytes: int, threads: Threads) -> AsyncIterator[bytes]:
+    """Yields the received pack again, followed by its checksum."""
+    checksum = sha1(usedforsecurity=False)
+    while piece := await threads.finish(received.read, min(READ_BYTES, size_bytes)):
+        size_bytes -= len(piece)
+        checksum.update(piece)
+        yield piece
+    yield checksum.digest()

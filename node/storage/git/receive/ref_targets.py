@@ -1,0 +1,109 @@
+"""Checks a push's new values as git does, once its objects are accepted: they exist, branches are commits, tags peel.
+
+Answers come from pack indexes and entry headers (``packfile.Pack``), so no process starts and no large object is read. Objects
+are in packs only: everything enters through ``index-pack``, and nothing is ever unpacked.
+"""
+
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import replace
+from pathlib import Path
+
+from node.protocol.model.change import RefUpdate
+from node.protocol.model.ids import Oid, RefName
+from node.storage.git.packs.packfile import EntryKind, MalformedPack, Pack
+from node.storage.git.refs import storable
+
+TAG_DEPTH_MAX = 32
+
+NAMES = {EntryKind.COMMIT: "commit", EntryKind.TREE: "tree", EntryKind.BLOB: "blob", EntryKind.TAG: "tag"}
+
+
+class ObjectLookup:
+    """Looks objects up in folders of packs, in the given order. Opens packs as needed and closes all at the end."""
+
+    def __init__(self, folders: Sequence[Path], bases: Sequence[Path] = ()) -> None:
+        self._unopened = _bases(folders, bases)
+        self._packs: list[Pack] = []
+
+    def kind(self, oid: Oid) -> EntryKind | None:
+        """The object's type, or ``None`` if it is not found. A damaged pack also gives ``None``; the caller finds out why."""
+        try:
+            found = self._find(oid)
+            return found.kind(oid) if found else None
+        except MalformedPack:
+            return None
+
+    def examine(self, updates: Sequence[RefUpdate]) -> tuple[tuple[RefUpdate, ...], Mapping[RefName, str]]:
+        """Returns the updates that git would accept, with ``peeled`` filled in, and the reason for each refused ref."""
+        good: list[RefUpdate] = []
+        refused: dict[RefName, str] = {}
+        for update in updates:
+            if update.deletes:
+                good.append(replace(update, peeled=None))
+                continue
+            try:
+                good.append(replace(update, peeled=self._check(update)))
+            except _Refused as reason:
+                refused[update.ref] = str(reason)
+        return tuple(good), refused
+
+    def _check(self, update: RefUpdate) -> Oid | None:
+        """Returns what an annotated tag peels to."""
+        if not storable(update.ref):
+            raise _Refused(f"cannot lock ref '{update.ref}': File name too long")
+        kind = self.kind(update.new)
+        if kind is None:
+            raise _Refused("missing necessary objects")
+        if update.ref.startswith("refs/heads/") and kind is not EntryKind.COMMIT:
+            raise _Refused(f"cannot update ref: trying to write non-commit object {update.new} to branch '{update.ref}'")
+        return self._peel(update.new) if kind is EntryKind.TAG else None
+
+    def _peel(self, oid: Oid) -> Oid:
+        for _ in range(TAG_DEPTH_MAX):
+            try:
+                pack = self._find(oid)
+                if pack is None:
+                    raise _Refused("missing necessary objects")
+                if pack.kind(oid) is not EntryKind.TAG:
+                    return oid
+                oid = pack.tag_target(oid)
+            except MalformedPack as error:
+                raise _Refused(f"bad tag {oid}: {error}") from error
+        raise _Refused(f"more than {TAG_DEPTH_MAX} tags of tags")
+
+    def _find(self, oid: Oid) -> Pack | None:
+        for pack in self._packs:
+            if pack.offset(oid) is not None:
+                return pack
+        for base in self._unopened:
+            try:
+                pack = Pack(base)
+            except MalformedPack:
+                if Path(f"{base}.idx").exists():
+                    raise
+                continue  # the pack is obsolete, and was hidden after the folder was listed (K4)
+            self._packs.append(pack)
+            if pack.offset(oid) is not None:
+                return pack
+        return None
+
+    def close(self) -> None:
+        for pack in self._packs:
+            pack.close()
+
+    def __enter__(self) -> "ObjectLookup":
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+
+class _Refused(Exception):
+    """Why a ref cannot be updated; ``examine`` turns it into a value."""
+
+
+def _bases(folders: Sequence[Path], bases: Sequence[Path]) -> Iterator[Path]:
+    yield from bases
+    for folder in folders:
+        indexes = folder.glob("*.idx") if folder.is_dir() else ()
+        yield from (index.with_suffix("") for index in indexes)

@@ -1,0 +1,125 @@
+"""Reads the objects of a very small pack in memory (gitformat-pack(5)), after git has accepted it.
+
+Its work is bounded, because it runs on the event loop (G3). The caller gives git whatever this module cannot read.
+"""
+
+import zlib
+from collections.abc import Iterator
+from hashlib import sha1
+from typing import NamedTuple
+
+from node.storage.git.packs.packfile import EntryKind, MalformedPack, PackEntry, delta_sizes, entry_at
+
+OBJECTS_MAX = 64
+BYTES_MAX = 128 * 1024
+"""The limit on the total inflated size of objects and deltas."""
+INSTRUCTIONS_MAX = 1024
+"""The limit on the total number of delta instructions."""
+
+_WORDS = {EntryKind.COMMIT: b"commit", EntryKind.TREE: b"tree", EntryKind.BLOB: b"blob", EntryKind.TAG: b"tag"}
+_BEGINNING = b"PACK\0\0\0\2"
+
+
+class Object(NamedTuple):
+    kind: EntryKind
+    content: bytes
+
+
+class SmallPack:
+    """A parsed pack. ``objects`` maps binary object names to objects.
+
+    Raises:
+        MalformedPack: it is not a pack, is too large, has an object twice, or has a delta before its source.
+    """
+
+    def __init__(self, pack: bytes) -> None:
+        self.objects: dict[bytes, Object] = {}
+        self._body = body = pack[:-20]
+        self._left = BYTES_MAX
+        self._names: dict[int, bytes] = {}
+        """Object names by offset."""
+        count = int.from_bytes(body[8:12], "big")
+        if not body.startswith(_BEGINNING) or not 0 < count <= OBJECTS_MAX or sha1(body).digest() != pack[-20:]:
+            raise MalformedPack("no small pack")
+        at, deltas = 12, []
+        for _ in range(count):
+            entry = entry_at(body, at)
+            content, end = self._inflate(entry)
+            if entry.base is None:
+                self._add(at, Object(entry.kind, content))
+            else:
+                deltas.append((at, entry.base, content))
+            at = end
+        if at != len(body):
+            raise MalformedPack("junk at the end")
+        steps = iter(range(INSTRUCTIONS_MAX))
+        for at, base, delta in deltas:
+            source = self._source(at, base)
+            self._spend(delta_sizes(delta)[1])
+            self._add(at, Object(source.kind, _patched(source.content, delta, steps)))
+
+    def _inflate(self, entry: PackEntry) -> tuple[bytes, int]:
+        """The content of an entry, and where the next one begins."""
+        self._spend(entry.size)
+        stream = zlib.decompressobj()
+        try:
+            content = stream.decompress(memoryview(self._body)[entry.data_at :], entry.size + 1)
+        except zlib.error as error:
+            raise MalformedPack("bad zlib stream") from error
+        if not stream.eof or len(content) != entry.size:
+            raise MalformedPack("declared size is wrong")
+        return content, len(self._body) - len(stream.unused_data)
+
+    def _source(self, at: int, base: int | str) -> Object:
+        if isinstance(base, int):
+            if base >= at or base not in self._names:
+                raise MalformedPack("no entry at the offset of a source")
+            return self.objects[self._names[base]]
+        if (source := self.objects.get(bytes.fromhex(base))) is None:
+            raise MalformedPack("unresolved delta")
+        return source
+
+    def _add(self, at: int, found: Object) -> None:
+        name = sha1(b"%b %d\0%b" % (_WORDS[found.kind], len(found.content), found.content)).digest()
+        if name in self.objects:
+            raise MalformedPack("an object appears twice")
+        self.objects[name], self._names[at] = found, name
+
+    def _spend(self, size: int) -> None:
+        self._left -= size
+        if self._left < 0:
+            raise MalformedPack("too large")
+
+
+def _patched(source: bytes, delta: bytes, steps: Iterator[int]) -> bytes:
+    """Applies a delta like ``patch-delta.c``, for sizes of up to three bytes. Needs 1 to ``steps`` instructions."""
+    source_size, size = delta_sizes(delta)
+    at = 0
+    for _ in range(2):
+        begin = at
+        while delta[at] & 128:
+            at += 1
+        at += 1
+        if at - begin > 3:
+            raise MalformedPack("bad delta")
+    made = bytearray()
+    try:
+        for _ in steps:
+            instruction, at = delta[at], at + 1
+            if instruction & 128:
+                numbers = 0
+                for place in range(7):
+                    if instruction >> place & 1:
+                        numbers, at = numbers | delta[at] << 8 * place, at + 1
+                begin, length = numbers & 0xFFFFFFFF, numbers >> 32 or 0x10000
+                piece = source[begin : begin + length]
+            else:
+                length, piece, at = instruction, delta[at : at + instruction], at + instruction
+            made += piece
+            if not length or len(piece) != length or len(made) > size:
+                break
+            if at == len(delta) and len(made) == size and source_size == len(source):
+                return bytes(made)
+    except IndexError as error:
+        raise MalformedPack("bad delta") from error
+    raise MalformedPack("bad delta")

@@ -1,0 +1,1 @@
+"""Compares repositories with the journal, and repairs or removes their files."""

@@ -1,0 +1,261 @@
+"""Compares a repository on disk with the journal, for the scrub. Reads files, never what a process has in memory.
+
+This program writes refs, ``packed-refs``, HEAD and the configuration itself (``refs.py``), so they are compared strictly: a
+line that it would not have written is damage, even if git accepts it. A loose ref overrides its packed one, whose old value may
+be any object name: a flipped bit in an overridden name changes nothing, and is not found. Packs and their indexes are compared
+with the checksums that their change names. That is stronger than git's own check, which does not know the original content. git
+checks the rest: whether all objects that the refs lead to exist, and the index over all packs.
+"""
+
+import os
+import re
+import stat
+from collections.abc import Iterator, Sequence
+from contextlib import closing, suppress
+from hashlib import sha256
+from pathlib import Path
+
+from node.ports.errors import RepositoryAbsent, StorageError
+from node.ports.object_checker import INDEX_OVER_PACKS, PART_INDEX, Finding
+from node.protocol.messages import INLINE_PACK_BYTES_MAX
+from node.protocol.model.change import PackRef
+from node.protocol.model.ids import Oid, RefName
+from node.protocol.model.refs import Ref
+from node.protocol.model.register import Register
+from node.storage.errors import is_environmental, mentions_environment
+from node.storage.files import fsync
+from node.storage.git.layout import CONFIG, usable
+from node.storage.git.locations import Locations
+from node.storage.git.packs.multi_pack_index import beside_index, trailed
+from node.storage.git.packs.pack_files import holds, pack_base
+from node.storage.git.process import Git
+from node.storage.git.stat_cache import FOREIGN
+
+READ_BYTES = 1024 * 1024
+SHOWN_MAX = 3
+FATAL = 128
+"""git's exit code if it gave up. A lower code means that fsck has reported its findings."""
+PACKED_HEADER = b"# pack-refs with: peeled fully-peeled sorted "
+_OID = re.compile(rb"[0-9a-f]{40}")
+_ANY, _REACHABLE = b"\tallowAnySHA1InWant = false\n", b"\tallowReachableSHA1InWant = true\n"
+_OLD_CONFIG = CONFIG.replace(_ANY + _REACHABLE, _REACHABLE + _ANY)
+"""The configuration that release c5eb477 wrote. It is replaced without being reported as damage."""
+
+
+def verify_refs(locations: Locations, register: Register) -> list[Finding]:
+    """Blocking. The caller makes sure that no change is being applied."""
+    try:
+        folder = locations.find(register.name) if register.name else None
+    except StorageError as error:
+        return [Finding("repository", str(error))]
+    if not register.exists:
+        return [Finding("repository", "it is deleted, and is here")] if folder is not None else []
+    if folder is None:
+        return [Finding("repository", "it is missing")]
+    if not usable(folder):
+        return [Finding("repository", "it is closed to this node")]
+    try:
+        return [*_head_and_config(folder, register), *_refs(folder, register)]
+    except OSError as error:
+        if is_environmental(error):
+            raise
+        return [Finding("repository", f"it cannot be read: {error.strerror}")]
+
+
+def _head_and_config(folder: Path, register: Register) -> Iterator[Finding]:
+    if _content(folder / "HEAD") != f"ref: {register.head}\n".encode():
+        yield Finding("HEAD", f"it does not say {register.head}")
+    config = _content(folder / "config")
+    if config == _OLD_CONFIG:
+        _replace_config(folder)
+    elif config != CONFIG:
+        yield Finding("config", "it is not the one that was written")
+    for name in FOREIGN:
+        if os.path.lexists(folder / name):
+            yield Finding("config", f"{name} does not belong there: it changes what git reads")
+    for name in ("objects/pack", "refs"):
+        if not usable(folder / name):
+            yield Finding("repository", f"its folder {name} is missing, or closed to this node")
+
+
+def _replace_config(folder: Path) -> None:
+    temporary = folder / "config.lock"
+    with suppress(OSError):  # the old file still works, and the next scrub tries again
+        temporary.write_bytes(CONFIG)
+        fsync(temporary)
+        temporary.replace(folder / "config")
+
+
+def _content(path: Path) -> bytes | None:
+    try:
+        return path.read_bytes() if _readable(path) else None
+    except (FileNotFoundError, NotADirectoryError):
+        return None
+
+
+def _readable(path: Path) -> bool:
+    """Returns whether it is a file that its owner may read. Checks the mode, so that root gets the same result."""
+    mode = path.lstat().st_mode
+    return stat.S_ISREG(mode) and bool(mode & stat.S_IRUSR)
+
+
+def _refs(folder: Path, register: Register) -> Iterator[Finding]:
+    packed = _packed(folder)
+    if packed is None:
+        yield Finding("refs", "packed-refs is not what was written")
+        packed = {}
+    loose: dict[RefName, Oid | None] = dict(_loose(folder))
+    wrong = [ref for ref, oid in loose.items() if oid is None or ref not in register.refs or register.refs[ref].oid != oid]
+    wrong += [ref for ref, value in packed.items() if ref not in loose and register.refs.get(ref) != value]
+    wrong += [ref for ref in packed if ref not in register.refs and ref in loose]
+    wrong += [ref for ref in register.refs if ref not in loose and ref not in packed]
+    if wrong:
+        named = sorted(set(wrong))
+        more = f" and {len(named) - SHOWN_MAX} more" if len(named) > SHOWN_MAX else ""
+        shown = ", ".join(named[:SHOWN_MAX]).encode("utf-8", "backslashreplace").decode()  # damaged names may not be valid text
+        yield Finding("refs", f"{shown}{more} not as the journal says")
+
+
+def _packed(folder: Path) -> dict[RefName, Ref] | None:
+    """Parses ``packed-refs``. Returns ``None`` if this program would not have written such a file."""
+    content = _content(folder / "packed-refs")
+    if content is None:
+        return None if os.path.lexists(folder / "packed-refs") else {}
+    if not content:
+        return {}
+    header, *lines = content.removesuffix(b"\n").split(b"\n")
+    if header != PACKED_HEADER.rstrip(b"\n") or not content.endswith(b"\n"):
+        return None
+    found: dict[RefName, Ref] = {}
+    last: RefName | None = None
+    for line in lines:
+        if line.startswith(b"^") and last is not None and _OID.fullmatch(line[1:]) and found[last].peeled is None:
+            found[last] = Ref(found[last].oid, Oid(line[1:].decode()))
+            continue
+        oid, space, name = line.partition(b" ")
+        if not space or not _OID.fullmatch(oid):
+            return None
+        ref = RefName(name.decode("utf-8", "surrogateescape"))
+        if last is not None and name <= last.encode("utf-8", "surrogateescape"):
+            return None
+        found[ref], last = Ref(Oid(oid.decode())), ref
+    return found
+
+
+def _loose(folder: Path) -> Iterator[tuple[RefName, Oid | None]]:
+    for here, folders, files in os.walk(folder / "refs", onerror=_raise_environmental):
+        for name in [*files, *(name for name in folders if Path(here, name).is_symlink())]:
+            path = Path(here, name)
+            if name.endswith(".lock"):
+                continue  # not a ref: left by a crash, or being written
+            content = _content(path) or b""
+            whole = len(content) == 41 and content.endswith(b"\n") and _OID.fullmatch(content[:-1])
+            yield RefName(str(path.relative_to(folder))), Oid(content[:-1].decode()) if whole else None
+
+
+def _raise_environmental(error: OSError) -> None:
+    """Raises permission and resource errors, unless the folder's own mode is the cause: the repair resets that."""
+    if is_environmental(error) and usable(Path(error.filename)):
+        raise error
+
+
+def pack_files(locations: Locations, name: str, pack: PackRef) -> list[tuple[Path, str, str]]:
+    """Returns (path, description, sha256) for the pack and its index, if both exist in full length. Blocking."""
+    folder = locations.find(name)
+    base = folder / "objects" / "pack" / pack.name if folder else None
+    if base is None or not holds(base, pack):
+        return []
+    return [
+        (base.with_name(base.name + ".pack"), "pack", pack.sha256),
+        (base.with_name(base.name + ".idx"), "index", pack.index_sha256),
+    ]
+
+
+def verify_presence(locations: Locations, name: str, packs: Sequence[PackRef]) -> list[Finding]:
+    """The packs that do not exist in full length. Blocking."""
+    folder = locations.find(name)
+    absent = (pack for pack in packs if folder is None or not holds(pack_base(folder, pack), pack))
+    return [Finding("pack", f"{pack.name} is not here in full length", pack) for pack in absent]
+
+
+def whole_packs(locations: Locations, name: str, packs: Sequence[PackRef]) -> frozenset[PackRef]:
+    """The small packs whose files have the right checksums. Blocking."""
+    folder = locations.find(name)
+    return frozenset(
+        pack
+        for pack in packs
+        if folder is not None
+        and _is(f"{pack_base(folder, pack)}.pack", pack.sha256)
+        and _is(f"{pack_base(folder, pack)}.idx", pack.index_sha256)
+    )
+
+
+def _is(path: str, wanted: str) -> bool:
+    try:
+        with closing(Hashing(path)) as hashing:
+            hashing.step(INLINE_PACK_BYTES_MAX + 1)
+            return hashing.hexdigest() == wanted
+    except OSError:
+        return False
+
+
+class Hashing:
+    """Reads a file piece by piece, each piece in a thread, and computes its checksum."""
+
+    def __init__(self, path: str | Path) -> None:
+        self._descriptor = os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_CLOEXEC)
+        self._hash = sha256()
+
+    def step(self, size: int = READ_BYTES) -> int:
+        """Reads one piece. Returns its length; 0 at the end."""
+        piece = os.read(self._descriptor, size)
+        self._hash.update(piece)
+        return len(piece)
+
+    def hexdigest(self) -> str:
+        return self._hash.hexdigest()
+
+    def close(self) -> None:
+        os.close(self._descriptor)
+
+
+def verify_index(locations: Locations, name: str) -> Finding | None:
+    """Verifies the trailers of the multi-pack index and its bitmap. Blocking."""
+    if (folder := locations.find(name)) is None:
+        return None
+    for path in (folder / INDEX_OVER_PACKS, *beside_index(folder / "objects" / "pack")):
+        with suppress(FileNotFoundError):  # there is none, or it was replaced meanwhile
+            if (not _readable(path) and os.path.lexists(path)) or not trailed(path):
+                return Finding(PART_INDEX, "its checksum is wrong")
+    return None
+
+
+def verify_objects(git: Git, locations: Locations, name: str) -> Finding | None:
+    """``git fsck --connectivity-only`` at low priority. Blocking.
+
+    Raises:
+        StorageError: git could not check (out of memory, out of time), so there is no result.
+    """
+    try:
+        folder = locations.need(name)
+    except RepositoryAbsent as error:
+        return Finding("repository", str(error))
+    environment = git.environment({}, {"GIT_DIR": str(folder)})
+    arguments = ["fsck", "--connectivity-only", "--no-dangling", "--no-progress", "--no-reflogs"]
+    spawned = git.spawn(arguments, environment, folder, nice=19)
+    try:
+        assert spawned.process.stdin is not None
+        assert spawned.process.stdout is not None
+        spawned.process.stdin.close()
+        said = b""
+        while piece := spawned.process.stdout.read(READ_BYTES):  # one line for every missing object
+            said = said or piece
+        code, errors = spawned.wait()
+    finally:
+        spawned.end()
+    if code == 0:
+        return None
+    words = (errors + said.decode("utf-8", "replace")).strip().splitlines() or [f"git fsck ended with {code}"]
+    if not 0 < code < FATAL or mentions_environment(errors):
+        raise StorageError(f"git fsck could not look at {name}: {words[0][:200]}")
+    return Finding("objects", words[0][:200])

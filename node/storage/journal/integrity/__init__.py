@@ -1,0 +1,1 @@
+"""Detects and repairs damage to the journal while the node runs."""

@@ -1,0 +1,111 @@
+"""Checks the journal's rows on disk, bypassing the connections' caches, and writes the results of repairs.
+
+Each query uses a new connection (``uncached_reads.py``). Writes go through the single writer.
+"""
+
+import asyncio
+import sqlite3
+from collections.abc import Callable, Sequence
+from pathlib import Path
+from typing import Any
+
+from node.ports.errors import JournalDamaged
+from node.ports.integrity import NamedFiles
+from node.protocol.consensus.set_aside import Cause, SetAside
+from node.protocol.messages import HistoryEntry, InlinePack
+from node.protocol.model.change import PackRef
+from node.protocol.model.ids import Digest, Position, RepoId
+from node.protocol.model.register import Register
+from node.storage.journal.integrity import repair, verify
+from node.storage.journal.integrity.rebuild import rebuild
+from node.storage.journal.integrity.uncached_reads import FreshReads
+from node.storage.journal.tables import compaction, named_files
+
+Submit = Callable[[Callable[[sqlite3.Connection], Any]], "asyncio.Future[Any]"]
+
+
+class SqliteIntegrity:
+    """Implements ``ports.JournalIntegrity``."""
+
+    def __init__(
+        self, path: Path, submit: Submit, alone: Submit, erase: Callable[[sqlite3.Connection], bool], *, untouched: bool
+    ) -> None:
+        self.untouched = untouched
+        self.verdict = ""
+        """The problem that the last check of the whole file found, or empty. A stop does not seal a file that has one."""
+        self._path = path
+        self._submit = submit
+        self._alone = alone
+        self._erase = erase
+        self._fresh = FreshReads(path)
+
+    def close(self) -> None:
+        """Interrupts the running queries. Blocking."""
+        self._fresh.close()
+
+    async def keys(self, after: str, limit: int) -> Sequence[RepoId]:
+        return await self._fresh.ask(lambda db: verify.keys(db, after, limit))
+
+    async def marked(self, limit: int) -> Sequence[RepoId]:
+        return await self._fresh.ask(lambda db: verify.marked(db, limit))
+
+    async def file_prefixes(self) -> set[str]:
+        return await self._fresh.ask(named_files.prefixes)
+
+    async def named_files(self, prefix: str) -> NamedFiles:
+        return await self._fresh.ask(lambda db: named_files.named(db, prefix))
+
+    async def aside(self, cause: Cause | None = None) -> Sequence[RepoId]:
+        return await self._fresh.ask(lambda db: verify.aside(db, cause))
+
+    async def committed(self, repository: RepoId) -> Position:
+        return await self._fresh.ask(lambda db: verify.committed(db, repository))
+
+    async def verify(self, repository: RepoId, since: int) -> tuple[Sequence[JournalDamaged], int | None]:
+        return await self._fresh.ask(lambda db: verify.verify(db, repository, since))
+
+    async def verify_database(self, rest_s: float) -> str:
+        self.verdict = await self._fresh.ask(lambda db: verify.verify_database(db, rest_s))
+        return self.verdict
+
+    async def compressible(self, after: str, limit: int) -> Sequence[RepoId]:
+        return await self._fresh.ask(lambda db: compaction.candidates(db, after, limit))
+
+    async def compress(self, repository: RepoId, before_ms: int) -> int | None:
+        piece = await self._fresh.ask(lambda db: compaction.piece(db, repository, before_ms))
+        return piece.saved_bytes if piece and await self._submit(lambda db: compaction.store(db, piece)) else None
+
+    async def erase_deleted(self) -> bool:
+        await self._submit(lambda _: None)  # flush the deferred notes first, since they delete packs
+        return bool(await self._alone(self._erase))
+
+    async def reindex(self) -> None:
+        await self._submit(repair.reindex)
+
+    async def rebuild(self) -> None:
+        await self._alone(lambda db: rebuild(db, self._path))
+        self.verdict = ""
+
+    async def repair_history(self, entry: HistoryEntry) -> None:
+        await self._submit(lambda db: repair.repair_history(db, entry))
+
+    async def repair_value(self, value: Register) -> bool:
+        done: bool = await self._submit(lambda db: repair.repair_value(db, value))
+        return done
+
+    async def repair_index(self, repository: RepoId) -> None:
+        await self._submit(lambda db: repair.repair_index(db, repository))
+
+    async def waited_for(self, repository: RepoId) -> Sequence[PackRef]:
+        found: list[PackRef] = await self._submit(lambda db: repair.waited_for(db, repository))
+        return found
+
+    async def repair_pack(self, pack: InlinePack) -> None:
+        await self._submit(lambda db: repair.repair_pack(db, pack))
+
+    async def drop_pack(self, sha256: Digest) -> None:
+        await self._submit(lambda db: repair.drop_pack(db, sha256))
+
+    async def take_back(self, repository: RepoId, aside: SetAside | None) -> SetAside | None:
+        left: SetAside | None = await self._submit(lambda db: repair.take_back(db, repository, aside))
+        return left

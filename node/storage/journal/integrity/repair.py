@@ -1,0 +1,163 @@
+"""Writes repaired rows, rebuilt from history or from a peer's verified data. It never writes an acceptor record.
+
+Each function runs inside the writer's transaction. None of them decides what may be trusted. Callers pass changes whose digests
+lead to the position in the (intact) acceptor record, certificates with verified signatures, and packs with verified checksums.
+A row whose acceptor record is damaged is not repaired: that is amnesia (R4).
+"""
+
+import sqlite3
+from collections.abc import Iterator
+
+from node.ports.errors import DamagedPart, JournalDamaged
+from node.protocol.consensus.set_aside import Cause, SetAside, harder
+from node.protocol.messages import HistoryEntry, InlinePack
+from node.protocol.model.change import Change, PackRef
+from node.protocol.model.ids import RepoId
+from node.protocol.model.register import Register
+from node.storage.journal.codec import read_accepted, read_change, to_text
+from node.storage.journal.tables import versions
+from node.storage.journal.tables.rows import (
+    RegisterRow,
+    certificate_sum,
+    history_sum,
+    pack_sum,
+    read_record_row,
+    read_row,
+    use_sum,
+    write_row,
+)
+from node.storage.journal.tables.values import read_packs, store_value, unsynced_uses
+
+REPAIRED = SetAside(Cause.DAMAGED, "the journal was repaired, the repository is looked at")
+
+
+def reindex(db: sqlite3.Connection) -> None:
+    """Builds the indexes again from their tables. This repairs damage that is in the indexes only."""
+    drop_obsolete(db)
+    db.execute("REINDEX")
+
+
+def take_back(db: sqlite3.Connection, repository: RepoId, aside: SetAside | None) -> SetAside | None:
+    """Returns the repaired replica to service, if ``aside`` is still the reason why it is set aside."""
+    row, _ = read_row(db, repository)
+    if row is None or row.set_aside != aside:
+        return row.set_aside if row else None
+    if aside:
+        write_row(db, row.with_aside(None))
+    return None
+
+
+def repair_history(db: sqlite3.Connection, entry: HistoryEntry) -> None:
+    """Stores the committed change at its version, and its certificate if there is one."""
+    change, position = entry.change, entry.change.position
+    text, proof = to_text(change), to_text(entry.certificate) if entry.certificate else None
+    values = (
+        position.digest,
+        text,
+        entry.committed_at_ms,
+        history_sum(change.repository, position.version, position.digest, text, entry.committed_at_ms),
+        proof,
+        certificate_sum(change.repository, position.version, proof),
+    )
+    versions.thaw(db, change.repository, position.version)
+    is_old = db.execute(_IS_OLD, (change.repository, position.version)).fetchone()
+    db.execute(_REPAIR_HISTORY, (versions.no_news(db) if is_old else None, change.repository, position.version, *values))
+    # A row whose version was altered occupies the place of a later change.
+    db.execute(_DROP_BEYOND, (change.repository, change.repository))
+
+
+def repair_value(db: sqlite3.Connection, value: Register) -> bool:
+    """Stores the value that was rebuilt from history. Unknown marks become 0. Returns false if history has grown since."""
+    repository = value.repository
+    found, _ = read_record_row(db, repository)
+    if found is None or (found[0].version, found[0].digest) != (value.position.version, value.position.digest):
+        return False
+    kept, kept_sum = found
+    whole = kept.value_sum == kept_sum
+    (sequence,) = db.execute("SELECT COALESCE(MAX(sequence), 0) FROM history WHERE repository = ?", (repository,)).fetchone()
+    row = kept._replace(sequence=sequence, synced=kept.synced if whole else 0).with_skipped(range(0))
+    repaired = store_value(db, row, value)
+    write_row(db, repaired if whole else repaired.with_aside(harder(_believed(kept), REPAIRED)))
+    return True
+
+
+def _believed(row: RegisterRow) -> SetAside | None:
+    """Returns why a damaged row was set aside. An unreadable cause counts as ``HISTORY``, which no repair clears."""
+    if row.aside == "":
+        return None
+    detail = row.aside_detail.encode("utf-8", "backslashreplace").decode() if isinstance(row.aside_detail, str) else ""
+    return SetAside(Cause.__members__.get(row.aside, Cause.HISTORY), detail)
+
+
+def repair_index(db: sqlite3.Connection, repository: RepoId) -> None:
+    """Rebuilds the indexes of transactions and pack uses from the history, the value and the acceptor record.
+
+    Raises:
+        JournalDamaged: history has to be repaired first.
+    """
+    found, accepted = read_record_row(db, repository)
+    if found is None:
+        return
+    row, value_sum = found
+    synced = row.synced if row.value_sum == value_sum else 0
+    db.execute("DELETE FROM history_txns WHERE repository = ?", (repository,))
+    db.execute("DELETE FROM history_keys WHERE repository = ?", (repository,))
+    db.execute("DELETE FROM pack_uses WHERE repository = ?", (repository,))
+    uses = {(sha256, repository, "committed", version) for sha256, version in unsynced_uses(db, repository, synced)}
+    for change in _whole_history(db, row):
+        version = change.base.version + 1
+        for request in change.requests:
+            db.execute("INSERT OR REPLACE INTO history_txns VALUES (?, ?, ?)", (request.txn, repository, version))
+            if request.key is not None:
+                db.execute("INSERT OR IGNORE INTO history_keys VALUES (?, ?, ?)", (repository, request.key, version))
+    doubtful = read_accepted(accepted).change if accepted is not None else None
+    if doubtful is not None and doubtful.base.version >= synced:
+        uses |= {(pack.sha256, repository, "accepted", doubtful.base.version + 1) for pack in doubtful.packs}
+    db.executemany("INSERT OR REPLACE INTO pack_uses VALUES (?, ?, ?, ?, ?)", [(*use, use_sum(*use)) for use in uses])
+
+
+def _whole_history(db: sqlite3.Connection, row: RegisterRow) -> Iterator[Change]:
+    found = 0
+    for kept in versions.rows(db, row.repository, 0, row.version):
+        kept.check_change()
+        found += kept.version not in row.skipped
+        yield read_change(kept.change)
+    if found < row.version - len(row.skipped):
+        raise JournalDamaged(RepoId(row.repository), DamagedPart.HISTORY, "a committed change is missing")
+
+
+def waited_for(db: sqlite3.Connection, repository: RepoId) -> list[PackRef]:
+    """Packs that this repository's accepted change names, or a committed change that is not synced yet."""
+    row, accepted = read_row(db, repository)
+    if row is None:
+        return []
+    change = read_accepted(accepted).change if accepted is not None else None
+    unsynced = (each.pack for each in read_packs(db, row).values() if each.version > row.synced)
+    return [*(change.packs if change else ()), *unsynced]
+
+
+def repair_pack(db: sqlite3.Connection, pack: InlinePack) -> None:
+    row = (pack.sha256, pack.pack, pack.index)
+    db.execute("INSERT OR REPLACE INTO inline_packs VALUES (?, ?, ?, ?)", (*row, pack_sum(*row)))
+
+
+def drop_pack(db: sqlite3.Connection, sha256: str) -> None:
+    """Drops a damaged pack. The repository contains it already, or it is downloaded like a large one."""
+    db.execute("DELETE FROM inline_packs WHERE sha256 = ?", (sha256,))
+
+
+def drop_obsolete(db: sqlite3.Connection) -> None:
+    """Drops rows with unknown keys. They are missing from their real repository, whose repair recreates them."""
+    for table in ("accepted", "refs", "packs", "files", "locks", "history", "history_blocks"):
+        db.execute(f"DELETE FROM {table} WHERE repository NOT IN (SELECT repository FROM registers)")
+
+
+_REPAIR_HISTORY = """
+    INSERT INTO history (sequence, repository, version, digest, change, committed_at_ms, sum, certificate, certificate_sum)
+    VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?)
+    ON CONFLICT (repository, version) DO UPDATE SET digest = excluded.digest, change = excluded.change,
+    committed_at_ms = excluded.committed_at_ms, sum = excluded.sum,
+    certificate = excluded.certificate, certificate_sum = excluded.certificate_sum"""
+_DROP_BEYOND = """
+    DELETE FROM history WHERE repository = ? AND version > (SELECT version FROM registers WHERE repository = ?)"""
+_IS_OLD = "SELECT 1 FROM registers WHERE repository = ? AND version > ?"

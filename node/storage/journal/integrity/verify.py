@@ -1,0 +1,198 @@
+"""What the scrub checks in the journal: all rows of one repository, and the file as a whole.
+
+Each query uses a new connection (``uncached_reads.py``). Rows are compared with their checksums, then with each other:
+history is one chain of digests that ends at the acceptor record's position, its transactions are found by their ids, and the
+packs that are still needed are named. ``repair.py`` repairs what is found here.
+"""
+
+import sqlite3
+import time
+from collections.abc import Iterator
+
+from node.ports.errors import DamagedPart, JournalDamaged, JournalRefused
+from node.protocol.consensus.set_aside import Cause
+from node.protocol.model.change import Change
+from node.protocol.model.ids import ORIGIN, Digest, Position, RepoId
+from node.storage.journal.codec import read_accepted, read_certificate, read_change, read_voters
+from node.storage.journal.errors import DAMAGE, NO_TEXT, check_pages, primary_code, storage_error
+from node.storage.journal.tables import versions
+from node.storage.journal.tables.rows import HistoryRow, RegisterRow, certificate_sum, pack_sum, read_record_row, use_sum
+from node.storage.journal.tables.values import read_files, read_locks, read_packs, read_refs, unsynced_uses
+
+HISTORY_STEP = 200
+"""The number of versions per query, so that no snapshot is kept open for long."""
+
+PROGRESS_OPS = 20_000
+"""The number of SQLite VM instructions between pauses while the whole file is checked."""
+
+Part = DamagedPart
+
+
+def keys(db: sqlite3.Connection, after: str, limit: int) -> list[RepoId]:
+    """Every repository that this node knows, including deleted ones and those with nothing but a promise."""
+    rows = db.execute("SELECT repository FROM registers WHERE repository > ? ORDER BY repository LIMIT ?", (after, limit))
+    return [RepoId(repository) for (repository,) in rows]
+
+
+def marked(db: sqlite3.Connection, limit: int) -> list[RepoId]:
+    rows = db.execute("SELECT repository FROM registers WHERE marked > 0 ORDER BY sequence DESC LIMIT ?", (limit,))
+    return [RepoId(repository) for (repository,) in rows]
+
+
+def aside(db: sqlite3.Connection, cause: Cause | None) -> list[RepoId]:
+    causes = [each.name for each in Cause if cause in (None, each)]
+    marks = ", ".join("?" * len(causes))
+    rows = db.execute(f"SELECT repository FROM registers WHERE aside != '' AND aside IN ({marks}) ORDER BY +repository", causes)
+    return [RepoId(repository) for (repository,) in rows]
+
+
+def committed(db: sqlite3.Connection, repository: RepoId) -> Position:
+    found, _ = read_record_row(db, repository)
+    return Position(found[0].version, Digest(found[0].digest)) if found else ORIGIN
+
+
+def verify(db: sqlite3.Connection, repository: RepoId, since: int) -> tuple[list[JournalDamaged], int | None]:
+    """Checks one page, starting with ``since`` 0. Returns the damage, and the next ``since`` or ``None`` at the end."""
+    try:
+        found, accepted = read_record_row(db, repository)
+    except JournalDamaged as error:
+        return [error], None
+    if found is None:
+        return [], None
+    row, value_sum = found
+    skipped = row.skipped if row.value_sum == value_sum else range(0)
+    damages = list(_history(db, row, since, skipped)) if row.version > since else []
+    if since == 0:
+        damages += _value(db, row, value_sum)
+        change = read_accepted(accepted).change if accepted is not None else None
+        damages += _packs(db, row, change)
+    reached = since + HISTORY_STEP
+    return damages, reached if reached < row.version else None
+
+
+def verify_database(db: sqlite3.Connection, rest_s: float) -> str:
+    """Runs SQLite's integrity check, with pauses. Returns the first problem, or an empty string. Blocking and slow."""
+
+    def rest() -> int:
+        time.sleep(rest_s)
+        return 0
+
+    try:
+        db.set_progress_handler(rest, PROGRESS_OPS)
+        return check_pages(db, "integrity_check") or _obsolete_packs(db)
+    except sqlite3.Error as error:
+        if primary_code(error) in DAMAGE:
+            return str(error)
+        raise storage_error(error) from error
+    except UnicodeDecodeError:
+        return NO_TEXT
+
+
+def _obsolete_packs(db: sqlite3.Connection) -> str:
+    """Reports a row with an unknown key, which means that it is missing from its real repository."""
+    for table in ("accepted", "refs", "packs", "files", "locks", "history", "history_blocks"):
+        query = f"SELECT repository FROM {table} WHERE repository NOT IN (SELECT repository FROM registers) LIMIT 1"
+        if (row := db.execute(query).fetchone()) is not None:
+            return f"a row of {table} belongs to {row[0]!r}, which is unknown"
+    return ""
+
+
+def _value(db: sqlite3.Connection, row: RegisterRow, value_sum: int) -> Iterator[JournalDamaged]:
+    repository = RepoId(row.repository)
+    if row.value_sum != value_sum:
+        yield JournalDamaged(repository, Part.VALUE, "the register's value is not what was written")
+        return
+    if row.version == 0:
+        return
+    try:
+        read_voters(row.voters or "")
+        read_refs(db, row)
+        read_packs(db, row)
+        read_files(db, row)
+        read_locks(db, row)
+    except JournalDamaged as error:
+        yield error
+    except JournalRefused:
+        yield JournalDamaged(repository, Part.VALUE, "the voters cannot be read")
+
+
+def _history(db: sqlite3.Connection, register: RegisterRow, since: int, skipped: range) -> Iterator[JournalDamaged]:
+    """One page of the chain: checks the sums, then that each change follows the one before and leads to its own digest."""
+    repository = RepoId(register.repository)
+    last = min(since + HISTORY_STEP, register.version)
+    before: Digest | None = ORIGIN.digest if since == 0 else None
+    rows = {row.version: row for row in versions.rows(db, repository, since, last)}
+    for version in range(since + 1, last + 1):
+        row = rows.get(version)
+        if row is None and version in skipped:
+            before = None
+            continue
+        change = None if row is None else _change(row)
+        if row is None or change is None or (before is not None and change.base != Position(version - 1, before)):
+            detail = "a committed change is missing" if row is None else "a committed change is not what was written"
+            yield JournalDamaged(repository, Part.HISTORY, detail, version)
+            before = None
+            continue
+        before = change.position.digest
+        if version == register.version and before != register.digest:
+            yield JournalDamaged(repository, Part.HISTORY, "history does not lead to where the record stands", version)
+        if not _proof_is_whole(row):
+            yield JournalDamaged(repository, Part.CERTIFICATE, "a certificate is not what was written", version)
+        if not _is_found(db, repository, change):
+            yield JournalDamaged(repository, Part.INDEX, "a transaction is not found by its id", version)
+
+
+def _change(row: HistoryRow) -> Change | None:
+    try:
+        row.check_change()
+        change = read_change(row.change)
+    except (JournalDamaged, JournalRefused):
+        return None
+    return (
+        change if (change.repository, change.position) == (row.repository, Position(row.version, Digest(row.digest))) else None
+    )
+
+
+def _proof_is_whole(row: HistoryRow) -> bool:
+    if certificate_sum(row.repository, row.version, row.certificate) != row.certificate_sum:
+        return False
+    try:
+        return row.certificate is None or read_certificate(row.certificate) is not None
+    except JournalRefused:
+        return False
+
+
+def _is_found(db: sqlite3.Connection, repository: RepoId, change: Change) -> bool:
+    here = (repository, change.position.version)
+    for request in change.requests:
+        if db.execute("SELECT repository, version FROM history_txns WHERE txn = ?", (request.txn,)).fetchone() != here:
+            return False
+        if request.key is not None:
+            row = db.execute(
+                "SELECT version FROM history_keys WHERE repository = ? AND key = ?", (repository, request.key)
+            ).fetchone()
+            if row is None:
+                return False
+    return True
+
+
+def _packs(db: sqlite3.Connection, row: RegisterRow, accepted: Change | None) -> Iterator[JournalDamaged]:
+    """Checks which versions need which packs, and the packs that are stored in the journal."""
+    repository = RepoId(row.repository)
+    accepted = accepted if accepted and accepted.base.version >= row.synced else None
+    wanted = {(pack.sha256, "accepted", accepted.base.version + 1) for pack in accepted.packs} if accepted else set()
+    uses = db.execute("SELECT sha256, repository, role, version, sum FROM pack_uses WHERE repository = ?", (repository,))
+    held = set()
+    for *use, kept_sum in uses.fetchall():
+        if use_sum(*use) != kept_sum:
+            yield JournalDamaged(repository, Part.INDEX, "who needs which pack is not what was written")
+            return
+        held.add((use[0], use[2], use[3]))
+    wanted |= {(sha256, "committed", version) for sha256, version in unsynced_uses(db, repository, row.synced)}
+    if not wanted <= held:
+        yield JournalDamaged(repository, Part.INDEX, "a pack that is waited for is not named")
+        return
+    for sha256 in sorted({sha256 for sha256, _, _ in held}):
+        kept = db.execute("SELECT sha256, pack, pack_index, sum FROM inline_packs WHERE sha256 = ?", (sha256,)).fetchone()
+        if kept is not None and pack_sum(*kept[:3]) != kept[3]:
+            yield JournalDamaged(repository, Part.PACK, f"small pack {sha256} is not what was written")

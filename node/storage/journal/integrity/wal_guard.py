@@ -1,0 +1,141 @@
+"""Detects that something else was written into the journal's open files, and copies the log back into the database.
+
+SQLite answers from its caches, and keeps appending to whatever the files now contain. No start could read that. So after
+each transaction this module reads two places, through SQLite's own descriptors (opening others could fail, and closing them
+would drop SQLite's locks):
+
+    the log         the last frame of the previous transaction, found through SQLite's index. Each frame has a checksum over
+                    all earlier frames, so an older, emptied or truncated log lacks it
+    the database    its stamp (``startup_check.py``) and its size. An older copy has another stamp
+
+Times of modification would prove less: a copy may keep them, and two writes within one tick of the clock have the same.
+
+SQLite would copy the log back inside a commit, over whatever is there. Here the writer does it between two transactions, after
+a check of both files, and gives the database a new stamp each time.
+
+References: https://www.sqlite.org/walformat.html, https://www.sqlite.org/fileformat2.html#walformat
+"""
+
+import os
+import sqlite3
+import struct
+from pathlib import Path
+from typing import NamedTuple
+
+from node.ports.errors import StorageError
+from node.storage.journal.errors import is_full
+from node.storage.journal.integrity.path_guard import identity, open_files
+from node.storage.journal.startup import file_check as startup_check
+
+CHECKPOINT_PAGES = 4000
+"""The log is copied back after 16 MiB. With SQLite's 1,000 pages, more pushes pay the extra fsyncs."""
+RETRY_PAGES = 1000
+"""If a reader has blocked a checkpoint, it is retried after this many more pages."""
+
+_INDEX = struct.Struct("=14xHI4xII8s")
+"""The header of the log's index: size of a page, frames, checksum of the last frame, salt."""
+_LOG_HEADER_BYTES, _FRAME_HEADER_BYTES = 32, 24
+_ERASED_BYTES_MAX = _LOG_HEADER_BYTES + _FRAME_HEADER_BYTES + 4096
+"""The size of a log that holds only the stamp."""
+
+
+class End(NamedTuple):
+    """Where the log ends, and the salt and checksum of its last frame. The salt changes when the log begins again."""
+
+    frames: int
+    at: int
+    salt: bytes
+    checksum: bytes
+
+
+class WalGuard:
+    """Guards the open files. Use it only in the writer thread or after that has ended, while the connection is open."""
+
+    def __init__(self, database: Path, connection: sqlite3.Connection) -> None:
+        """Raises ``OSError`` if SQLite has other files open than those at the paths."""
+        self._paths = (str(database), f"{database}-wal", f"{database}-shm")
+        ours = open_files()
+        try:
+            self._database, self._log, self._index = (ours[identity(path)] for path in self._paths)
+        except KeyError:
+            raise FileNotFoundError(f"{database} was replaced while it was being opened") from None
+        self._remember(connection)
+
+    def _remember(self, connection: sqlite3.Connection) -> None:
+        self._stamps = startup_check.stamps(connection)
+        self._stamp = startup_check.stamp_in(os.pread(self._database, startup_check.HEADER_BYTES, 0))
+        self._size = os.fstat(self._database).st_size
+        self._end = self._read_end()
+        self._salt = self._end.salt
+        self._due = max(CHECKPOINT_PAGES, self._end.frames + RETRY_PAGES)
+
+    def overwritten(self) -> str:
+        """Returns why the files no longer contain what was written, or an empty string. A failure is permanent."""
+        try:
+            if not self._is_database_whole():
+                return f"{self._paths[0]} was overwritten while this node was running"
+            return "" if self._is_log_whole() else f"{self._paths[1]} was overwritten while this node was running"
+        except OSError as error:
+            return f"{self._paths[0]} cannot be read any more: {error.strerror}"
+
+    def _is_database_whole(self) -> bool:
+        """VACUUM makes the file smaller, and then its header says so. A copy of a part of the log leaves it larger."""
+        header, size = os.pread(self._database, startup_check.HEADER_BYTES, 0), os.fstat(self._database).st_size
+        stamp = startup_check.stamp_in(header)
+        if (
+            len(header) < startup_check.HEADER_BYTES
+            or stamp not in self._stamps
+            or size < min(self._size, startup_check.size_in(header))
+        ):
+            return False
+        self._stamp, self._size = stamp, size
+        return True
+
+    def _is_log_whole(self) -> bool:
+        before, now = self._end, self._read_end()
+        if not self._has(before if before.salt == now.salt else now):
+            return False
+        self._end = now
+        return True
+
+    def _has(self, end: End) -> bool:
+        return not end.frames or os.pread(self._log, 16, end.at + 8) == end.salt + end.checksum
+
+    def _read_end(self) -> End:
+        page, frames, *checksum, salt = _INDEX.unpack(os.pread(self._index, _INDEX.size, 0))
+        at = _LOG_HEADER_BYTES + (frames - 1) * (page + _FRAME_HEADER_BYTES)
+        return End(frames, at, salt, struct.pack(">II", *checksum))
+
+    def copy_back(self, connection: sqlite3.Connection) -> None:
+        """Called after each transaction. Checkpoints when the log has grown by thousands of pages, or has restarted because
+        another connection ran ``PRAGMA wal_checkpoint``, in which case the database needs a new stamp.
+
+        Raises:
+            StorageError: something else was written into the files. They are left as they are.
+        """
+        if self._end.frames >= self._due or self._end.salt != self._salt:
+            self._copy_back(connection, erase=False)
+
+    def erase(self, connection: sqlite3.Connection) -> bool:
+        """Checkpoints and truncates the log, so that neither file contains a deleted row (K3). Returns false if a reader or a
+        full disk prevented that. Raises the same errors as ``copy_back``."""
+        salt = self._read_end().salt
+        try:
+            self._copy_back(connection, erase=True)
+        except sqlite3.Error as error:
+            if not is_full(error):
+                raise
+            return False
+        return self._end.salt != salt and os.fstat(self._log).st_size <= _ERASED_BYTES_MAX
+
+    def _copy_back(self, connection: sqlite3.Connection, *, erase: bool) -> None:
+        self._due, self._salt = self._end.frames + RETRY_PAGES, self._end.salt  # if it fails, as on a full disk
+        startup_check.renew_stamp(connection, self._stamp)
+        self._stamps = startup_check.stamps(connection)
+        if reason := self.overwritten():
+            raise StorageError(reason)
+        startup_check.copy_back(connection, erase=erase)
+        self._remember(connection)
+
+    def mark_closed(self, connection: sqlite3.Connection) -> None:
+        startup_check.mark_closed(connection, self._stamp)

@@ -1,0 +1,1 @@
+"""Checks, migrates or replaces the journal when a node opens it."""

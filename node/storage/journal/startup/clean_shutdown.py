@@ -1,0 +1,31 @@
+"""Detects whether the journal's file is unchanged since a clean stop. Only then may a start skip the full check.
+
+A clean stop sets the file's time of modification to a whole second, as for packs (``git/stat_cache.py``). Every write sets it
+to the nanosecond: that of the next start, and that of any other program. So a file that was copied, edited or left by a crash
+is checked. Not noticed: bytes that rot below the file system, and a copy that keeps times. Rows have checksums for that, which
+each read and the scrub verify.
+"""
+
+import os
+from contextlib import suppress
+from pathlib import Path
+
+from node.storage.journal.startup import file_check as startup_check
+
+_SECOND_NS = 10**9
+
+
+def seal(database: Path) -> None:
+    """Marks the file as cleanly closed, after its last connection. Without the mark, the next start checks everything."""
+    with suppress(OSError):
+        at_ns = database.stat().st_mtime_ns // _SECOND_NS * _SECOND_NS
+        os.utime(database, ns=(at_ns, at_ns))
+
+
+def is_sealed(database: Path) -> bool:
+    """Returns whether the file is unchanged since ``seal``. Call it before SQLite opens the file."""
+    try:
+        stamp, at_ns = startup_check.stamp_of(database), database.stat().st_mtime_ns
+    except OSError:
+        return False
+    return stamp == startup_check.CLOSED and at_ns % _SECOND_NS == 0 and not os.path.lexists(f"{database}-wal")

@@ -1,0 +1,98 @@
+"""Completes the ``node.toml`` of a node whose journal is about to be migrated from format 4.
+
+Release c5eb477 had no accounts, so its clients send no token and its settings have no ``access``. Today's default would lock
+those clients out. A cluster on loopback therefore stays open. On a network the operator has to choose.
+"""
+
+import os
+import stat
+from pathlib import Path
+
+from pydantic import ValidationError
+
+from node.common.text.files import read_text, read_toml
+from node.config import Config
+from node.ports.errors import JournalRefused
+from node.storage.files import fsync
+from node.storage.journal.schema import FILE_NAME, FOLDER_NAME
+from node.storage.journal.startup.migration import OLD_FORMAT, stored_format
+
+OPEN = 'access = "open"'
+STAYS_OPEN = (
+    f"this cluster was made before accounts existed, so node.toml now has {OPEN}: anyone on this machine can read and write. "
+    'To require tokens, set access = "tokens" on every node and restart them all'
+)
+CHOICES = f"""\
+the data is from a release without accounts or TLS, and other machines may reach this node. Nothing was changed.
+Add these lines at the top of node.toml on every node (docs/upgrading.md, From c5eb477).
+Either keep the cluster open to anyone who can reach it:
+    {OPEN}
+    open_to_network = true
+or require tokens, and then run gitquorum user add NAME --admin:
+    access = "tokens"
+Either set tls_certificate and tls_key and use https:// in members, or, on a private network:
+    plaintext = true
+If clients use host names that are not in members or public_url:
+    host_names = ["git.example.org"]"""
+
+
+def journal_format(config_path: Path) -> int | None:
+    """Returns the format of the node's journal, even if today's rules refuse its settings."""
+    data_dir = _setting(config_path, "data_dir")
+    return stored_format(config_path.resolve().parent / data_dir / FOLDER_NAME / FILE_NAME) if data_dir else None
+
+
+def migrate_settings(config_path: Path) -> bool:
+    """Like ``keep_open``, but only if the journal has format 4."""
+    return journal_format(config_path) == OLD_FORMAT and keep_open(config_path)
+
+
+def keep_open(config_path: Path) -> bool:
+    """Adds ``access = "open"`` unless ``access`` is set. Returns whether it changed the file.
+
+    Raises:
+        JournalRefused: the operator has to edit the file.
+        ValidationError: another setting is wrong.
+    """
+    if _setting(config_path, "access"):
+        return False
+    try:
+        local = Config.from_file(config_path).is_local
+    except ValidationError as error:
+        if "without TLS" not in str(error):
+            raise
+        local = False
+    if not local:
+        raise JournalRefused(f"{config_path}: {CHOICES}")
+    try:
+        _prepend(config_path.resolve(), f'{OPEN}  # added by the upgrade; "tokens" requires accounts\n')
+    except OSError as error:
+        raise JournalRefused(
+            f"the data is from a release without accounts, and {config_path} cannot be updated ({error.strerror}). "
+            f'Add {OPEN} at its top to keep clients without a token working, or access = "tokens"'
+        ) from error
+    return True
+
+
+def _setting(config_path: Path, name: str) -> str:
+    try:
+        settings = read_toml(config_path)
+    except (OSError, ValueError):
+        return ""  # ``Config`` reports the error
+    environment = {key.lower(): value for key, value in os.environ.items()}
+    return str(environment.get(f"gitquorum_{name}", settings.get(name, "")))
+
+
+def _prepend(path: Path, line: str) -> None:
+    """Keeps the file's owner and mode: it may hold the broker's password."""
+    status, temporary = path.stat(), path.with_name(f"{path.name}.new")
+    try:
+        temporary.touch(mode=0o600)
+        temporary.write_bytes((line + read_text(path)).encode())
+        os.chown(temporary, status.st_uid, status.st_gid)
+        temporary.chmod(stat.S_IMODE(status.st_mode))
+        fsync(temporary)
+        temporary.replace(path)
+    finally:
+        temporary.unlink(missing_ok=True)
+    fsync(path.parent)

@@ -1,0 +1,208 @@
+"""A journal that cannot be trusted at start needs no operator: its files are kept aside, and the node rejoins (R4).
+
+    the file is not a journal, is incomplete,   it is moved to ``.journal/damaged-…``, and a new one is filled from peers
+    or could not be rebuilt
+    acceptor records are damaged                they are dropped with their rows; the rest is not trusted either
+    this process knows of a lost write          the files are kept as they are
+
+In all three cases the node is durably marked as rejoining, and answers nothing until it has relearned everything from a
+majority. A journal of another node, cluster or format is not damaged: it is refused. So is one that cannot be read for lack of
+a feature, a permission or memory.
+
+A recovery may be killed between creating the new journal and marking it. So every start marks a journal that is still new if
+its data directory was used before. Otherwise a cluster of such nodes would be founded again, empty.
+"""
+
+import os
+import sqlite3
+import time
+from pathlib import Path
+
+import structlog
+
+from node.ports.errors import DamagedPart, JournalDamaged, StorageError, UnsupportedEnvironment
+from node.ports.journal import Identity
+from node.protocol.model.ids import NodeId, RepoId
+from node.protocol.recovery.epochs import MemberState
+from node.protocol.recovery.incarnations import FIRST
+from node.storage.errors import permission_denied
+from node.storage.journal.errors import DAMAGE, primary_code, storage_error
+from node.storage.journal.schema import FILE_NAME, FOLDER_NAME, check_sqlite, open_database, sync_directory
+from node.storage.journal.startup.file_check import CLOSED, abandon, repositories_in, stamp_of
+from node.storage.journal.startup.file_check import check as check_whole
+from node.storage.journal.tables import epochs
+from node.storage.journal.tables.rows import read_record_row
+from node.storage.lock import LOCK_NAME
+
+_TABLES = (
+    "registers",
+    "accepted",
+    "refs",
+    "packs",
+    "files",
+    "locks",
+    "history",
+    "history_blocks",
+    "history_txns",
+    "history_keys",
+    "pack_uses",
+)
+
+_FILES = (FILE_NAME, f"{FILE_NAME}-wal", f"{FILE_NAME}-shm")
+
+log = structlog.get_logger()
+
+
+def open_or_lose(data_dir: Path, node: NodeId, cluster: str, lost: str, untouched: bool) -> tuple[sqlite3.Connection, Identity]:
+    """Like ``open_database``, but recovers from damage. ``lost`` is the reason, if writes are known to be missing."""
+    connection, identity = _open_or_lose(data_dir, node, cluster, untouched)
+    try:
+        if reason := lost or _earlier_use(connection, data_dir):
+            lose(connection, reason)
+    except sqlite3.Error as error:
+        abandon(connection, data_dir / FOLDER_NAME / FILE_NAME)
+        raise storage_error(error) from error
+    if identity.incarnation == FIRST and (kept := moved_aside(data_dir / FOLDER_NAME)):
+        log.warning("earlier journal found", kept=str(kept[0]), advice="gitquorum doctor tells whether it can be put back")
+    return connection, identity
+
+
+def check_access(data_dir: Path) -> None:
+    """Raises ``UnsupportedEnvironment`` or ``PermissionDenied`` if this process could not use a sound journal."""
+    check_sqlite()
+    folder = data_dir / FOLDER_NAME
+    for path in (data_dir, data_dir / LOCK_NAME, folder, *(folder / name for name in _FILES)):
+        needed = os.R_OK | os.W_OK | (os.X_OK if os.path.isdir(path) else 0)
+        if os.path.exists(path) and not os.access(path, needed):
+            if os.statvfs(path).f_flag & os.ST_RDONLY:
+                raise UnsupportedEnvironment(f"{path} is on a read-only file system")
+            raise permission_denied(path, data_dir)
+
+
+def moved_aside(folder: Path) -> list[Path]:
+    """The folders that journals were moved into, oldest first."""
+    return sorted(folder.glob("damaged-*"))
+
+
+def _earlier_use(db: sqlite3.Connection, data_dir: Path) -> str:
+    """Why a new, empty journal must not found a cluster; or an empty string."""
+    if epochs.read_member_record(db).state is not MemberState.NEW or db.execute("SELECT 1 FROM registers").fetchone():
+        return ""
+    if kept := moved_aside(data_dir / FOLDER_NAME):
+        reason = f"its journal was moved to {FOLDER_NAME}/{kept[0].name} (gitquorum doctor tells whether it can be put back)"
+    elif repositories := repositories_in(data_dir):
+        reason = f"{FILE_NAME} is new, and there are repositories ({', '.join(repositories)} …)"
+    else:
+        return ""
+    log.error("journal lost", reason=reason, kept=str(kept[0]) if kept else "nothing was left of it")
+    return reason
+
+
+def _open_or_lose(data_dir: Path, node: NodeId, cluster: str, untouched: bool) -> tuple[sqlite3.Connection, Identity]:
+    try:
+        check_header(data_dir / FOLDER_NAME / FILE_NAME)
+        check_whole(data_dir, data_dir / FOLDER_NAME / FILE_NAME)
+        connection, identity = open_database(data_dir, node, cluster, untouched)
+        if epochs.is_torn(connection):
+            reason = epochs.read_member_record(connection).reason
+            abandon(connection, data_dir / FOLDER_NAME / FILE_NAME)
+            raise JournalDamaged(None, DamagedPart.DATABASE, reason)
+    except JournalDamaged as error:
+        aside = _move_aside(data_dir / FOLDER_NAME)
+        log.error("journal lost", reason=str(error), kept=aside)
+        connection, identity = open_database(data_dir, node, cluster)
+        lose(connection, str(error))
+        return connection, identity
+    try:
+        if not untouched and (damaged := damaged_records(connection)):
+            log.error("acceptor record lost", found=damaged)
+            lose(connection, f"acceptor records are not what was written: {', '.join(damaged[:3])}")
+    except sqlite3.Error as error:
+        abandon(connection, data_dir / FOLDER_NAME / FILE_NAME)
+        if primary_code(error) not in DAMAGE:
+            raise StorageError(f"journal: {error}") from error
+        aside = _move_aside(data_dir / FOLDER_NAME)
+        log.error("journal lost", reason=str(error), kept=aside)
+        connection, identity = open_database(data_dir, node, cluster)
+        lose(connection, f"the journal was damaged: {error}")
+    return connection, identity
+
+
+def damaged_records(db: sqlite3.Connection) -> list[str]:
+    """Keys whose acceptor record is damaged. Damaged keys are included."""
+    found = []
+    for (repository,) in db.execute("SELECT repository FROM registers").fetchall():
+        try:
+            read_record_row(db, RepoId(repository))
+        except JournalDamaged:
+            found.append(repository)
+    return found
+
+
+def lose(db: sqlite3.Connection, reason: str) -> None:
+    """Marks the node as rejoining, and drops unreadable rows and rows with unknown keys, in one transaction."""
+    db.execute("BEGIN IMMEDIATE")
+    try:
+        epochs.mark_lost(db, reason, time.time_ns() // 1_000_000)
+        drop_damaged(db)
+        db.execute("COMMIT")
+    except BaseException:
+        db.execute("ROLLBACK")
+        raise
+
+
+def drop_damaged(db: sqlite3.Connection) -> None:
+    """Drops damaged rows. Allowed only while the node is marked as rejoining, so that it relearns them from a majority."""
+    for repository in damaged_records(db):
+        db.execute("DELETE FROM registers WHERE repository = ?", (repository,))
+    for table in _TABLES[1:]:
+        db.execute(f"DELETE FROM {table} WHERE repository NOT IN (SELECT repository FROM registers)")
+
+
+def check_header(path: Path) -> None:
+    """Checks the header. SQLite mistakes some damage there for another version's format, and refuses to write or read.
+
+    Raises:
+        JournalDamaged: it is not the kind of database that this program creates.
+    """
+    try:
+        with path.open("rb") as file:
+            header = file.read(100)
+    except OSError:
+        return  # opening the file reports the error
+    if not header:
+        return
+    fixed = header[:16] == b"SQLite format 3\x00" and header[18:24] in (
+        b"\x01\x01\x00\x40\x20\x20",
+        b"\x02\x02\x00\x40\x20\x20",
+    )
+    if len(header) < 100 or not fixed or header[56:60] not in (b"\0\0\0\0", b"\0\0\0\1"):
+        raise JournalDamaged(None, DamagedPart.DATABASE, "its header is not what was written")
+
+
+def _move_aside(folder: Path) -> str:
+    """Returns the folder to which the files were moved."""
+    aside = folder / f"damaged-{time.strftime('%Y%m%d-%H%M%S', time.gmtime())}-{time.time_ns() % 1_000_000:06}"
+    try:
+        left = [folder / name for name in _FILES if (folder / name).exists()]
+        if not left:
+            return "nothing was left of it"
+        if left[0].name != FILE_NAME:
+            aside = _interrupted_move(folder) or aside
+        aside.mkdir(exist_ok=True)
+        sync_directory(folder)
+        for path in left:
+            path.rename(aside / path.name)
+        sync_directory(aside)
+        sync_directory(folder)
+    except OSError as error:
+        raise StorageError(f"the damaged journal cannot be moved aside: {error.strerror}") from error
+    return str(aside)
+
+
+def _interrupted_move(folder: Path) -> Path | None:
+    """The folder of a database that was moved without its log. The two are only useful together."""
+    for aside in moved_aside(folder)[-1:]:
+        if stamp_of(aside / FILE_NAME) != CLOSED and not (aside / f"{FILE_NAME}-wal").exists():
+            return aside
+    return None

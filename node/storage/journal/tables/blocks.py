@@ -1,0 +1,53 @@
+"""The format of old history (K7): consecutive rows of one repository, compressed into one row of ``history_blocks``.
+
+A block stores its rows' text, so they read back byte for byte. Its checksum replaces theirs, and also covers its keys.
+"""
+
+import zlib
+from collections.abc import Sequence
+from typing import NamedTuple
+
+import msgspec
+
+from node.storage.journal.tables.rows import HistoryRow, row_sum
+
+ROWS_MAX = 256
+TEXT_BYTES_MAX = 1024**2
+"""Reading one row unpacks all of its block. A single change that is larger has a block of its own."""
+
+
+class Block(NamedTuple):
+    """One row of ``history_blocks``, column for column."""
+
+    repository: str
+    first_version: int
+    last_version: int
+    sum: int
+    packed: bytes
+
+    @classmethod
+    def of(cls, rows: Sequence[HistoryRow]) -> "Block":
+        """Compresses the rows. Takes a few milliseconds, mostly without holding the GIL."""
+        kept = [(row.sequence, row.digest, row.change, row.certificate, row.committed_at_ms) for row in rows]
+        packer = zlib.compressobj(strategy=zlib.Z_FILTERED)  # short matches between hashes cost more than they save
+        packed = packer.compress(msgspec.msgpack.encode(kept)) + packer.flush()
+        keys = rows[0].repository, rows[0].version, rows[-1].version
+        return cls(*keys, row_sum("history_blocks", *keys, packed), packed)
+
+    def rows(self, since: int = 0, until: int | None = None) -> list[HistoryRow]:
+        """Returns the rows of versions ``since + 1 … until``, or none if the block is damaged."""
+        if row_sum("history_blocks", self.repository, self.first_version, self.last_version, self.packed) != self.sum:
+            return []
+        try:
+            kept = _DECODER.decode(zlib.decompress(self.packed))
+        except (zlib.error, msgspec.DecodeError, UnicodeError):  # the block was edited, together with its checksum
+            return []
+        return [
+            HistoryRow.of(sequence, self.repository, version, digest, change, certificate, at_ms)
+            for version, (sequence, digest, change, certificate, at_ms) in enumerate(kept, self.first_version)
+            if version > since and (until is None or version <= until)
+        ]
+
+
+COLUMNS = ", ".join(Block._fields)
+_DECODER = msgspec.msgpack.Decoder(list[tuple[int, str, str, str | None, int]])

@@ -1,0 +1,55 @@
+"""The tombstone that the journal keeps for a repository whose copy this node has deleted (P7).
+
+One row of ``registers`` stays, at version 0. It names a voter set without this node, and a position at which that set was in
+force. Its promise is the first ballot of that set (P11), so it refuses all earlier sets, even if the node copies the repository
+again. The row takes the next sequence, so the numbers of the deleted history are never used again.
+"""
+
+import sqlite3
+
+from node.protocol.messages import Moved
+from node.protocol.model.ids import RepoId
+from node.storage.journal.codec import VoterExtras, read_change, read_extras, read_voters, voters_to_text
+from node.storage.journal.tables import versions
+from node.storage.journal.tables.rows import RegisterRow, read_row, write_row
+
+SEQUENCE = """(
+    SELECT COALESCE((SELECT MAX(sequence) FROM registers WHERE sequence > newest AND version = 0), newest)
+    FROM (SELECT MAX(COALESCE(MAX(sequence), 0), 0) AS newest FROM history))"""
+"""The highest sequence of a change or a departure."""
+
+PARSED_MAX = 1000
+"""``history_txns`` has no index by repository. Beyond this many changes, scanning it is cheaper than parsing them."""
+
+_TABLES = ("accepted", "refs", "packs", "files", "locks", "history", "history_blocks", "history_keys", "pack_uses")
+
+
+def depart(db: sqlite3.Connection, repository: RepoId, moved: Moved) -> bool:
+    """Implements ``Journal.depart``."""
+    row = read_row(db, repository)[0] or RegisterRow(repository)
+    if row.voters and read_voters(row.voters).number > moved.voters.number:
+        return False
+    (sequence,) = db.execute(f"SELECT {SEQUENCE} + 1").fetchone()
+    _drop_txns(db, row)
+    for table in _TABLES:
+        db.execute(f"DELETE FROM {table} WHERE repository = ?", (repository,))
+    db.execute("DELETE FROM inline_packs WHERE sha256 NOT IN (SELECT sha256 FROM pack_uses)")
+    promised = max((row.promised_round, row.promised_node, row.promised_attempt), (moved.voters.first_round, "", 0))
+    voters = voters_to_text(moved.voters, VoterExtras(departed_at=moved.committed))
+    write_row(db, RegisterRow(repository, *promised, sequence=sequence, voters=voters))
+    return True
+
+
+def departure(row: RegisterRow) -> Moved | None:
+    if row.version or not row.voters or (at := read_extras(row.voters).departed_at) is None:
+        return None
+    return Moved(at, read_voters(row.voters))
+
+
+def _drop_txns(db: sqlite3.Connection, row: RegisterRow) -> None:
+    if row.version > PARSED_MAX:
+        db.execute("DELETE FROM history_txns WHERE repository = ?", (row.repository,))
+        return
+    for kept in list(versions.rows(db, row.repository, 0, row.version)):
+        kept.check_change()
+        db.executemany("DELETE FROM history_txns WHERE txn = ?", [(txn,) for txn in read_change(kept.change).txns])

@@ -1,0 +1,318 @@
+"""Stores the journal's own incarnation and member record, and the known incarnations of other nodes (R4).
+
+    life       one row: counts of starts and of writes (acceptor records, grants), and the member record
+    enrolled   newer incarnations of other nodes, stored before they are granted
+    seen       the newest epoch ever seen of each other node; written lazily
+
+Everything except ``seen`` is durable when the call returns. A start is counted before the journal is used for anything else. A
+write is counted in its own transaction.
+"""
+
+import asyncio
+import secrets
+import sqlite3
+import time
+from collections.abc import Callable, Collection, Coroutine, Mapping, Sequence
+from contextlib import suppress
+from dataclasses import replace
+from typing import Any
+
+import msgspec
+
+from node.ports.errors import JournalDamaged, StorageError
+from node.protocol.messages import Enrolment, HeldRecord
+from node.protocol.model.ids import NodeId, RepoId
+from node.protocol.model.quorum import VoterSet
+from node.protocol.recovery.epochs import JournalEpoch, MemberRecord, MemberState
+from node.protocol.recovery.founding import merge_founders
+from node.protocol.recovery.incarnations import FIRST, Incarnations, merged
+from node.storage.journal.codec import epoch_from_text, epoch_to_text, read_voters
+from node.storage.journal.tables import unrestored
+from node.storage.journal.tables.departures import departure
+from node.storage.journal.tables.rows import RegisterRow, read_row, record_of, row_sum
+
+Submit = Callable[[Callable[[sqlite3.Connection], Any]], "asyncio.Future[Any]"]
+Run = Callable[[Callable[[sqlite3.Connection], Any]], Coroutine[Any, Any, Any]]
+
+RECORDS_PAGE_BYTES_MAX = 16 * 1024**2
+"""The limit on the text of accepted changes in one page of records. A page has at least one record."""
+
+TABLES = """
+-- how often the journal was opened and by which process last, acceptor records written, now and when that process began, and
+-- what it is worth (R4); sum is over this row but for writes, and over all that is enrolled
+CREATE TABLE life (
+    one INTEGER PRIMARY KEY CHECK (one = 1), boot INTEGER NOT NULL, nonce TEXT NOT NULL, writes INTEGER NOT NULL,
+    began INTEGER NOT NULL, state TEXT NOT NULL, founders TEXT NOT NULL, reason TEXT NOT NULL, since_ms INTEGER NOT NULL,
+    tried INTEGER NOT NULL, sum INTEGER NOT NULL
+) STRICT;
+CREATE TABLE enrolled (node TEXT PRIMARY KEY, incarnation INTEGER NOT NULL, life TEXT NOT NULL) STRICT, WITHOUT ROWID;
+CREATE TABLE seen (node TEXT PRIMARY KEY, life TEXT NOT NULL, sum INTEGER NOT NULL) STRICT, WITHOUT ROWID;
+"""
+
+DAMAGED = "what its journal knew of lives is not what was written"
+"""The reason to rejoin if the rows of this file are damaged. The node then also learns again what it had granted to others."""
+
+
+def create(db: sqlite3.Connection) -> None:
+    """Creates the rows, in the transaction that creates the other tables."""
+    for statement in TABLES.split(";\n"):
+        db.execute(statement)
+    db.execute("INSERT INTO life VALUES (1, 0, '', 0, 0, ?, '[]', '', 0, 0, 0)", (MemberState.NEW.value,))
+    _seal(db)
+
+
+def count_start(db: sqlite3.Connection) -> None:
+    """Durably counts a start, before this process sends anything. If these rows are damaged, the node has to rejoin."""
+    db.execute("BEGIN IMMEDIATE")
+    (kept,) = db.execute("SELECT sum FROM life").fetchone() or (None,)
+    if kept != _sum(db):
+        db.execute("DELETE FROM enrolled")
+        since_ms = time.time_ns() // 1_000_000
+        row = (MemberState.REJOINING.value, DAMAGED, since_ms)
+        db.execute("INSERT OR IGNORE INTO life VALUES (1, 0, '', 0, 0, '', '[]', '', 0, 0, 0)")
+        db.execute("UPDATE life SET state = ?, founders = '[]', reason = ?, since_ms = ?, tried = 0", row)
+    if unrestored.is_damaged(db):
+        mark_lost(db, "its list of unrestored repositories is damaged", time.time_ns() // 1_000_000)
+        unrestored.replace(db, ())
+    db.execute("UPDATE life SET boot = boot + 1, nonce = ?, began = writes", (secrets.token_hex(8),))
+    _seal(db)
+    db.execute("COMMIT")
+
+
+def mark_lost(db: sqlite3.Connection, reason: str, at_ms: int) -> None:
+    """Marks the node as rejoining because the journal has lost a write. Call it in a transaction, before anything is sent."""
+    row = (MemberState.REJOINING.value, reason, at_ms, MemberState.REJOINING.value)
+    db.execute("UPDATE life SET state = ?, reason = ?, since_ms = ? WHERE state != ?", row)
+    _seal(db)
+
+
+TORN = "its file is damaged and was not made whole: "
+"""The prefix of the reason for rejoining while the file is being rebuilt."""
+
+
+def mark_torn(db: sqlite3.Connection) -> None:
+    """Marks the file as torn, so that no start trusts it even if it is readable. Needs a transaction and a rejoining node."""
+    mark = (TORN, MemberState.REJOINING.value, TORN)
+    db.execute("UPDATE life SET reason = ? || reason WHERE state = ? AND substr(reason, 1, length(?)) != ?", (*mark, TORN))
+    _seal(db)
+    if not is_torn(db):
+        raise StorageError("a journal is written anew by a node that is rejoining only")
+
+
+def mark_whole(db: sqlite3.Connection) -> None:
+    db.execute("UPDATE life SET reason = substr(reason, length(?) + 1) WHERE substr(reason, 1, length(?)) = ?", (TORN,) * 3)
+    _seal(db)
+
+
+def is_torn(db: sqlite3.Connection) -> bool:
+    record = read_member_record(db)
+    return record.state is MemberState.REJOINING and record.reason.startswith(TORN)
+
+
+def _sum(db: sqlite3.Connection) -> int:
+    row = db.execute("SELECT boot, nonce, began, state, founders, reason, since_ms, tried FROM life").fetchone() or ()
+    enrolled = db.execute("SELECT node, incarnation, life FROM enrolled ORDER BY node").fetchall()
+    return row_sum("life", *row, *(column for each in enrolled for column in each))
+
+
+def _seal(db: sqlite3.Connection) -> None:
+    db.execute("UPDATE life SET sum = ?", (_sum(db),))
+
+
+class SqliteEpochs:
+    """Implements ``ports.Epochs``. Its fields cache the rows, and are updated only after those are durable."""
+
+    def __init__(self, journal: str, db: sqlite3.Connection) -> None:
+        self._journal = journal
+        self.epoch = read_epoch(db, journal)
+        self.member_record = read_member_record(db)
+        enrolled = db.execute("SELECT node, incarnation FROM enrolled").fetchall()
+        self._enrolled = {NodeId(node): incarnation for node, incarnation in enrolled}
+        rows = db.execute("SELECT node, life, sum FROM seen").fetchall()
+        whole = [(node, epoch) for node, epoch, kept in rows if row_sum("seen", node, epoch) == kept]
+        self.seen: Mapping[NodeId, JournalEpoch] = {NodeId(node): epoch_from_text(epoch) for node, epoch in whole}
+        self.unrestored = unrestored.read(db)
+        self._written = False  # the open transaction counted a write; used by the writer thread only
+        self.forgot = False  # the open transaction dropped history; likewise
+
+    def begin(self, submit: Submit, run: Run) -> None:
+        """Sets the functions that run writes and reads on the journal's own threads."""
+        self._submit = submit
+        self._run = run
+
+    @property
+    def incarnations(self) -> Incarnations:
+        return merged(tuple(self._enrolled.items())) if self._enrolled else ()
+
+    async def found(self, founders: Sequence[str], at_ms: int) -> None:
+        await self._stand(MemberRecord(MemberState.MEMBER, tuple(founders), since_ms=at_ms, tried=self.member_record.tried))
+
+    async def add_founders(self, founders: Sequence[str]) -> None:
+        await self._submit(lambda db: _write_member_record(db, replace(read_member_record(db), founders=tuple(founders))))
+        self.member_record = replace(self.member_record, founders=merge_founders(self.member_record.founders, founders))
+
+    async def mark_rejoining(self, reason: str, at_ms: int) -> None:
+        mark = replace(self.member_record, state=MemberState.REJOINING, reason=reason, since_ms=at_ms)
+        await self._stand(self.member_record if self.member_record.state is MemberState.REJOINING else mark)
+
+    async def keep_attempt(self, incarnation: int) -> None:
+        await self._stand(replace(self.member_record, tried=max(self.member_record.tried, incarnation)))
+
+    async def clear_rejoining(self, incarnation: int, incarnations: Incarnations, at_ms: int) -> None:
+        known = merged(self.incarnations, incarnations)
+        record = MemberRecord(MemberState.MEMBER, since_ms=at_ms, tried=self.member_record.tried)
+        await self._submit(lambda db: _clear(db, record, incarnation, known))
+        self._remember(record)
+        self.epoch = replace(self.epoch, incarnation=incarnation)
+        self._enrolled = dict(known)
+
+    async def enrol(self, node: NodeId, incarnation: int, epoch: str) -> Enrolment:
+        known = await self._submit(lambda db: self._enrol(db, node, incarnation, epoch))
+        self._enrolled[node] = max(self._enrolled.get(node, FIRST), known[0])
+        return Enrolment(incarnation > FIRST and known == (incarnation, epoch), known[0])
+
+    def _enrol(self, db: sqlite3.Connection, node: NodeId, incarnation: int, epoch: str) -> tuple[int, str]:
+        """Counts a grant as a write, so that peers notice if the journal is rolled back past it, as they would for a vote."""
+        changes = db.total_changes
+        known = _enrol(db, node, incarnation, epoch)
+        if db.total_changes != changes:
+            self.count(db)
+        return known
+
+    async def keep_seen(self, seen: Mapping[NodeId, JournalEpoch]) -> None:
+        texts = [(str(node), epoch_to_text(epoch)) for node, epoch in seen.items()]
+        rows = [(*row, row_sum("seen", *row)) for row in texts]
+        await self._submit(lambda db: db.executemany("INSERT OR REPLACE INTO seen VALUES (?, ?, ?)", rows).rowcount)
+        self.seen = {**self.seen, **seen}
+
+    async def records(self, after: str, limit: int, members: VoterSet) -> tuple[Sequence[HeldRecord], bool]:
+        page: tuple[list[HeldRecord], bool] = await self._run(lambda db: read_records(db, after, limit, members))
+        return page
+
+    async def records_of(self, repositories: Sequence[RepoId], members: VoterSet) -> Mapping[RepoId, HeldRecord | None]:
+        found: dict[RepoId, HeldRecord | None] = await self._run(lambda db: _read_named(db, repositories, members))
+        return found
+
+    async def set_unrestored(self, repositories: Collection[RepoId]) -> None:
+        await self._submit(lambda db: unrestored.replace(db, repositories))
+        self.unrestored.clear()
+        self.unrestored.update(repositories)
+
+    async def mark_restored(self, repository: RepoId) -> None:
+        await self._submit(lambda db: unrestored.remove(db, repository))
+        self.unrestored.discard(repository)
+
+    def count(self, db: sqlite3.Connection) -> None:
+        """Called in the transaction that writes an acceptor record."""
+        db.execute("UPDATE life SET writes = writes + 1")
+        self._written = True
+
+    def committed(self, db: sqlite3.Connection) -> None:
+        """Called when a transaction is durable, before its callers are woken."""
+        if self._written:
+            self.epoch, self._written = read_epoch(db, self._journal), False
+
+    async def forget(self, repository: RepoId) -> None:
+        await self._submit(lambda db: self._forget(db, repository))
+
+    def _forget(self, db: sqlite3.Connection, repository: RepoId) -> None:
+        _forget(db, repository)
+        self.forgot = True
+
+    async def _stand(self, record: MemberRecord) -> None:
+        await self._submit(lambda db: _write_member_record(db, record))
+        self._remember(record)
+
+    def _remember(self, record: MemberRecord) -> None:
+        self.member_record = replace(record, founders=merge_founders(self.member_record.founders, record.founders))
+
+
+def read_epoch(db: sqlite3.Connection, journal: str) -> JournalEpoch:
+    (incarnation,) = db.execute("SELECT incarnation FROM identity").fetchone()
+    boot, boot_id, writes, writes_at_boot = db.execute("SELECT boot, nonce, writes, began FROM life").fetchone()
+    return JournalEpoch(incarnation, journal, boot, boot_id, writes, writes_at_boot)
+
+
+def read_member_record(db: sqlite3.Connection) -> MemberRecord:
+    state, founders, *rest = db.execute("SELECT state, founders, reason, since_ms, tried FROM life").fetchone()
+    return MemberRecord(MemberState(state), msgspec.json.decode(founders, type=tuple[str, ...]), *rest)
+
+
+def read_records(db: sqlite3.Connection, after: str, limit: int, members: VoterSet) -> tuple[list[HeldRecord], bool]:
+    """Returns one page in key order, and whether more follow. ``members`` are the voters of a register that was never created.
+
+    Raises:
+        JournalDamaged: a record is not as it was written; it must not be sent.
+    """
+    page: list[HeldRecord] = []
+    size_bytes = 0
+    names = db.execute("SELECT repository FROM registers WHERE repository > ? ORDER BY repository", (after,))
+    for (repository,) in names:
+        row, text = read_row(db, RepoId(repository))
+        assert row is not None
+        size_bytes += len(text or "")
+        if len(page) == limit or (page and size_bytes > RECORDS_PAGE_BYTES_MAX):
+            return page, True
+        page.append(_held(row, text, members))
+    return page, False
+
+
+def _read_named(db: sqlite3.Connection, repositories: Sequence[RepoId], members: VoterSet) -> dict[RepoId, HeldRecord | None]:
+    found: dict[RepoId, HeldRecord | None] = {}
+    size_bytes = 0
+    for repository in repositories:
+        with suppress(JournalDamaged):  # the scrub repairs it
+            row, text = read_row(db, repository)
+            if not size_bytes or size_bytes + len(text or "") <= RECORDS_PAGE_BYTES_MAX:
+                size_bytes += len(text or "")
+                found[repository] = None if row is None else _held(row, text, members)
+    return found
+
+
+def _held(row: RegisterRow, accepted: str | None, members: VoterSet) -> HeldRecord:
+    record, moved = record_of(row, accepted), departure(row)
+    voters = read_voters(row.voters) if row.voters is not None else members
+    committed = moved.committed if moved else record.committed
+    return HeldRecord(RepoId(row.repository), voters, record.promised, record.accepted, committed, bool(row.aside))
+
+
+def _enrol(db: sqlite3.Connection, node: NodeId, incarnation: int, epoch: str) -> tuple[int, str]:
+    """Stores a higher incarnation, and returns the stored one. An equal number stays with the epoch that claimed it first."""
+    known: tuple[int, str] | None = db.execute("SELECT incarnation, life FROM enrolled WHERE node = ?", (node,)).fetchone()
+    if incarnation <= (known[0] if known else FIRST):
+        return known or (FIRST, "")
+    db.execute("INSERT OR REPLACE INTO enrolled VALUES (?, ?, ?)", (node, incarnation, epoch))
+    _seal(db)
+    return incarnation, epoch
+
+
+def _write_member_record(db: sqlite3.Connection, record: MemberRecord) -> None:
+    founders = msgspec.json.encode(merge_founders(read_member_record(db).founders, record.founders)).decode()
+    row = (record.state.value, founders, record.reason, record.since_ms, record.tried)
+    db.execute("UPDATE life SET state = ?, founders = ?, reason = ?, since_ms = ?, tried = ?", row)
+    _seal(db)
+
+
+def _clear(db: sqlite3.Connection, record: MemberRecord, incarnation: int, incarnations: Incarnations) -> None:
+    identity = db.execute("SELECT schema, node, cluster, journal FROM identity").fetchone()
+    db.execute("UPDATE identity SET incarnation = ?, sum = ?", (incarnation, row_sum("identity", *identity, incarnation)))
+    for node, number in incarnations:
+        _enrol(db, node, number, "")
+    _write_member_record(db, record)
+
+
+def _forget(db: sqlite3.Connection, repository: RepoId) -> None:
+    for table in (
+        "registers",
+        "accepted",
+        "refs",
+        "packs",
+        "files",
+        "locks",
+        "history",
+        "history_blocks",
+        "history_txns",
+        "history_keys",
+        "pack_uses",
+    ):
+        db.execute(f"DELETE FROM {table} WHERE repository = ?", (repository,))

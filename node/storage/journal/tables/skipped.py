@@ -1,0 +1,48 @@
+"""Tracks the versions that snapshots have skipped, and backfills them (K10).
+
+A register's row has one range for them. A second snapshot widens it, so some rows within it may be there. None of them is
+in a block (``compaction.py``).
+"""
+
+import sqlite3
+from collections.abc import Sequence
+
+from node.ports.errors import JournalDamaged
+from node.protocol.messages import HistoryEntry
+from node.protocol.model.ids import RepoId
+from node.storage.journal.tables.rows import read_row, write_row
+from node.storage.journal.tables.versions import no_news
+from node.storage.journal.writes import add_history
+
+
+def skipped(db: sqlite3.Connection, repository: RepoId) -> range:
+    """Returns the skipped versions. For a damaged row it is empty, so missing history counts as damage and is repaired."""
+    try:
+        row, _ = read_row(db, repository)
+    except JournalDamaged:
+        return range(0)
+    return row.skipped if row else range(0)
+
+
+def with_skipped(db: sqlite3.Connection, after: str, limit: int) -> list[RepoId]:
+    return [RepoId(repository) for (repository,) in db.execute(_WITH_SKIPPED, (after, limit))]
+
+
+def fill(db: sqlite3.Connection, repository: RepoId, entries: Sequence[HistoryEntry]) -> None:
+    """Backfills ``entries``, if the last of them is the base of the change that follows the gap. They get negative sequences,
+    so that peers and users do not see them as new changes."""
+    row, _ = read_row(db, repository)
+    first, last = entries[0].change.position.version, entries[-1].change.position
+    if row is None or last.version + 1 != row.skipped.stop or first not in row.skipped:
+        return
+    if db.execute(_BASE, (repository, row.skipped.stop)).fetchone() != (last.digest,):
+        return  # it was forgotten and learned again meanwhile
+    for entry in reversed(entries):
+        if db.execute(_HAS, (repository, entry.change.position.version)).fetchone() is None:
+            add_history(db, entry.change, entry.certificate, entry.committed_at_ms, no_news(db))
+    write_row(db, row.with_skipped(range(row.skipped.start, first)))
+
+
+_WITH_SKIPPED = "SELECT repository FROM registers WHERE skipped_stop > 0 AND repository > ? ORDER BY repository LIMIT ?"
+_HAS = "SELECT 1 FROM history WHERE repository = ? AND version = ?"
+_BASE = "SELECT json_extract(change, '$.base.digest') FROM history WHERE repository = ? AND version = ?"

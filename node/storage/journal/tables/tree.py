@@ -1,0 +1,136 @@
+"""Stores the hash tree in three tables, so that it needs no memory and is not rebuilt at startup.
+
+The tree follows the journal's sequence with a short delay, in separate transactions, so no push writes it. Its rows need no
+checksums, because the tree is itself a checksum. Damage makes two nodes differ, the peer descends to the damaged subtree, and
+its children do not add up to its sum. The tree is then rebuilt.
+
+The trees of peers share these tables. Their keys begin with ``~PEER/``, which sorts after all others.
+"""
+
+import sqlite3
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+
+from node.ports.errors import StorageError
+from node.ports.journal import Held
+from node.protocol.model.ids import Digest, NodeId, Position, RepoId
+from node.protocol.recovery.hash_tree import Difference, HashTree, Subtree, Sum
+from node.storage.journal import reads
+from node.storage.journal.tables.epochs import Run, Submit
+from node.storage.journal.tables.rows import row_sum
+
+
+class SqliteTree:
+    """Implements ``ports.Tree``."""
+
+    def __init__(self, submit: Submit, run: Run) -> None:
+        self._submit = submit
+        self._run = run
+        self._damaged = self.per_peer = False
+
+    async def roots(self) -> Mapping[str, str]:
+        return dict(await self._run(lambda db: {peer: HashTree(cells=_Cells(db, peer)).hash() for peer in _peers(db)}))
+
+    async def grow(self, limit: int) -> str | None:
+        anew = self._damaged
+        try:
+            root: str | None = await self._submit(lambda db: _grow(db, limit, anew=anew, per_peer=self.per_peer))
+        except ValueError as error:
+            raise self._damage() from error
+        if anew:
+            self._damaged = False
+        return root
+
+    async def subtrees(self, prefixes: Sequence[str], peer: str = "") -> Sequence[Subtree]:
+        try:
+            found: list[Subtree] = await self._run(
+                lambda db: [HashTree(cells=_Cells(db, peer)).subtree(each) for each in prefixes]
+            )
+        except ValueError as error:
+            raise self._damage() from error
+        return found
+
+    async def compare(self, theirs: Sequence[Subtree], peer: str = "") -> Sequence[tuple[list[str], list[Difference]]]:
+        try:
+            return list(await self._run(lambda db: [HashTree(cells=_Cells(db, peer)).compare(each) for each in theirs]))
+        except ValueError as error:
+            raise self._damage() from error
+
+    def _damage(self) -> StorageError:
+        self._damaged = True
+        return StorageError("the hash tree is damaged, and is made again")
+
+
+def _grow(db: sqlite3.Connection, limit: int, *, anew: bool, per_peer: bool) -> str | None:
+    me, incarnation = db.execute("SELECT node, incarnation FROM identity").fetchone()
+    layout = "trees" if per_peer else "tree"
+    *kept, kept_sum = db.execute("SELECT incarnation, sequence, sum FROM tree").fetchone() or (0, 0, 0)
+    anew = anew or kept[0] != incarnation or row_sum(layout, *kept) != kept_sum
+    if anew:
+        for table in ("tree", "tree_sums", "tree_leaves"):
+            db.execute(f"DELETE FROM {table}")
+    reached, page = reads.changed(db, 0 if anew else kept[1], limit)
+    trees = {peer: _Cells(db, peer) for peer in _peers(db)}
+    for held in page:
+        for peer, position in leaves(held, me, trees).items() if per_peer else [("", held.position)]:
+            HashTree(cells=trees.setdefault(peer, _Cells(db, peer))).put(held.repository, position)
+    for cells in trees.values():
+        cells.write_sums()
+    if page:
+        db.execute("REPLACE INTO tree VALUES (1, ?, ?, ?)", (incarnation, reached, row_sum(layout, incarnation, reached)))
+    return HashTree(cells=_Cells(db, "")).hash() if len(page) < limit else None
+
+
+def leaves(held: Held, me: NodeId, peers: Iterable[str]) -> dict[str, Position | None]:
+    """The repository's leaf in each peer's tree. After a handover it may have to leave the tree of any of ``peers``."""
+    if held.voters is None:
+        return {}
+    shared = held.voters.others(me) if me in held.voters.nodes else ()
+    return {**dict.fromkeys(peers if held.voters.number else ()), **dict.fromkeys(shared, held.position)}
+
+
+def _peers(db: sqlite3.Connection) -> Iterator[str]:
+    after = "~"
+    while row := db.execute("SELECT prefix FROM tree_sums WHERE prefix > ? ORDER BY prefix LIMIT 1", (after,)).fetchone():
+        peer = row[0][1:].partition("/")[0]
+        if (following := f"~{peer}/~") <= after or not peer.isascii():
+            raise ValueError("a key is damaged")
+        yield peer
+        after = following
+
+
+class _Cells:
+    """Implements ``hash_tree.Cells`` in one transaction. A page's leaves share upper sums, so those are written last."""
+
+    def __init__(self, db: sqlite3.Connection, peer: str) -> None:
+        self._scope = peer and f"~{peer}/"
+        self._db = db
+        self._sums: dict[str, Sum] = {}
+
+    def sum(self, prefix: str) -> Sum:
+        if prefix in self._sums:
+            return self._sums[prefix]
+        row = self._db.execute(
+            "SELECT leaves, CAST(total AS BLOB) FROM tree_sums WHERE prefix = ?", (self._scope + prefix,)
+        ).fetchone()
+        return Sum(row[0], int.from_bytes(row[1])) if row else Sum()
+
+    def set_sum(self, prefix: str, value: Sum) -> None:
+        self._sums[prefix] = value
+
+    def write_sums(self) -> None:
+        rows = [(self._scope + prefix, count, total.to_bytes(32)) for prefix, (count, total) in self._sums.items()]
+        self._db.executemany("REPLACE INTO tree_sums VALUES (?, ?, ?)", rows)
+
+    def below(self, prefix: str) -> Mapping[RepoId, Position]:
+        rows = self._db.execute(_BELOW, (self._scope + prefix, f"{self._scope}{prefix}g"))
+        return {RepoId(repository): Position(version, Digest(digest)) for repository, version, digest in rows}
+
+    def set_leaf(self, path: str, repository: RepoId, position: Position | None) -> None:
+        key = self._scope + path, repository
+        if position is None:
+            self._db.execute("DELETE FROM tree_leaves WHERE path = ? AND repository = ?", key)
+        else:
+            self._db.execute("REPLACE INTO tree_leaves VALUES (?, ?, ?, ?)", (*key, position.version, position.digest))
+
+
+_BELOW = "SELECT repository, version, digest FROM tree_leaves WHERE path >= ? AND path < ?"

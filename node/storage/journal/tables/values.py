@@ -1,0 +1,177 @@
+"""The register's value as rows: its columns in ``registers``, and the tables ``refs``, ``packs``, ``files`` and ``locks``.
+
+Writes touch only the rows that change. They return the register's row with its new sums, and the caller stores it.
+"""
+
+import sqlite3
+from collections.abc import Mapping
+from typing import Any
+
+from node.ports.errors import DamagedPart, JournalDamaged
+from node.protocol.model.change import ADMINISTRATIVE, LFS, Change, ChangeKind, PackRef
+from node.protocol.model.ids import ORIGIN, Digest, RepoId
+from node.protocol.model.lfs import NO_FILES, NO_LOCKS, FileTable, LargeFile, ListedFile, Lock
+from node.protocol.model.refs import Ref, RefTable
+from node.protocol.model.register import DEFAULT_HEAD, Listed, Register
+from node.protocol.model.table import Table
+from node.storage.journal.codec import VoterExtras, read_extras, read_voters, voters_to_text
+from node.storage.journal.tables.rows import RegisterRow, row_sum
+
+Columns = tuple[Any, ...]
+"""The columns of one row between its name and its checksum."""
+
+
+class _Rows:
+    """Accesses one of the tables. A repository's checksum is the XOR of its rows' checksums."""
+
+    def __init__(self, table: str, columns: str) -> None:
+        self._table = table
+        self._all = f"SELECT name, {columns}, sum FROM {table} WHERE repository = ?"
+        self._sum = f"SELECT sum FROM {table} WHERE repository = ? AND name = ?"
+        self._drop = f"DELETE FROM {table} WHERE repository = ? AND name = ?"
+        self._drop_all = f"DELETE FROM {table} WHERE repository = ?"
+        self._store = f"INSERT OR REPLACE INTO {table} VALUES (?, ?, {'?, ' * len(columns.split())}?)"
+
+    def read(self, db: sqlite3.Connection, repository: str, wanted_sum: int) -> dict[Any, Columns]:
+        """Raises ``JournalDamaged`` if a row is damaged or missing."""
+        found, total = {}, 0
+        for row in db.execute(self._all, (repository,)):
+            total ^= row_sum(self._table, repository, *row[:-1])
+            found[row[0]] = row[1:-1]
+        if total != wanted_sum:
+            raise JournalDamaged(RepoId(repository), DamagedPart.REFS, f"the {self._table} are not what was written")
+        return found
+
+    def change(self, db: sqlite3.Connection, repository: str, total: int, changes: Mapping[Any, Columns | None]) -> int:
+        """Writes the rows, deleting those that map to ``None``. Returns the updated checksum ``total``."""
+        first = not total  # there are no rows yet, so skip the lookups, which cost as much as the writes
+        for name, columns in changes.items():
+            if not first and (known := db.execute(self._sum, (repository, name)).fetchone()):
+                total ^= known[0]
+            if columns is None:
+                db.execute(self._drop, (repository, name))
+            else:
+                own = row_sum(self._table, repository, name, *columns)
+                db.execute(self._store, (repository, name, *columns, own))
+                total ^= own
+        return total
+
+    def replace(self, db: sqlite3.Connection, repository: str, rows: Mapping[Any, Columns]) -> int:
+        """Replaces all of the repository's rows without reading the old ones. Returns the new checksum."""
+        db.execute(self._drop_all, (repository,))
+        return self.change(db, repository, 0, rows)
+
+
+_REFS = _Rows("refs", "oid, peeled")
+_PACKS = _Rows("packs", "sha256, size_bytes, index_sha256, index_size_bytes, version")
+_FILES = _Rows("files", "size_bytes, upload, version")
+_LOCKS = _Rows("locks", "id, holder, at_ms")
+
+
+def read_refs(db: sqlite3.Connection, row: RegisterRow) -> RefTable:
+    """Raises ``JournalDamaged``."""
+    return RefTable({name: Ref(*columns) for name, columns in _REFS.read(db, row.repository, row.refs_sum).items()})
+
+
+def read_packs(db: sqlite3.Connection, row: RegisterRow) -> Table[str, Listed]:
+    """Raises ``JournalDamaged``."""
+    rows = _PACKS.read(db, row.repository, row.packs_sum)
+    return Table({name: Listed(PackRef(name, *columns), version) for name, (*columns, version) in rows.items()})
+
+
+def read_files(db: sqlite3.Connection, row: RegisterRow) -> FileTable:
+    """Raises ``JournalDamaged``."""
+    rows = _FILES.read(db, row.repository, row.files_sum)
+    files = {name: ListedFile(LargeFile(name, size, upload), version) for name, (size, upload, version) in rows.items()}
+    return FileTable(files) if files else NO_FILES
+
+
+def read_locks(db: sqlite3.Connection, row: RegisterRow) -> Table[str, Lock]:
+    """Raises ``JournalDamaged``."""
+    rows = _LOCKS.read(db, row.repository, row.locks_sum)
+    return Table({path: Lock(number, path, *rest) for path, (number, *rest) in rows.items()}) if rows else NO_LOCKS
+
+
+def unsynced_uses(db: sqlite3.Connection, repository: RepoId, synced: int) -> list[tuple[Digest, int]]:
+    """Returns (sha256, version) for the packs that were added after version ``synced``, without verifying them."""
+    return db.execute("SELECT sha256, version FROM packs WHERE repository = ? AND version > ?", (repository, synced)).fetchall()
+
+
+def store_change(db: sqlite3.Connection, row: RegisterRow, change: Change, sequence: int) -> RegisterRow:
+    """Stores the same result as ``Register.applied`` (a test compares them). ``row`` is at the position after ``change``."""
+    repository = row.repository
+    if change.kind in (ChangeKind.CREATE, ChangeKind.DELETE):
+        for table in (_REFS, _PACKS, _FILES, _LOCKS):
+            table.replace(db, repository, {})
+        row = row._replace(sequence=sequence, refs_sum=0, packs_sum=0, files_sum=0, locks_sum=0, dropped=0)
+        if change.voters is None:
+            return row._replace(present=0, floor=row.version, marked=0)
+        created = change.requests[0].head or DEFAULT_HEAD
+        return row._replace(present=1, name=change.name, head=created, voters=_voters_after(row, change))
+    if change.kind in ADMINISTRATIVE:  # a handover may precede the creation
+        return row._replace(sequence=sequence, head=row.head or DEFAULT_HEAD, voters=_voters_after(row, change))
+    if change.kind is ChangeKind.MARK:
+        return row._replace(sequence=sequence, marked=row.version)
+    if change.kind in LFS:
+        return _store_lfs(db, row._replace(sequence=sequence), change)
+    head = row.head
+    refs: dict[str, Columns | None] = {}
+    packs: dict[str, Columns | None] = {}
+    for request in change.requests:
+        head = request.head or head
+        for update in request.updates:
+            refs[update.ref] = None if update.deletes else (update.new, update.peeled)
+        for name in request.replaces:
+            packs[name] = None
+        for pack in request.packs:
+            packs[pack.name] = _columns(pack, row.version)
+    sums = _REFS.change(db, repository, row.refs_sum, refs), _PACKS.change(db, repository, row.packs_sum, packs)
+    return row._replace(sequence=sequence, head=head, refs_sum=sums[0], packs_sum=sums[1])
+
+
+def _voters_after(row: RegisterRow, change: Change) -> str:
+    (request, *_), before = change.requests, row.voters or ""
+    voters = request.handover.new if request.handover else change.voters or read_voters(before)
+    return voters_to_text(voters, VoterExtras(request.label.version if request.label else read_extras(before).labeled))
+
+
+def _store_lfs(db: sqlite3.Connection, row: RegisterRow, change: Change) -> RegisterRow:
+    for update in (request.lfs for request in change.requests if request.lfs):
+        files = {name: _file_columns(new) if new else None for name, new in update.files_after(row.version).items()}
+        locks = {path: _lock_columns(new) if new else None for path, new in update.locks_after().items()}
+        row = row._replace(
+            files_sum=_FILES.change(db, row.repository, row.files_sum, files),
+            locks_sum=_LOCKS.change(db, row.repository, row.locks_sum, locks),
+            dropped=row.version if update.drops else row.dropped,
+        )
+    return row
+
+
+def store_value(db: sqlite3.Connection, row: RegisterRow, value: Register) -> RegisterRow:
+    """Stores the whole value, replacing any existing rows."""
+    created = value.position != ORIGIN
+    return row._replace(
+        present=int(value.exists),
+        name=value.name,
+        head=value.head if created else "",
+        voters=voters_to_text(value.voters, VoterExtras(value.labeled)) if created else None,
+        floor=value.deleted_at_version,
+        marked=value.marked,
+        refs_sum=_REFS.replace(db, row.repository, {name: (ref.oid, ref.peeled) for name, ref in value.refs.items()}),
+        packs_sum=_PACKS.replace(db, row.repository, {name: _columns(it.pack, it.version) for name, it in value.packs.items()}),
+        files_sum=_FILES.replace(db, row.repository, {name: _file_columns(each) for name, each in value.files.items()}),
+        locks_sum=_LOCKS.replace(db, row.repository, {path: _lock_columns(lock) for path, lock in value.locks.items()}),
+        dropped=value.dropped,
+    )
+
+
+def _columns(pack: PackRef, version: int) -> Columns:
+    return pack.sha256, pack.size_bytes, pack.index_sha256, pack.index_size_bytes, version
+
+
+def _file_columns(listed: ListedFile) -> Columns:
+    return listed.file.size_bytes, listed.file.upload, listed.version
+
+
+def _lock_columns(lock: Lock) -> Columns:
+    return lock.id, lock.holder, lock.at_ms

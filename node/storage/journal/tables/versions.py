@@ -1,0 +1,85 @@
+"""Reads history rows by version, whether they are plain or in a block (K7). All readers of old versions use this module.
+
+A version is in one of the two tables. The newest change of a repository is always plain. Before changing an old row, call
+``thaw`` first. A damaged block has no rows: its versions are missing, and are repaired like any that are missing.
+"""
+
+import heapq
+import sqlite3
+from collections.abc import Generator, Iterator
+from contextlib import closing
+from operator import attrgetter
+
+from node.ports.errors import DamagedPart, JournalDamaged
+from node.protocol.model.ids import RepoId
+from node.storage.journal.tables import blocks
+from node.storage.journal.tables.blocks import Block
+from node.storage.journal.tables.rows import HistoryRow
+
+HIGHEST = 2**62
+"""No version reaches it, and sums with it fit SQLite's integers."""
+
+
+def rows(db: sqlite3.Connection, repository: str, since: int, until: int) -> Generator[HistoryRow, None, None]:
+    """Yields the existing rows of versions ``since + 1 … until``, in order. The caller verifies their checksums."""
+    with closing(plain(db, repository, since, until)) as newer, closing(_blocks(db, repository, since, until)) as packed:
+        older = (row for block in packed for row in block.rows(since, until))
+        yield from heapq.merge(older, newer, key=attrgetter("version"))
+
+
+def plain(db: sqlite3.Connection, repository: str, since: int, until: int) -> Generator[HistoryRow, None, None]:
+    with closing(db.execute(_PLAIN, (repository, since, until))) as found:
+        yield from map(HistoryRow._make, found)
+
+
+def at(db: sqlite3.Connection, repository: str, version: int) -> HistoryRow | None:
+    """Returns one version's row, unverified. Raises ``JournalDamaged`` if the block that should hold it is damaged."""
+    if (found := db.execute(_PLAIN, (repository, version - 1, version)).fetchone()) is not None:
+        return HistoryRow._make(found)
+    return packed_at(db, repository, version)
+
+
+def packed_at(db: sqlite3.Connection, repository: str, version: int) -> HistoryRow | None:
+    """Like ``at``, for blocks only."""
+    holders = list(_blocks(db, repository, version - 1, version))
+    found = next((row for block in holders for row in block.rows(version - 1, version)), None)
+    if holders and found is None:
+        raise JournalDamaged(RepoId(repository), DamagedPart.HISTORY, "old history is not what was written", version)
+    return found
+
+
+def all_packed(db: sqlite3.Connection) -> Iterator[HistoryRow]:
+    """Yields the compressed rows of all repositories, in no particular order."""
+    for found in db.execute(f"SELECT {blocks.COLUMNS} FROM history_blocks"):
+        yield from Block._make(found).rows()
+
+
+def thaw(db: sqlite3.Connection, repository: str, version: int) -> None:
+    """Expands the block that holds this version into plain rows. A damaged block is deleted, as is one with an empty range."""
+    for found in db.execute(_THAW, (repository, version)).fetchall():
+        for row in Block._make(found).rows():
+            taken = db.execute("SELECT 1 FROM history WHERE sequence = ?", (row.sequence,)).fetchone()
+            db.execute(_RESTORE, row._replace(sequence=no_news(db)) if taken else row)
+
+
+def no_news(db: sqlite3.Connection) -> int:
+    """Returns an unused sequence for a backfilled row. It is negative, so peers and users do not see the row as new."""
+    (lowest,) = db.execute("SELECT COALESCE(MIN(sequence), 0) FROM history").fetchone()
+    return min(int(lowest), 0) - 1
+
+
+def _blocks(db: sqlite3.Connection, repository: str, since: int, until: int) -> Generator[Block, None, None]:
+    with closing(db.execute(_BLOCKS, (repository, since, until + blocks.ROWS_MAX, until))) as found:
+        yield from map(Block._make, found)
+
+
+_COLUMNS = ", ".join(HistoryRow._fields)
+_PLAIN = f"SELECT {_COLUMNS} FROM history WHERE repository = ? AND version > ? AND version <= ? ORDER BY version"
+_BLOCKS = f"""
+    SELECT {blocks.COLUMNS} FROM history_blocks
+    WHERE repository = ? AND last_version > ? AND last_version < ? AND first_version <= ? ORDER BY last_version"""
+_THAW = f"""
+    DELETE FROM history_blocks
+    WHERE repository = ? AND (? BETWEEN first_version AND last_version OR first_version > last_version)
+    RETURNING {blocks.COLUMNS}"""
+_RESTORE = f"INSERT OR REPLACE INTO history ({_COLUMNS}) VALUES ({', '.join('?' * len(HistoryRow._fields))})"

@@ -1,0 +1,1 @@
+"""Worker processes that read repository content, so that a malicious file cannot stop the node from voting."""

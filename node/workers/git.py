@@ -1,0 +1,264 @@
+"""Runs git for one page. Every process has a time limit and an output limit, and has ended when its call returns.
+
+Git gets object ids, never user input as an option or a revision. Paths come after ``--``, and are literal.
+"""
+
+import os
+import select
+import shlex
+import subprocess
+import time
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
+from copy import copy
+from dataclasses import dataclass
+from tempfile import TemporaryFile
+from typing import IO
+
+from node.workers.charsets import decode
+from node.workers.html.formatting import text_of, visible
+from node.workers.jobs import BEYOND_GIT, GIT_S, Job
+
+OUTPUT_BYTES_MAX = 8 * 1024**2
+READ_BYTES = 256 * 1024
+WORD_LENGTH_MAX = 16 * 1024
+"""The longest argument. A name in a tree may be longer than the system allows for an argument."""
+
+COMMIT_FORMAT = "--format=%H%x00%P%x00%aN%x00%at%x00%ct%x00%<(400,trunc)%s%x00"
+COMMIT_FIELDS = 6
+
+FOLDER, SUBMODULE, LINK = "040000", "160000", "120000"
+
+
+class Absent(Exception):
+    """The requested item is not in the repository. The message is shown to the user."""
+
+
+class TooMuch(Exception):
+    """Git took too long, produced too much output, or cannot show such content."""
+
+
+class Unreadable(Exception):
+    """Git failed to read something that should exist. The message is git's."""
+
+
+@dataclass(frozen=True, slots=True)
+class Commit:
+    oid: str
+    parents: list[str]
+    author: str
+    written_at: int
+    committed_at: int
+    subject: str
+
+
+@dataclass(frozen=True, slots=True)
+class Entry:
+    """An entry of a tree. ``size`` is 0 for anything but a file."""
+
+    mode: str
+    oid: str
+    size: int
+    path: str
+
+    @property
+    def name(self) -> str:
+        return self.path.rpartition("/")[2]
+
+    @property
+    def is_folder(self) -> bool:
+        return self.mode == FOLDER
+
+    @property
+    def is_file(self) -> bool:
+        return self.mode not in (FOLDER, SUBMODULE)
+
+
+class ObjectReader:
+    """Reads many objects through one ``git cat-file --batch``. The caller limits the time."""
+
+    def __init__(self, requests: int, answers: IO[bytes]) -> None:
+        self._requests = requests
+        self._answers = answers
+
+    def contents(self, *names: str) -> list[bytes | None]:
+        """Returns ``None`` for an absent object. Names must have no newlines, and all fit into a pipe. Raises ``TooMuch``."""
+        with suppress(BrokenPipeError):
+            os.write(self._requests, "".join(f"{name}\n" for name in names).encode())
+        return [self._next() for _ in names]
+
+    def _next(self) -> bytes | None:
+        if not (head := self._answers.readline()):
+            raise EOFError
+        if not (size := head.split()[-1]).isdigit():
+            return None
+        if int(size) > OUTPUT_BYTES_MAX:
+            raise TooMuch
+        content = self._answers.read(int(size))
+        if not self._answers.read(1):
+            raise EOFError
+        return content
+
+
+class Git:
+    """Runs git in one repository. ``advice`` is the command that shows this page in a clone."""
+
+    def __init__(self, folder: str) -> None:
+        self.advice = "git log"
+        self.exit_code = 0
+        """The exit code of the last command."""
+        self._environment = {**os.environ, "GIT_DIR": folder, "GIT_LITERAL_PATHSPECS": "1"}
+        self._ends_at = time.monotonic() + GIT_S
+
+    @property
+    def left_s(self) -> float:
+        return self._ends_at - time.monotonic()
+
+    def with_variables(self, **variables: str) -> "Git":
+        twin = copy(self)
+        twin._environment = self._environment | variables
+        return twin
+
+    def advise(self, *words: str) -> None:
+        self.advice = shlex.join(("git", *words))
+
+    def whole(
+        self, *words: str, bytes_max: int = OUTPUT_BYTES_MAX, stdin: bytes = b"", may_find_nothing: bool = False
+    ) -> bytes:
+        """Raises ``TooMuch``, ``Unreadable``."""
+        output, whole = self.some(*words, bytes_max=bytes_max, stdin=stdin, may_find_nothing=may_find_nothing)
+        if not whole:
+            raise TooMuch
+        return output
+
+    def some(
+        self,
+        *words: str,
+        for_s: float = GIT_S,
+        bytes_max: int = OUTPUT_BYTES_MAX,
+        stdin: bytes = b"",
+        enough: Callable[[bytes], bool] = lambda piece: False,
+        may_find_nothing: bool = False,
+    ) -> tuple[bytes, bool]:
+        """Returns git's limited output, and whether it is complete. ``enough`` gets each chunk; ``stdin`` must fit a pipe."""
+        with TemporaryFile() as errors, self._start(words, errors.fileno()) as git:
+            try:
+                output, whole = _read(git, stdin, min(self._ends_at, time.monotonic() + for_s), bytes_max, enough)
+                code = self.exit_code = git.wait() if whole else 0
+            finally:
+                git.kill()
+            if code and not (code == 1 and may_find_nothing):
+                raise _failure(words[0], code, errors)
+        return output, whole
+
+    @contextmanager
+    def reader(self) -> Iterator[ObjectReader]:
+        """Raises ``TooMuch``, ``Unreadable``."""
+        with TemporaryFile() as errors, self._start(("cat-file", "--batch"), errors.fileno()) as git:
+            assert git.stdin is not None
+            assert git.stdout is not None
+            try:
+                with open(git.stdout.fileno(), "rb", READ_BYTES, closefd=False) as answers:
+                    yield ObjectReader(git.stdin.fileno(), answers)
+            except EOFError:
+                raise _failure("cat-file", git.wait(), errors) from None
+            finally:
+                git.kill()
+
+    def _start(self, words: tuple[str, ...], errors: int) -> "subprocess.Popen[bytes]":
+        if max(map(len, words)) > WORD_LENGTH_MAX:
+            raise TooMuch
+        pipe = subprocess.PIPE
+        return subprocess.Popen(("git", *words), stdin=pipe, stdout=pipe, stderr=errors, env=self._environment, bufsize=0)
+
+    # ------------------------------------------------------------ queries that many pages share
+
+    def object(self, oid: str, word: str) -> Entry:
+        """Looks up an object by id. A commit has the mode ``SUBMODULE``, as in a tree. Raises ``Absent``."""
+        found = self.whole("cat-file", "--batch-check", stdin=f"{oid}^{{}}\n".encode()).decode().split() if oid else []
+        if len(found) != 3 and oid not in ("", word.lower()):  # a ref names it
+            raise Unreadable(f"missing object {oid}")
+        if len(found) != 3:
+            raise Absent(f"There is no branch, tag or commit {visible(word)}.")
+        return Entry({"commit": SUBMODULE, "tree": FOLDER}.get(found[1], "100644"), found[0], int(found[2]), "")
+
+    def commit_id(self, oid: str, word: str) -> str:
+        """Raises ``Absent``."""
+        found = self.object(oid, word)
+        if found.mode != SUBMODULE:
+            raise Absent(f"{visible(word)} is not a commit.")
+        return found.oid
+
+    def place(self, job: Job) -> tuple[str, Entry]:
+        """Returns the commit (empty if the job names a tree or file by id) and the entry at the path. Raises ``Absent``."""
+        top = self.object(job.oid, job.rev)
+        commit = top.oid if top.mode == SUBMODULE else ""
+        if not job.path:
+            return commit, Entry(FOLDER, commit, 0, "") if commit else top
+        plain = is_plain(job.path) and not top.is_file
+        for entry in self.entries(top.oid, "--", job.path) if plain else ():
+            return commit, entry
+        raise Absent(f"There is no {visible(job.path)} in {visible(job.rev)}.")
+
+    def entries(self, *words: str) -> list[Entry]:
+        return entries_of(self.whole("ls-tree", "-z", "-l", *words))
+
+    def commits(self, *words: str) -> list[Commit]:
+        return commits_of(self.whole("log", COMMIT_FORMAT, *words))
+
+    def blob(self, oid: str, bytes_max: int) -> bytes:
+        """Returns the first ``bytes_max`` bytes of a blob."""
+        output, whole = self.some("cat-file", "blob", oid, bytes_max=bytes_max)
+        if not whole and len(output) < bytes_max:
+            raise TooMuch
+        return output
+
+
+def is_plain(path: str) -> bool:
+    """Whether the path is normalized. No tree contains any other path, and git would fail on it as if there were damage."""
+    return not {"", ".", ".."} & set(path.split("/"))
+
+
+def entries_of(output: bytes) -> list[Entry]:
+    """Parses the output of ``ls-tree -z -l``, and drops an incomplete last entry."""
+    rows = (row.split(b"\t", 1) for row in output.split(b"\0")[:-1])
+    parsed = ((facts.decode().split(), text_of(path)) for facts, path in rows)
+    return [Entry(mode, oid, int(size) if size.isdigit() else 0, path) for (mode, _, oid, size), path in parsed]
+
+
+def commits_of(output: bytes) -> list[Commit]:
+    """Parses output in ``COMMIT_FORMAT``. Git ends a message at its first NUL, so no field contains one."""
+    fields = [decode(field) for field in output.split(b"\0")]
+    rows = (fields[at : at + COMMIT_FIELDS] for at in range(0, len(fields) - COMMIT_FIELDS, COMMIT_FIELDS))
+    return [
+        Commit(oid.strip(), parents.split(), author[:200], seconds(written), seconds(committed), subject.rstrip()[:400])
+        for oid, parents, author, written, committed, subject in rows
+    ]
+
+
+def seconds(text: str) -> int:
+    return int(text) if text.isascii() and text.isdigit() and len(text) < 20 else 0
+
+
+def _failure(command: str, code: int, errors: IO[bytes]) -> Exception:
+    errors.seek(0)
+    said = errors.read(600).decode(errors="replace").strip()
+    return TooMuch() if code < 0 or BEYOND_GIT.search(said) else Unreadable(said or f"git {command} failed")
+
+
+def _read(
+    git: "subprocess.Popen[bytes]", stdin: bytes, ends_at: float, bytes_max: int, enough: Callable[[bytes], bool]
+) -> tuple[bytes, bool]:
+    assert git.stdin is not None
+    assert git.stdout is not None
+    with suppress(BrokenPipeError):  # git has exited; its exit code gives the reason
+        git.stdin.write(stdin)
+    git.stdin.close()
+    output = bytearray()
+    while (left_s := ends_at - time.monotonic()) > 0 and select.select([git.stdout], [], [], left_s)[0]:
+        if not (piece := git.stdout.read(READ_BYTES)):
+            return bytes(output), True
+        output += piece
+        if len(output) > bytes_max or enough(piece):
+            break
+    return bytes(output[:bytes_max]), False

@@ -1,0 +1,1 @@
+"""Renders repository content as HTML."""

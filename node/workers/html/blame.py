@@ -1,0 +1,77 @@
+"""The commit that last changed each line of a file."""
+
+import re
+from itertools import accumulate, groupby
+from typing import NamedTuple
+
+from markupsafe import Markup
+
+from node.workers.charsets import decode, is_binary, wide_charset
+from node.workers.git import Absent, Commit, Git, TooMuch, seconds
+from node.workers.html.files import TEXT_BYTES_MAX, facts_of, is_too_long
+from node.workers.html.formatting import visible
+from node.workers.html.highlighting import file_lines
+from node.workers.html.rendering import render
+from node.workers.jobs import Job, Made
+
+RESERVE_S = 0.7
+"""The part of the page's time reserved for rendering. Lines that git has not traced by then are shown without a commit."""
+
+_HEAD = re.compile(rb"([0-9a-f]{40}) \d+ (\d+) (\d+)")
+
+
+class Run(NamedTuple):
+    """Consecutive lines of one commit."""
+
+    commit: Commit | None
+    first: int
+    lines: list[Markup]
+
+
+def make(git: Git, job: Job) -> Made:
+    git.advise("blame", job.rev, "--", job.path)
+    commit, entry = git.place(job)
+    content = git.blob(entry.oid, TEXT_BYTES_MAX) if entry.is_file and commit else b""
+    if not content or is_binary(content):
+        raise Absent("Blame is only available for text files.")
+    if is_too_long(entry, content):
+        raise TooMuch
+    output, whole = git.some("blame", "--incremental", "--no-textconv", commit, "--", job.path, for_s=git.left_s - RESERVE_S)
+    lines, hurried = file_lines(decode(content), entry.name, git.left_s - RESERVE_S)
+    commits, runs, at = _commits_by_line(output), [], 0
+    for by, group in groupby(map(commits.get, _git_line_numbers(content, len(lines)))):
+        count = len(list(group))
+        runs.append(Run(by, at + 1, lines[at : at + count]))
+        at += count
+    html = render("blame.html", job, runs=runs, command="" if whole else git.advice)
+    title, facts = visible(f"Blame of {job.path} at {job.rev}"), facts_of(entry, content, len(lines))
+    return Made(title, html, commit=commit, hurried=hurried or not whole, is_file=True, facts=facts)
+
+
+def _git_line_numbers(content: bytes, count: int) -> list[int]:
+    """Maps displayed lines to git's. Git ends a line at every 0x0A byte, which in UTF-16 also occurs in other characters."""
+    if not (charset := wide_charset(content)):
+        return list(range(1, count + 1))
+    lines = content.decode(charset, "replace").split("\n")
+    return list(accumulate((1 + line.encode(charset).count(b"\n") for line in lines), initial=1))[:count]
+
+
+def _commits_by_line(output: bytes) -> dict[int, Commit]:
+    """Parses ``--incremental``, which may be cut off. Each record ends with ``filename``; a commit is described only once."""
+    commits: dict[str, Commit] = {}
+    lines: dict[int, Commit] = {}
+    oid, numbers, fields = "", range(0), dict[bytes, bytes]()
+    for line in output.split(b"\n"):
+        name, _, value = line.partition(b" ")
+        if head := _HEAD.fullmatch(line):
+            oid, numbers, fields = head[1].decode(), range(int(head[2]), int(head[2]) + int(head[3])), {}
+        elif name != b"filename":
+            fields[name] = value
+        else:
+            if oid not in commits:
+                author, written, committed, summary = (
+                    decode(fields[key])[:200] for key in (b"author", b"author-time", b"committer-time", b"summary")
+                )
+                commits[oid] = Commit(oid, [], author, seconds(written), seconds(committed), summary)
+            lines |= dict.fromkeys(numbers, commits[oid])
+    return lines

@@ -1,0 +1,208 @@
+"""Parses git's diff of two commits into rows for a page."""
+
+import re
+from collections.abc import Iterator
+from dataclasses import dataclass, field
+from pathlib import Path
+from tempfile import TemporaryDirectory
+from typing import Literal, NamedTuple
+
+from markupsafe import Markup
+
+from node.workers.charsets import SNIFF_BYTES, UTF_8, charset_of, decode, is_binary
+from node.workers.git import SUBMODULE, Absent, Git, TooMuch
+from node.workers.html.formatting import text_of
+from node.workers.html.word_diff import marked
+from node.workers.jobs import IMAGES, Job
+
+FOLDED_ABOVE = 400
+"""A file with more changed lines than this is shown collapsed."""
+LINES_MAX, BYTES_MAX = 5000, 1024**2
+"""A larger diff shows only file names, and each file gets a page of its own."""
+FILE_LINES_MAX = 12_000
+FILES_MAX = 1000
+WIDE_FILES_MAX = 20
+"""This many binary files of a diff are checked for UTF-16 text."""
+
+NO_OID, NO_MODE = "0" * 40, "000000"
+EMPTY_TREE = "4b825dc642cb6eb9a060e54bf8d69288fbee4904"
+
+_HUNK = re.compile(r"@@ -(\d+)(?:,\d+)? \+(\d+)")
+_INDEX = re.compile(r"index ([0-9a-f]{40})\.\.([0-9a-f]{40})")
+
+
+class Row(NamedTuple):
+    """``sign`` is git's: space, plus, minus, or @ for a remark. A line's number is 0 on the side that lacks it."""
+
+    sign: Literal[" ", "+", "-", "@"]
+    old: int
+    new: int
+    text: str
+
+
+@dataclass(slots=True)
+class File:
+    number: int
+    old_mode: str
+    mode: str
+    old_oid: str
+    oid: str
+    old_path: str
+    path: str
+    added: int = 0
+    removed: int = 0
+    binary: bool = False
+    rows: list[Row] = field(default_factory=list)
+    charsets: tuple[str, ...] = ()
+    """The encodings of the sides that are not pure ASCII, the old side first."""
+
+    @property
+    def encoding(self) -> str:
+        """Shown unless it is UTF-8, because a conversion changes lines that look the same."""
+        return "" if set(self.charsets) <= {UTF_8} else " → ".join(dict.fromkeys(self.charsets))
+
+    @property
+    def folded(self) -> bool:
+        return self.added + self.removed > FOLDED_ABOVE
+
+    @property
+    def lines(self) -> Iterator[tuple[Row, Markup]]:
+        """Each row with its text as HTML."""
+        return zip(self.rows, marked("".join(row.sign for row in self.rows), [row.text for row in self.rows]), strict=True)
+
+    @property
+    def remark(self) -> str:
+        if NO_MODE in (self.old_mode, self.mode):
+            return "new" if self.old_mode == NO_MODE else "deleted"
+        return f"mode {self.old_mode} → {self.mode}" if self.old_mode != self.mode else ""
+
+
+@dataclass(frozen=True, slots=True)
+class Diff:
+    """A diff. ``shown`` is a subset of ``files``. If ``rows`` is false, only their names are available."""
+
+    files: list[File]
+    shown: list[File]
+    rows: bool
+
+    @property
+    def added(self) -> int:
+        return sum(file.added for file in self.files)
+
+    @property
+    def removed(self) -> int:
+        return sum(file.removed for file in self.files)
+
+
+def between(git: Git, job: Job, old: str, new: str) -> Diff:
+    """Raises ``TooMuch``, ``Absent``."""
+    words = ("diff-tree", "-r", "-M", "--no-ext-diff", "--no-textconv", *(("-w",) if job.ignore_spaces else ()), old, new)
+    files = files_of(git.whole(*words, "-z", "--raw", "--numstat"))
+    if job.file > len(files):
+        raise Absent("This diff has no such file.")
+    shown = files[job.file - 1 : job.file] if job.file else files[:FILES_MAX]
+    lines = sum(file.added + file.removed for file in shown)
+    if (len(files) > FILES_MAX and not job.file) or lines > (FILE_LINES_MAX if job.file else LINES_MAX):
+        patch, whole = b"", False
+    else:
+        paths = (shown[0].old_path, shown[0].path) if job.file else ()
+        patch, whole = git.some(*words, "-p", "--full-index", "--", *paths, bytes_max=BYTES_MAX)
+        whole = whole and patch.count(b"\n") <= FILE_LINES_MAX + 1000
+    if job.file and not whole:
+        raise TooMuch
+    hunks = dict(_hunks(text_of(patch))) if whole else {}
+    for file in shown:  # git shows a file that became a link as deleted, and then as new
+        file.rows = hunks.get((file.old_oid, file.oid)) or _both(hunks, file)
+        _decode_rows(file)
+    binary = [file for file in shown if whole and file.binary and Path(file.path).suffix.lower() not in IMAGES]
+    for file in binary[:WIDE_FILES_MAX]:
+        if git.left_s > 1 and file.oid != file.old_oid and SUBMODULE not in (file.old_mode, file.mode):
+            _compare_as_text(git, job, file, FILE_LINES_MAX - lines)
+            lines += len(file.rows)
+    return Diff(files, shown, whole)
+
+
+def _decode_rows(file: File) -> None:
+    """Decodes the rows. The old and the new side may have different encodings."""
+    raw = [(row, row.text.encode(errors="surrogateescape")) for row in file.rows]
+    sides = [b"\n".join(text for row, text in raw if row.sign in signs) for signs in (" -", " +")]
+    old, new = charsets = [charset_of(b"\n" + side) for side in sides]  # a hunk does not begin with a byte order mark
+    file.charsets = tuple(
+        charset for charset, side in zip(charsets, sides, strict=True) if charset != UTF_8 or not side.isascii()
+    )
+    if {old, new} != {UTF_8}:
+        file.rows = [row._replace(text=decode(text, old if row.sign == "-" else new)) for row, text in raw]
+
+
+def _compare_as_text(git: Git, job: Job, file: File, rows_max: int) -> None:
+    """Git treats UTF-16 as binary, so it compares copies in UTF-8. Any other file, or a larger one, stays binary."""
+    oids = file.old_oid, file.oid
+    if any(is_binary(git.blob(oid, SNIFF_BYTES)) for oid in oids if oid != NO_OID):
+        return
+    sides = [b"" if oid == NO_OID else git.blob(oid, BYTES_MAX) for oid in oids]
+    if max(map(len, sides)) >= BYTES_MAX:
+        return
+    with TemporaryDirectory() as folder:
+        paths = Path(folder, "old"), Path(folder, "new")
+        for path, side in zip(paths, sides, strict=True):
+            path.write_bytes(decode(side).encode(errors="replace"))
+        words = ("diff", "--no-index", "--text", "--full-index", *(("-w",) if job.ignore_spaces else ()), *map(str, paths))
+        patch, whole = git.some(*words, bytes_max=BYTES_MAX // 4, may_find_nothing=True)
+    rows = [row for _, hunk in _hunks(text_of(patch)) for row in hunk]
+    if whole and len(rows) <= rows_max:
+        file.rows, file.binary, file.charsets = rows, False, tuple(charset_of(side) for side in sides if side)
+        file.added, file.removed = (sum(row.sign == sign for row in rows) for sign in "+-")
+
+
+def _both(hunks: dict[tuple[str, str], list[Row]], file: File) -> list[Row]:
+    changes_kind = file.old_mode[:2] != file.mode[:2]
+    return hunks.get((file.old_oid, NO_OID), []) + hunks.get((NO_OID, file.oid), []) if changes_kind else []
+
+
+def files_of(output: bytes) -> list[File]:
+    """Parses the output of ``-z --raw --numstat``. With ``-w`` a file may have no counts."""
+    fields, files = iter(text_of(output).split("\0")[:-1]), dict[str, File]()
+    for head in fields:
+        if head.startswith(":"):
+            old_mode, mode, old_oid, oid, status = head[1:].split()
+            old_path = next(fields)
+            path = next(fields) if status[0] in "RC" else old_path
+            files[path] = File(len(files) + 1, old_mode, mode, old_oid, oid, old_path, path)
+            continue
+        added, removed, path = head.split("\t", 2)
+        file = files[path or (next(fields), next(fields))[1]]
+        file.binary = added == "-"
+        file.added, file.removed = (0, 0) if file.binary else (int(added), int(removed))
+    return list(files.values())
+
+
+def _hunks(patch: str) -> Iterator[tuple[tuple[str, str], list[Row]]]:
+    return ((oids, list(_rows(text.split("\n")))) for oids, text in patches_of(patch))
+
+
+def patches_of(patch: str) -> Iterator[tuple[tuple[str, str], str]]:
+    """Splits a patch by the object ids of both sides, which identify a file's diff. Names can be quoted in several ways."""
+    for part in f"\n{patch}".split("\ndiff --git ")[1:]:
+        head, found, body = part.partition("\n@@ ")
+        if found and (index := next(filter(None, map(_INDEX.match, head.split("\n"))), None)):
+            yield (index[1], index[2]), f"@@ {body}".removesuffix("\n")
+
+
+def _rows(lines: list[str]) -> Iterator[Row]:
+    old = new = 0
+    for line in lines:
+        sign, text = line[:1], line[1:].removesuffix("\r")
+        if hunk := _HUNK.match(line):
+            old, new = int(hunk[1]), int(hunk[2])
+            yield Row("@", 0, 0, line)
+        elif sign == "+":
+            yield Row("+", 0, new, text)
+            new += 1
+        elif sign == "-":
+            yield Row("-", old, 0, text)
+            old += 1
+        elif sign == "\\":
+            yield Row("@", 0, 0, text.strip())
+        else:
+            yield Row(" ", old, new, text)
+            old, new = old + 1, new + 1

@@ -1,0 +1,93 @@
+"""The page of a path: a file, a submodule, or a folder (``folders.py``)."""
+
+import re
+from dataclasses import dataclass
+from pathlib import PurePosixPath
+
+from markupsafe import Markup
+
+from node.workers.charsets import SNIFF_BYTES, UTF_8, charset_of, decode, is_binary
+from node.workers.git import LINK, Entry, Git
+from node.workers.html import folders
+from node.workers.html.formatting import counted, size, text_of, visible
+from node.workers.html.highlighting import file_lines
+from node.workers.html.markup import formats
+from node.workers.html.rendering import render
+from node.workers.jobs import IMAGES, Job, Made
+
+TEXT_BYTES_MAX, LINES_MAX = 1024**2, 15_000
+
+_LFS = re.compile(rb"version https://git-lfs\.github\.com/spec/v1\noid sha256:[0-9a-f]{64}\nsize (\d{1,15})\n")
+
+
+@dataclass(frozen=True, slots=True)
+class Shown:
+    """How a file is shown. One field is set."""
+
+    lines: list[Markup] | None = None
+    prose: Markup | None = None
+    image: bool = False
+    instead: str = ""
+    command: str = ""
+
+
+def make(git: Git, job: Job) -> Made:
+    git.advise("show", f"{job.rev}:{job.path}")
+    commit, entry = git.place(job)
+    made = Made(visible(f"{job.path or 'Files'} at {job.rev}"), commit=commit, is_file=entry.is_file)
+    if entry.is_folder:
+        folders.fill(git, job, made)
+    elif entry.is_file:
+        _file(git, job, entry, made)
+    else:
+        said = f"This is a submodule: commit {entry.oid[:12]} of another repository. In a clone, run:"
+        git.advise("submodule", "update", "--init", "--", job.path)
+        made.html = render("instead.html", job, said=said, command=git.advice)
+    return made
+
+
+def _file(git: Git, job: Job, entry: Entry, made: Made) -> None:
+    content = git.blob(entry.oid, TEXT_BYTES_MAX if entry.size <= TEXT_BYTES_MAX else SNIFF_BYTES)
+    made.facts = size(entry.size)
+    made.has_blame = bool(content) and not is_binary(content) and not is_too_long(entry, content)
+    shown, document = _without_lines(git, job, entry, content), formats.is_rendered(entry.name)
+    if shown is None:
+        lines, hurried = file_lines(decode(content), entry.name, git.left_s)
+        made.hurried = hurried or (document and not job.source)
+        made.facts, shown = facts_of(entry, content, len(lines)), Shown(lines)
+    made.html = render("file.html", job, entry=entry, shown=shown, document=document)
+
+
+def _without_lines(git: Git, job: Job, entry: Entry, content: bytes) -> Shown | None:
+    if entry.mode == LINK:
+        return Shown(instead=f"This is a symbolic link to {visible(text_of(content[:1000]))}")
+    if large := _LFS.fullmatch(content):
+        git.advise("lfs", "pull", f"--include={job.path}")
+        return Shown(
+            instead=f"This file of {size(int(large[1]))} is stored by Git LFS. Download it with Raw, or run in a clone:",
+            command=git.advice,
+        )
+    if PurePosixPath(entry.name).suffix.lower() in IMAGES and not job.source:
+        return Shown(image=True)
+    if not content:
+        return Shown(instead="This file is empty.")
+    if is_binary(content):
+        return Shown(instead=f"This is a binary file of {size(entry.size)}. Download it with Raw.")
+    if is_too_long(entry, content):
+        return Shown(
+            instead=f"This text of {size(entry.size)} is too long for a page. Download it with Raw, or run in a clone:",
+            command=git.advice,
+        )
+    if job.source or not formats.is_rendered(entry.name):
+        return None
+    prose = formats.rendered(git, job, job.path, decode(content))
+    return None if prose is None else Shown(prose=prose)
+
+
+def is_too_long(entry: Entry, content: bytes) -> bool:
+    return entry.size > TEXT_BYTES_MAX or content.count(b"\n") > LINES_MAX
+
+
+def facts_of(entry: Entry, content: bytes, lines: int) -> str:
+    """Names the encoding unless it is UTF-8, because it may be a guess."""
+    return f"{counted(lines, 'line')}, {size(entry.size)}, {charset_of(content)}".removesuffix(f", {UTF_8}")

@@ -1,0 +1,128 @@
+"""The template environment, and the formatting that all pages share: names, times, sizes and numbers.
+
+Everything that a template prints is escaped and passes ``visible``, so control and bidi characters cannot disguise it.
+"""
+
+import re
+import shlex
+from collections.abc import Iterable
+from datetime import UTC, datetime
+from pathlib import Path
+
+from jinja2 import Environment, FileSystemLoader, StrictUndefined
+from markupsafe import Markup, escape
+
+from node.workers.html.links import fits
+from node.workers.revisions import short_name
+
+DAY_S = 86_400
+RECENT_S = 7 * DAY_S
+TIME_MAX_S = 253_402_300_799
+"""The end of the year 9999. A commit may claim any time."""
+
+TEMPLATES = Path(__file__).with_name("templates")
+
+_INVISIBLE = re.compile("[\x00-\x08\x0b-\x1f\x7f-\x9f\u061c\u200e\u200f\u2028-\u202e\u2066-\u2069\ud800-\udfff]")
+_RECENT = re.compile(rb"\x00(\d{1,12})\x00")
+
+
+def environment(*folders: Path) -> Environment:
+    """Finds templates in these folders, and in that of this package."""
+    made = Environment(
+        loader=FileSystemLoader((*folders, TEMPLATES)),
+        autoescape=True,
+        finalize=_printed,
+        undefined=StrictUndefined,
+        trim_blocks=True,
+        lstrip_blocks=True,
+        auto_reload=False,
+    )
+    made.filters |= {"visible": visible, "name": name, "when": when, "size": size, "number": number, "counted": counted}
+    made.filters |= {"numbered": numbered, "exact": exact, "shell": shlex.quote, "short_name": short_name}
+    made.tests["addressable"] = fits
+    return made
+
+
+def _printed(value: object) -> object:
+    return visible(value) if isinstance(value, str) and not isinstance(value, Markup) else value
+
+
+def exact(value: str) -> Markup:
+    """A form value that is not displayed and must come back unchanged. HTML has no references for C1 controls."""
+    return Markup(
+        _INVISIBLE.sub(lambda found: found[0] if "\x80" <= found[0] <= "\x9f" else f"&#{ord(found[0])};", escape(value))
+    )
+
+
+def numbered(lines: Iterable[Markup], first: int = 1) -> Markup:
+    """Renders lines of code, each with a link to itself. A template would take ten times as long."""
+    link = 'tabindex="-1" aria-hidden="true"></a>'
+    rows = [
+        f'<span id="L{n}"><a href="#L{n}" data-n="{n}" {link}{escape(line)}\n</span>' for n, line in enumerate(lines, first)
+    ]
+    return Markup("".join(rows))
+
+
+def text_of(raw: bytes) -> str:
+    """Decodes UTF-8. Invalid bytes are kept, and ``visible`` shows them as escapes."""
+    return raw.decode("utf-8", "surrogateescape")
+
+
+def visible(text: str) -> str:
+    """Escapes control characters, bidi controls, and bytes that are not UTF-8."""
+    return _INVISIBLE.sub(_escaped, text)
+
+
+def _escaped(found: re.Match[str]) -> str:
+    code = ord(found[0])
+    return f"\\x{code & 0xFF:02x}" if code < 0x100 or 0xDC80 <= code <= 0xDCFF else f"\\u{code:04x}"
+
+
+def name(text: object) -> Markup:
+    """Renders an untrusted name on one line."""
+    return Markup("<bdi>{}</bdi>").format(visible(str(text)).replace("\n", "\\n").replace("\t", "\\t"))
+
+
+def when(at_s: float) -> Markup:
+    """Renders a time. A recent one becomes a placeholder, because the page may be cached; ``with_times`` fills in its age."""
+    at_s = min(max(int(at_s), 0), TIME_MAX_S)
+    at, now = datetime.fromtimestamp(at_s, UTC), datetime.now(UTC)
+    words = f"\x00{at_s}\x00" if -DAY_S < now.timestamp() - at_s < RECENT_S else day(at, now)
+    return Markup(f'<time datetime="{at:%Y-%m-%dT%H:%M:%SZ}" title="{at.day} {at:%B %Y, %H:%M:%S} UTC">{words}</time>')
+
+
+def with_times(html: bytes, now_s: float) -> bytes:
+    return _RECENT.sub(lambda found: ago(int(found[1]), now_s).encode(), html) if b"\0" in html else html
+
+
+def ago(at_s: int, now_s: float) -> str:
+    seconds = now_s - at_s
+    if seconds >= RECENT_S:
+        return day(datetime.fromtimestamp(at_s, UTC), datetime.fromtimestamp(now_s, UTC))
+    for unit, unit_s in (("day", DAY_S), ("hour", 3600), ("minute", 60)):
+        if seconds >= unit_s:
+            return f"{counted(int(seconds // unit_s), unit)} ago"
+    return "a moment ago"
+
+
+def day(at: datetime, now: datetime) -> str:
+    """Formats a date, without the year if it is the current one."""
+    return f"{at.day} {at:%B}" if at.year == now.year else f"{at.day} {at:%B %Y}"
+
+
+def size(count: float) -> str:
+    if count < 1000:
+        return counted(int(count), "byte")
+    for unit in ("KB", "MB", "GB", "TB"):
+        count /= 1000
+        if count < 999.5 or unit == "TB":
+            break
+    return f"{count:.1f} {unit}" if count < 9.95 else f"{count:,.0f} {unit}"
+
+
+def number(count: float) -> str:
+    return f"{count:,.0f}"
+
+
+def counted(count: int, one: str, many: str = "") -> str:
+    return f"1 {one}" if count == 1 else f"{count:,} {many or one + 's'}"

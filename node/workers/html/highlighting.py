@@ -1,0 +1,106 @@
+"""Highlights code as lines of HTML, with three colours: for keywords, strings and comments.
+
+Pygments may never finish on a hostile file. Python's regular expressions can be interrupted, so an alarm ends it, and the file
+is shown without colours.
+"""
+
+import re
+import signal
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager, suppress
+from functools import cache
+from itertools import groupby
+from operator import itemgetter
+
+from markupsafe import Markup, escape
+from pygments.lexer import Lexer
+from pygments.lexers import get_lexer_by_name, get_lexer_for_filename
+from pygments.token import Comment, Generic, Keyword, Name, Operator, String, _TokenType
+from pygments.util import ClassNotFound
+
+from node.workers.html.formatting import visible
+
+_ALARMS = ((signal.ITIMER_PROF, signal.SIGPROF, 1.5), (signal.ITIMER_REAL, signal.SIGALRM, 3.5))
+"""The limits in CPU time and wall-clock time. On a busy machine a harmless file needs more wall-clock time."""
+
+COLOURED_LENGTH_MAX = 512 * 1024
+
+_SPECIAL = re.compile("[&<>'\"\n]")
+
+_CLASSES = (
+    (Comment.Preproc, "k"),
+    (Comment, "c"),
+    (String.Doc, "c"),
+    (Generic.Prompt, "c"),
+    (String, "s"),
+    (Keyword, "k"),
+    (Operator.Word, "k"),
+    (Name.Tag, "k"),
+    (Generic.Heading, "k"),
+    (Generic.Subheading, "k"),
+)
+
+
+class OutOfTime(BaseException):
+    """The time limit was reached. This is not an ``Exception``, so that libraries do not catch it."""
+
+
+@contextmanager
+def in_time(left_s: float) -> Iterator[None]:
+    """Raises ``OutOfTime`` in the block, after ``left_s`` at the latest. It works only in the main thread, and not nested."""
+
+    def ring(*_: object) -> None:
+        raise OutOfTime
+
+    try:
+        for timer, number, seconds in _ALARMS:
+            signal.signal(number, ring)
+            signal.setitimer(timer, max(0.01, min(seconds, left_s)))
+        yield
+    finally:
+        for timer, _, _ in _ALARMS:
+            signal.setitimer(timer, 0)
+
+
+def file_lines(text: str, name: str, left_s: float) -> tuple[list[Markup], bool]:
+    """Returns the file's lines as HTML, and whether highlighting was skipped for lack of time."""
+    text = visible(text.replace("\r\n", "\n")).removesuffix("\n") + "\n"
+    try:
+        with in_time(left_s), suppress(ClassNotFound, RecursionError):
+            if len(text) <= COLOURED_LENGTH_MAX:
+                return _lines(_tokens(text, get_lexer_for_filename(name))), False
+    except OutOfTime:
+        return _lines([("", text)]), True
+    return _lines([("", text)]), False
+
+
+def fenced(text: str, language: str, attributes: str) -> str:
+    """Highlights a document's code block. Returns an empty string for an unknown language. The caller limits the time."""
+    try:
+        return "\n".join(_lines(_tokens(text, get_lexer_by_name(language))))
+    except ClassNotFound:
+        return ""
+
+
+def _tokens(text: str, lexer: Lexer) -> Iterable[tuple[str, str]]:
+    """Tokenizes the text. If the lexer drops or adds anything, its result is discarded: the user must see the real file."""
+    tokens = [(_class(kind), value) for _, kind, value in lexer.get_tokens_unprocessed(text)]
+    return tokens if "".join(value for _, value in tokens) == text else [("", text)]
+
+
+@cache
+def _class(kind: _TokenType) -> str:
+    return next((name for parent, name in _CLASSES if kind[: len(parent)] == parent), "")
+
+
+def _lines(tokens: Iterable[tuple[str, str]]) -> list[Markup]:
+    """Renders tokens as lines of HTML. No element spans two lines."""
+    html = []
+    for name, run in groupby(tokens, itemgetter(0)):
+        text = "".join(map(itemgetter(1), run))
+        if _SPECIAL.search(text):
+            parts = str(escape(text)).split("\n")
+            html.append("\n".join([part and f'<span class="{name}">{part}</span>' for part in parts] if name else parts))
+        else:
+            html.append(f'<span class="{name}">{text}</span>' if name and text else text)
+    return [Markup(line) for line in "".join(html).removesuffix("\n").split("\n")]

@@ -1,0 +1,112 @@
+"""Finds the last commit of every entry of a folder in one walk, with the result of ``git log -1 -- PATH`` for each.
+
+An entry moves from a commit to the first parent that has it unchanged, and belongs to the commit where no parent has. So the
+walk enters only the merged branches that changed an entry. The process remembers how far each entry got: a walk that ran out of
+time continues at the next request, and a walk after a push reads only the new commits.
+"""
+
+import heapq
+import re
+import time
+from collections.abc import Collection
+from functools import lru_cache
+
+from node.common.bounded_dict import BoundedDict
+from node.workers.git import Commit, Git, ObjectReader, Unreadable
+from node.workers.html.formatting import text_of
+from node.workers.jobs import Job
+
+WALK_S = 3.5
+RESERVE_S = 0.6
+"""The part of the page's time reserved for the work after the walk."""
+
+_ENTRY = re.compile(rb"[^\0]+\0.{20}", re.DOTALL)
+_PARENT = re.compile(rb"\nparent ([0-9a-f]{40})")
+_TIME = re.compile(rb"\ncommitter [^>\n]*> (\d{1,19})")
+
+_FOLDER = b""
+"""Stands for the folder itself among its entries, which are in the raw form of a tree object."""
+
+_progress = BoundedDict[tuple[object, ...], dict[bytes, str]](128)
+"""For each folder and starting commit, the oldest commit that each entry was traced to."""
+
+
+def last_commits(git: Git, job: Job, start: str, names: Collection[str]) -> dict[str, Commit]:
+    """Returns each entry's last commit by name; the empty name is the folder itself. Entries not traced in time are missing."""
+    ends_at = time.monotonic() + min(WALK_S, git.left_s - RESERVE_S)
+    with git.reader() as reader:
+        walk = _Walk(reader, job, start)
+        entries = {entry: name for entry in _ENTRY.findall(walk.tree) if (name := _name(entry)) in names}
+        entries[_FOLDER] = ""
+        oids = walk.run(list(entries), ends_at)
+    if not job.path:  # the top folder shows the tip, even if that changed no file
+        oids[_FOLDER] = start
+    commits = {commit.oid: commit for commit in git.commits("--no-walk", *set(oids.values()))} if oids else {}
+    return {entries[entry]: commits[oid] for entry, oid in oids.items()}
+
+
+class _Walk:
+    """Visits the newest commit first, so entries that took different branches meet again."""
+
+    def __init__(self, reader: ObjectReader, job: Job, start: str) -> None:
+        self._reader = reader
+        self._start = start
+        self._path = f"{job.path}/".lstrip("/")
+        self._key = job.folder, job.copy, job.path
+        self._queue: list[tuple[int, str]] = []
+        self._pending: dict[str, list[bytes]] = {}
+        self._load = lru_cache(16)(self._read)
+        self.tree = self._load(start)[2]
+
+    def run(self, entries: list[bytes], ends_at: float) -> dict[bytes, str]:
+        found: dict[bytes, str] = {}
+        self._move(entries, self._start)
+        while self._queue and time.monotonic() < ends_at:
+            _, oid = heapq.heappop(self._queue)
+            found |= dict.fromkeys(self._changed_by(oid, self._pending.pop(oid)), oid)
+        _progress[*self._key, self._start] = found | {entry: oid for oid, left in self._pending.items() for entry in left}
+        return found
+
+    def _changed_by(self, oid: str, entries: list[bytes]) -> list[bytes]:
+        """Returns the entries that this commit changed, and moves the others to older commits."""
+        _, parents, tree = self._load(oid)
+        if known := _progress.get((*self._key, oid)):
+            for entry in entries:
+                if known.get(entry, oid) != oid:
+                    self._move([entry], known[entry])
+            entries = [entry for entry in entries if known.get(entry, oid) == oid]
+        for parent in parents:
+            if not entries:
+                break
+            older = self._load(parent)[2]
+            changed = set() if older == tree else _absent_from(older, entries)
+            self._move([entry for entry in entries if entry not in changed] if changed else entries, parent)
+            entries = list(changed)
+        return entries
+
+    def _move(self, entries: list[bytes], oid: str) -> None:
+        if oid in self._pending:
+            self._pending[oid] += entries
+        elif entries:
+            self._pending[oid] = entries
+            heapq.heappush(self._queue, (-self._load(oid)[0], oid))
+
+    def _read(self, oid: str) -> tuple[int, list[str], bytes]:
+        """A commit's time, its parents, and its version of the folder."""
+        commit, tree = self._reader.contents(oid, f"{oid}:{self._path}")
+        if commit is None:
+            raise Unreadable(f"missing object {oid}")
+        committed = _TIME.search(commit)
+        parents = _PARENT.findall(commit.partition(b"\nauthor ")[0])
+        return int(committed[1]) if committed else 0, [parent.decode() for parent in parents], tree or b""
+
+
+def _name(entry: bytes) -> str:
+    return text_of(entry.partition(b" ")[2].partition(b"\0")[0])
+
+
+def _absent_from(tree: bytes, entries: list[bytes]) -> set[bytes]:
+    """Parsing a tree costs about as much as searching it for 20 entries."""
+    if len(entries) > 20:
+        return set(entries).difference(_ENTRY.findall(tree))
+    return {entry for entry in entries if entry == _FOLDER or entry not in tree}

@@ -1,0 +1,44 @@
+"""Chooses a document's converter by its file name, and runs it within the time limit."""
+
+from functools import partial
+from importlib import import_module
+from pathlib import PurePosixPath
+
+from markupsafe import Markup
+
+from node.workers.git import Git, Unreadable
+from node.workers.html.highlighting import OutOfTime, in_time
+from node.workers.html.markup import external
+from node.workers.html.markup.sanitize import linkified, sanitized
+from node.workers.html.markup.targets import Targets
+from node.workers.html.rendering import links_of
+from node.workers.jobs import Job
+
+MARKDOWN = (".md", ".markdown", ".mdown", ".mdwn", ".mkd", ".mkdn", ".mkdown", ".mdx", ".rmd", ".qmd", ".livemd", ".litcoffee")
+RST = (".rst", ".rest", ".rst.txt", ".rest.txt")
+PLAIN = (*external.COMMANDS, ".asc", ".pod6", ".txt")
+"""A README in these formats is shown as plain text, unless its converter is installed."""
+
+
+def is_rendered(path: str) -> bool:
+    return path.lower().endswith(MARKDOWN + RST) or external.command_for(path) is not None
+
+
+def rendered(git: Git, job: Job, path: str, text: str) -> Markup | None:
+    """Returns the HTML, or ``None`` if the converter fails or takes too long. Converters are imported on first use."""
+    if command := external.command_for(path):
+        to_html = partial(external.to_html, command, timeout_s=git.left_s)
+    else:
+        to_html = import_module(f"{__package__}.{'rst' if path.lower().endswith(RST) else 'markdown'}").to_html
+    targets = Targets(git, job.oid, links_of(job), str(PurePosixPath(path).parent))
+    try:
+        with in_time(git.left_s):
+            return sanitized(to_html(text.replace("\r\n", "\n")), targets)
+    except Unreadable:
+        raise
+    except (OutOfTime, Exception):  # docutils and HTMLParser raise many types on malformed input
+        return None
+
+
+def plain(text: str) -> Markup:
+    return Markup('<pre class="plain">{}</pre>').format(linkified(text.replace("\r\n", "\n").replace("\f", "")))

@@ -1,0 +1,69 @@
+"""Turns the relative links of a document into addresses of the repository's pages."""
+
+import posixpath
+import re
+from collections.abc import Container
+from urllib.parse import parse_qs, quote, unquote, urlsplit
+
+from node.workers.git import Entry, Git
+from node.workers.html.links import Links, fits
+
+ID_PREFIX = "md-"
+"""Keeps a document's ids apart from those of the page."""
+FOLDERS_MAX = 64
+"""Each folder costs a git process. Links into further folders are not checked."""
+
+_LINES = re.compile(r"L\d+(-L\d+)?")
+_REPOSITORY_PAGE = re.compile(r"\.\./\.\./((?:blob|tree|raw|commits?|compare|archive)/.+|commits|tags|branches)")
+"""On GitHub a document is at ``blob/BRANCH/``, so authors reach other pages of the repository this way."""
+
+
+def anchor(name: str) -> str:
+    """The id without ``ID_PREFIX``. Links written for GitHub may differ in case, or carry its prefix."""
+    return name.lower().removeprefix("user-content-")
+
+
+class Targets:
+    """Resolves the links of a document in ``folder`` of the commit or tree ``top``."""
+
+    def __init__(self, git: Git, top: str, links: Links, folder: str) -> None:
+        self._git = git
+        self._top = top
+        self._links = links
+        self._folder = folder
+        self._listings: dict[str, dict[str, Entry]] = {}
+
+    def address(self, given: str, page: str = "files", ids: Container[str] = ()) -> str:
+        """Returns a link's URL, or an empty string if the target does not exist. ``ids`` are the document's anchors."""
+        try:
+            parts = urlsplit(given.strip())
+        except ValueError:
+            return ""
+        if parts.scheme or parts.netloc:
+            return quote(parts._replace(scheme=parts.scheme or "https").geturl(), safe="%/:?#[]@!$&'()*+,;=")
+        name = anchor(unquote(parts.fragment))
+        fragment = name and f"#{ID_PREFIX}{quote(name)}"
+        if not parts.path:
+            return fragment if name in ids else "#main" if name in ("", "top", "readme") else ""
+        path = posixpath.normpath(posixpath.join(self._folder, unquote(parts.path)))
+        if (other := _REPOSITORY_PAGE.fullmatch(path)) and fits(path) and (page == "files" or other[1].startswith("raw/")):
+            return self._links(quote(other[1])) + fragment
+        path = posixpath.normpath(f"/{path}").lstrip("/")
+        page = "raw" if "raw" in parse_qs(parts.query) else page
+        if not fits(path) or not self._exists(path, as_file=page == "raw"):
+            return ""
+        if _LINES.fullmatch(parts.fragment):
+            fragment = f"?source=1#{parts.fragment}"
+        return self._links.to(page, path) + (fragment if page == "files" else "")
+
+    def _exists(self, path: str, *, as_file: bool) -> bool:
+        if not path:
+            return not as_file
+        folder = posixpath.dirname(path)
+        if folder not in self._listings:
+            if len(self._listings) >= FOLDERS_MAX:
+                return True
+            entries = self._git.entries(self._top, *(("--", f"{folder}/") if folder else ()))
+            self._listings[folder] = {entry.path: entry for entry in entries}
+        entry = self._listings[folder].get(path)
+        return entry is not None and (entry.is_file or not as_file)

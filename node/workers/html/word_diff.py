@@ -1,0 +1,44 @@
+"""Marks the changed part of a line in a diff: everything between the words that both sides begin and end with."""
+
+import re
+from collections.abc import Sequence
+from itertools import takewhile
+
+from markupsafe import Markup, escape
+
+from node.workers.html.formatting import visible
+
+LENGTH_MAX = 400
+
+_REPLACED = re.compile(r"(-+)(\+*)")
+_WORD = re.compile(r"\w+|.", re.DOTALL)
+
+
+def marked(signs: str, texts: Sequence[str]) -> list[Markup]:
+    """Renders the lines as HTML. Where as many lines were added as removed, each is compared with the one that it replaces."""
+    lines = [escape(visible(text)) for text in texts]
+    for run in _REPLACED.finditer(signs):
+        for old, new in zip(range(*run.span(1)), range(*run.span(2)), strict=True) if len(run[1]) == len(run[2]) else ():
+            lines[old], lines[new] = _pair(texts[old], texts[new]) or (lines[old], lines[new])
+    return lines
+
+
+def _pair(*texts: str) -> list[Markup] | None:
+    """Marks the difference, or returns ``None`` if the lines are too long or have too little in common for a mark to help."""
+    if (longest := max(len(text) for text in texts)) > LENGTH_MAX:
+        return None
+    sides = [_WORD.findall(text) for text in texts]
+    begin = _common(*sides)
+    before, after = "".join(begin), "".join(_common(*(side[len(begin) :][::-1] for side in sides))[::-1])
+    if len((before + after).strip()) < (longest - len(before) + len(before.lstrip())) / 4:
+        return None
+    middles = (text[len(before) : len(text) - len(after)] for text in texts)
+    return [
+        Markup("{}<mark>{}</mark>{}" if middle else "{}{}{}").format(*map(visible, (before, middle, after)))
+        for middle in middles
+    ]
+
+
+def _common(one: list[str], other: list[str]) -> list[str]:
+    """The words that both begin with."""
+    return [word for word, _ in takewhile(lambda pair: pair[0] == pair[1], zip(one, other, strict=False))]

@@ -1,0 +1,144 @@
+"""Builds objects in memory, and packs them for a push. The push validates them like any client's."""
+
+import re
+from dataclasses import dataclass, field
+from datetime import UTC, datetime, timedelta
+from io import BytesIO
+from stat import S_IFDIR, S_ISDIR
+
+from dulwich.object_format import DEFAULT_OBJECT_FORMAT
+from dulwich.objects import Blob, Commit, ObjectID, ShaFile, Tree
+from dulwich.pack import write_pack_objects
+
+from node.workers.git import ObjectReader
+from node.workers.objects.calls import Authored, Person, Refused
+from node.workers.objects.lookup import Parsed, content_of
+
+PATH_BYTES_MAX, NAME_BYTES_MAX, DEPTH_MAX = 4096, 255, 100
+
+Leaf = tuple[int, str]
+"""Mode and id."""
+
+
+class Builder:
+    """Collects new objects, and packs them. ``login`` is the default author."""
+
+    def __init__(self, login: str) -> None:
+        self._default = Person(login, f"{login}@gitquorum.invalid")
+        self._now = datetime.now(UTC)
+        self._objects: dict[bytes, ShaFile] = {}
+
+    def add(self, made: ShaFile) -> str:
+        self._objects[made.id] = made
+        return made.id.decode()
+
+    def blob(self, content: bytes) -> str:
+        return self.add(Blob.from_string(content))
+
+    def commit(self, tree: str, parents: list[str], asked: Authored, signature: str | None = None) -> Parsed:
+        made = Commit()
+        made.tree, made.parents = object_id(tree), [object_id(parent) for parent in parents]
+        made.author, made.author_time, made.author_timezone = self.identity(asked.author or asked.committer)
+        made.committer, made.commit_time, made.commit_timezone = self.identity(asked.committer or asked.author)
+        made.message = asked.message.encode()
+        if signature:
+            made.gpgsig = signature.encode()
+        if made.tree == Tree().id:  # git reports the empty tree as present even if it is not stored
+            self.add(Tree())
+        return Parsed.of(self.add(made), made.as_raw_string())
+
+    def identity(self, person: Person | None) -> tuple[bytes, int, int]:
+        """Returns the name and address, the seconds since 1970, and the seconds east of UTC."""
+        person = person or self._default
+        date = person.date or self._now
+        seconds = int(date.replace(tzinfo=date.tzinfo or UTC).timestamp())
+        if not 0 <= seconds < 2**32:
+            raise Refused("A date must be between 1970 and 2105.")
+        return f"{person.name} <{person.email}>".encode(), seconds, int((date.utcoffset() or timedelta()).total_seconds())
+
+    def pack(self) -> bytes:
+        pack = BytesIO()
+        write_pack_objects(pack, list(self._objects.values()), DEFAULT_OBJECT_FORMAT, deltify=False)
+        return pack.getvalue()
+
+
+@dataclass(slots=True)
+class _Folder:
+    tree: Tree
+    opened: dict[bytes, "_Folder"] = field(default_factory=dict)
+
+
+class TreeEditor:
+    """Edits the tree of ``base``, or an empty one. It reads only the folders on the edited paths. Raises ``Refused``."""
+
+    def __init__(self, reader: ObjectReader, base: str) -> None:
+        self._reader = reader
+        self._root = self._load(f"{base}^{{tree}}") if base else _Folder(Tree())
+
+    def get(self, path: str) -> Leaf | None:
+        folder, name = self._parent(path)
+        if name not in folder.tree:
+            return None
+        mode, oid = folder.tree[name]
+        return mode, oid.decode()
+
+    def put(self, path: str, mode: int, oid: str) -> None:
+        folder, name = self._parent(path)
+        if name in folder.tree and S_ISDIR(folder.tree[name][0]) != S_ISDIR(mode):
+            raise Refused(f"{path} is a file, not a folder." if S_ISDIR(mode) else f"{path} is a folder, not a file.")
+        folder.opened.pop(name, None)
+        folder.tree[name] = mode, object_id(oid)
+
+    def delete(self, path: str) -> None:
+        """Deletes an entry, and the folders that become empty."""
+        folder, name = self._parent(path)
+        if name not in folder.tree:
+            raise Refused(f"{path} cannot be deleted: it does not exist.")
+        folder.opened.pop(name, None)
+        del folder.tree[name]
+        if folder is not self._root and not len(folder.tree):
+            self.delete(path.rpartition("/")[0])
+
+    def write(self, builder: Builder) -> str:
+        def written(folder: _Folder) -> str:
+            for name, child in folder.opened.items():
+                folder.tree[name] = S_IFDIR, object_id(written(child))
+            return builder.add(folder.tree)
+
+        return written(self._root)
+
+    def _parent(self, path: str) -> tuple[_Folder, bytes]:
+        *parents, last = _names(path)
+        folder = self._root
+        for depth, name in enumerate(parents, 1):
+            if name not in folder.tree:
+                folder.tree[name], folder.opened[name] = (S_IFDIR, Tree().id), _Folder(Tree())
+            elif name not in folder.opened:
+                mode, oid = folder.tree[name]
+                if not S_ISDIR(mode):
+                    raise Refused(f"{b'/'.join(parents[:depth]).decode()} is a file, not a folder.")
+                folder.opened[name] = self._load(oid.decode())
+            folder = folder.opened[name]
+        return folder, last
+
+    def _load(self, name: str) -> _Folder:
+        tree = Tree()
+        tree.set_raw_string(content_of(self._reader, name))
+        return _Folder(tree)
+
+
+def object_id(oid: str) -> ObjectID:
+    return ObjectID(oid.encode())
+
+
+def _names(path: str) -> list[bytes]:
+    """Validates and splits a path. Git itself refuses the spellings that only Windows or macOS would confuse with ``.git``."""
+    names = path.encode().split(b"/")
+    if len(path.encode()) > PATH_BYTES_MAX or len(names) > DEPTH_MAX or max(map(len, names)) > NAME_BYTES_MAX:
+        raise Refused(f"A path has at most {PATH_BYTES_MAX} bytes, and {DEPTH_MAX} names of at most {NAME_BYTES_MAX} bytes.")
+    if re.search(r"[\x00-\x1f\x7f]", path):
+        raise Refused(f"A path must not contain a control character: {path!r}.")
+    for name in names:
+        if name.lower() in (b"", b".", b"..", b".git"):
+            raise Refused(f"A path must not contain {repr(name.decode()) if name else 'an empty name'}: {path!r}.")
+    return names

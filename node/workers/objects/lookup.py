@@ -1,0 +1,63 @@
+"""Looks objects up by id, and parses commits and tags. Old histories have malformed ones, which dulwich refuses."""
+
+import re
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass
+
+from node.workers.charsets import decode
+from node.workers.git import Git, ObjectReader, Unreadable
+
+BATCH = 500
+"""This many ids, and their types, fit into a pipe."""
+
+
+@dataclass(frozen=True, slots=True)
+class Parsed:
+    """A commit or a tag."""
+
+    oid: str
+    headers: list[tuple[str, str]]
+    message: str
+
+    @classmethod
+    def of(cls, oid: str, raw: bytes) -> "Parsed":
+        head, _, message = valid(decode(raw)).partition("\n\n")
+        return cls(oid, re.findall(r"^(\w+) (.*(?:\n .*)*)", head, re.MULTILINE), message)
+
+    def all(self, name: str) -> list[str]:
+        return [value for key, value in self.headers if key == name]
+
+    def one(self, name: str) -> str:
+        return next(iter(self.all(name)), "")
+
+
+def valid(text: str) -> str:
+    """Replaces bytes that are not UTF-8, because JSON cannot carry them."""
+    return text if text.isascii() else text.encode(errors="surrogateescape").decode(errors="replace")
+
+
+def content_of(reader: ObjectReader, oid: str) -> bytes:
+    """Reads an object that must exist."""
+    (content,) = reader.contents(oid)
+    if content is None:
+        raise Unreadable(f"missing object {oid}")
+    return content
+
+
+def parse(git: Git, oids: Sequence[str]) -> list[Parsed]:
+    with git.reader() as reader:
+        return [Parsed.of(oid, content_of(reader, oid)) for oid in oids]
+
+
+def types_of(git: Git, oids: Iterable[str]) -> dict[str, str]:
+    """Returns the type of each object by its full id. Absent objects are left out."""
+    lines, found = [f"{oid}\n" for oid in set(oids) if oid], {}
+    for at in range(0, len(lines), BATCH):
+        output = git.whole("cat-file", "--batch-check", stdin="".join(lines[at : at + BATCH]).encode())
+        found.update({oid: kind for oid, kind, *size in map(str.split, output.decode().splitlines()) if size})
+    return found
+
+
+def merge_base(git: Git, one: str, other: str) -> str:
+    """Returns the merge base, or an empty string if the commits are unrelated."""
+    return git.whole("merge-base", one, other, may_find_nothing=True).decode().strip()

@@ -1,0 +1,58 @@
+"""Prepares a merge commit. Git writes the merged objects into a temporary folder, never into the repository."""
+
+from pathlib import Path
+from tempfile import TemporaryDirectory
+
+from dulwich.objects import ShaFile
+
+from node.workers.git import Git, Unreadable
+from node.workers.jobs import Job, Made
+from node.workers.objects import shapes
+from node.workers.objects.builder import Builder
+from node.workers.objects.calls import Authored, Call, NewMerge, Refused, decoded
+from node.workers.objects.lookup import merge_base, parse
+
+CONFLICTS_SHOWN = 10
+
+
+def merge(git: Git, job: Job, call: Call) -> Made:
+    """Merges ``job.rev`` into ``job.base``. Like GitHub, it never fast-forwards."""
+    asked, builder = decoded(call.body, NewMerge), Builder(call.login)
+    base, head = job.base_oid, git.commit_id(job.oid, job.rev)
+    fork = merge_base(git, base, head)
+    if fork == head:
+        return Made(status=204, oid=base)
+    if not fork:
+        raise Refused(f"No common ancestor between {job.base} and {job.rev}.", "conflict")
+    tree = parse(git, [head])[0].one("tree") if fork == base else _merged(git, job, builder, base, head)
+    made = builder.commit(tree, [base, head], Authored(message=asked.commit_message or f"Merge {asked.head} into {asked.base}"))
+    return shapes.made_of(shapes.commit(call, made), status=201, oid=made.oid, pack=builder.pack())
+
+
+def _merged(git: Git, job: Job, builder: Builder, base: str, head: str) -> str:
+    words = ("merge-tree", "--write-tree", "--name-only", "--no-messages", "-z", base, head)
+    with TemporaryDirectory() as folder:
+        _link_packs(Path(job.folder, "objects", "pack").absolute(), Path(folder, "pack"))
+        git = git.with_variables(GIT_OBJECT_DIRECTORY=folder)
+        try:
+            output = git.whole(*words, may_find_nothing=True)
+        except Unreadable as error:
+            if str(error).startswith("usage:"):
+                raise Refused("Merging diverged branches needs git 2.38 or newer on the server.") from error
+            raise
+        tree, *conflicts = output.decode(errors="replace").rstrip("\0").split("\0")
+        if git.exit_code:  # some conflicts between renamed folders list no file
+            raise Refused(f"Merge conflict: {', '.join(conflicts[:CONFLICTS_SHOWN])}".removesuffix(": "), "conflict")
+        for path in Path(folder).glob("??/*"):
+            builder.add(ShaFile.from_path(str(path)))
+    return tree
+
+
+def _link_packs(source: Path, target: Path) -> None:
+    """Links the packs as cruft packs, marked by a ``.mtimes`` file. Otherwise git would update a pack's mtime instead of
+    writing an object that it already has, and the node would suspect damage."""
+    target.mkdir()
+    for index in source.glob("*.idx"):
+        for file in (index, index.with_suffix(".pack")):
+            (target / file.name).symlink_to(file)
+        (target / index.name).with_suffix(".mtimes").touch()

@@ -1,0 +1,114 @@
+"""The settings and clients of release c5eb477 keep working, and a node is never opened to the network implicitly."""
+
+import json
+import subprocess
+
+import pytest
+
+from api.app import create_app
+from node.command.doctor.migration import open_to_network
+from node.command.local.home import BrokerChoice, Cluster, NodePlace
+from node.command.local.migration import missing_in_compose, prepare_migration
+from node.command.output import CommandError
+from node.config import Config
+from node.peers.partition import Isolation
+from node.ports.errors import JournalRefused
+from node.storage.journal.startup.migration_settings import STAYS_OPEN, migrate_settings
+from tests.compatibility.migration.live import NEW
+from tests.compatibility.migration.sample import open_journal, unpack
+from tests.support.asgi import ask
+from tests.support.fakes.command_cluster import Recorder
+from tests.support.in_process.runtime import A
+from tests.support.in_process.site import site
+
+
+@pytest.fixture
+def config(tmp_path, monkeypatch):
+    monkeypatch.delenv("GITQUORUM_ACCESS", raising=False)
+    return unpack(tmp_path).with_name("node.toml")
+
+
+def files(folder):
+    return {path: path.read_bytes() for path in folder.rglob("*") if path.is_file()}
+
+
+def cluster_in(*folders):
+    return Cluster("gitquorum", tuple(NodePlace(folder.name, 0, folder) for folder in folders), BrokerChoice())
+
+
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
+def test_a_node_on_loopback_stays_open(config, encoding):
+    config.write_text(config.read_text(), encoding=encoding)
+    assert [migrate_settings(config), migrate_settings(config)] == [True, False]
+    assert Config.from_file(config).access == "open"
+    assert config.stat().st_mode & 0o777 == 0o600
+
+
+async def test_an_explicit_choice_and_newer_data_stay_closed(config, monkeypatch):
+    monkeypatch.setenv("GITQUORUM_ACCESS", "tokens")
+    assert not migrate_settings(config)
+    await open_journal(config.with_name("data")).close()
+    monkeypatch.delenv("GITQUORUM_ACCESS")
+    assert not migrate_settings(config)
+
+
+@pytest.mark.parametrize("line", ['host = "0.0.0.0"', 'public_url = "https://proxy.example.org"'])
+def test_a_node_on_a_network_changes_nothing_and_prints_lines_that_work(config, line):
+    config.write_text(config.read_text().replace('host = "127.0.0.1"', line))
+    before = files(config.parent)
+    with pytest.raises(JournalRefused) as refused:
+        migrate_settings(config)
+    assert files(config.parent) == before
+    lines = [line for line in str(refused.value).splitlines() if line.startswith(" ") and "tokens" not in line]
+    config.write_text("\n".join([*lines, config.read_text()]))
+    assert not migrate_settings(config)
+    assert "git.example.org" in Config.from_file(config).hosts
+
+
+def test_up_also_opens_a_node_that_has_lost_its_data(config, tmp_path):
+    (lost := tmp_path / "lost").mkdir()
+    (lost / "node.toml").write_text(config.read_text())
+    prepare_migration(cluster_in(tmp_path, lost), output := Recorder())
+    assert Config.from_file(lost / "node.toml").access == "open"
+    assert STAYS_OPEN in output.said
+
+
+def test_up_leaves_the_old_release_able_to_delete_the_access_repository(config, tmp_path):
+    (tmp_path / "data/GitQuorum/Access.git").mkdir(parents=True)
+    before = files(tmp_path)
+    with pytest.raises(CommandError, match="git clone --mirror"):
+        prepare_migration(cluster_in(tmp_path), Recorder())
+    assert files(tmp_path) == before
+
+
+def test_init_compose_names_the_missing_lines(config, tmp_path):
+    assert "plaintext = true" in missing_in_compose(cluster_in(tmp_path))[1]
+    config.write_text(f"plaintext = true\n{config.read_text()}")
+    assert not missing_in_compose(cluster_in(tmp_path))
+
+
+async def test_an_open_node_warns_and_accepts_only_its_drill_token(tmp_path):
+    settings = {"access": "open", "public_url": "https://git.example.org", "drill_token": "s" * 16}
+    async with site(tmp_path, **settings) as running:
+        app = create_app(running.service, running.cluster.config(A), isolation=Isolation())
+        for token, status in (("", 404), ("t" * 16, 404), ("s" * 16, 200)):
+            assert (await ask(app, "GET", "/drill/isolation", headers={"X-Gitquorum-Drill": token})).status == status
+        health = (await ask(app, "GET", "/health")).json
+    (check,) = open_to_network({NodePlace(A, 0, tmp_path): {"health": health}})
+    assert "anyone who can reach node-1" in check.detail
+
+
+async def test_only_cluster_admins_see_the_path_of_a_repository(tmp_path):
+    async with site(tmp_path) as running:
+        owner, admin = await running.account("ada"), await running.account("bob", admin=True)
+        await running.create("ada/Web")
+        for caller, path in ((owner, ""), (admin, "/nowhere/ada/Web.git")):
+            shown = await ask(caller.app, "GET", "/repos/ada/Web", headers={"Authorization": f"Bearer {caller.token}"})
+            assert shown.json["path"] == path
+
+
+def test_audit_reads_a_journal_that_is_not_migrated_yet(config, tmp_path):
+    before = files(tmp_path)
+    printed = subprocess.check_output([*NEW, "-C", tmp_path, "audit", "--json"])
+    assert "alice/busy" in str(json.loads(printed))
+    assert files(tmp_path) == before

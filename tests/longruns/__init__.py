@@ -1,0 +1,1 @@
+"""Checks that run for minutes or hours. Their tests are shortened runs."""

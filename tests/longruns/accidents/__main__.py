@@ -1,0 +1,69 @@
+"""``python -m tests.longruns.accidents --seeds N --from K [--real] [--without FIX]``"""
+
+import argparse
+import gc
+import signal
+import sys
+import time
+from collections import Counter
+
+from tests.longruns.accidents.fixes import FIXES
+from tests.longruns.accidents.seed import run
+
+
+def main():
+    parser = argparse.ArgumentParser(
+        prog="python -m tests.longruns.accidents", description="Runs the test of operators' accidents."
+    )
+    parser.add_argument("--seeds", type=int, default=20)
+    parser.add_argument("--from", dest="first", type=int, default=0)
+    parser.add_argument("--real", action="store_true", help="Use real processes and real time.")
+    parser.add_argument("--story", action="store_true", help="Print everything that was done, and the simulated nodes' log.")
+    parser.add_argument("--without", choices=FIXES, help="Take this fix out. The run then succeeds as soon as a seed fails.")
+    options = parser.parse_args()
+    for number in (signal.SIGINT, signal.SIGTERM):
+        signal.signal(number, _interrupt)
+    if options.without and options.real:
+        parser.error("--without works only in the simulation")
+    if options.without:
+        return _hunt(options.without, range(options.first, options.first + options.seeds))
+    counts, failed, began_at = Counter(), [], time.monotonic()
+    for seed in range(options.first, options.first + options.seeds):
+        report = run(seed, real=options.real, verbose=options.story)
+        counts += report.counts
+        gc.collect()
+        gc.freeze()  # what is left now stays, so later collections need not search it
+        if options.story or (report.violation and options.real):
+            _say("\n".join(report.story))
+        failed += [seed] * bool(report.violation)
+        steps = ", ".join(name.partition(": ")[2] for name in report.counts if ": " in name)
+        _say(f"seed {seed}: " + (f"FAILED: {report.violation}" if report.violation else steps))
+    for name, number in sorted(counts.items()):
+        _say(f"{number:6,} {name}")
+    _say(f"{options.seeds} seeds in {time.monotonic() - began_at:.0f} s; failed: {failed or 'none'}")
+    return bool(failed)
+
+
+def _hunt(name, seeds):
+    for seed in seeds:
+        with FIXES[name].taken_out():
+            violation = run(seed).violation
+        if violation and not run(seed).violation:
+            _say(f"without {name}, seed {seed} fails: {violation}")
+            return False
+    _say(f"without {name}, no seed fails")
+    return True
+
+
+def _interrupt(*_):
+    """Unwinds the running seed, which stops its cluster. A command would catch ``KeyboardInterrupt`` and ``SystemExit``."""
+    raise BaseException("terminated")
+
+
+def _say(text):
+    sys.stdout.write(f"{text}\n")
+    sys.stdout.flush()
+
+
+if __name__ == "__main__":
+    sys.exit(main())

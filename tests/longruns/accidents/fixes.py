@@ -1,0 +1,62 @@
+"""Takes one fix out of the product, to show that the test notices. ``seed`` is one that fails without the fix."""
+
+from contextlib import ExitStack, contextmanager
+from typing import NamedTuple
+
+from node.membership import membership, recall
+from node.membership.vouchers import Vouchers
+from node.peers import identity
+from node.protocol.recovery import founding
+from node.protocol.recovery.epochs import MemberState
+from node.protocol.unset import UNSET
+from node.recovery import survey
+from node.recovery.recoverer import RecoveryService
+from node.storage import node_list
+from tests.simulation.planted.planting import Patch, replaced, rewritten
+
+
+class Fix(NamedTuple):
+    seed: int
+    patches: list[Patch]
+
+    @contextmanager
+    def taken_out(self):
+        with ExitStack() as stack:
+            for patch in self.patches:
+                stack.enter_context(patch.planted())
+            yield
+
+
+FIXES = {
+    # Nodes of different foundings ignore each other.
+    "cluster-id": Fix(
+        36, [replaced(each, "foreign", lambda *_: False) for each in (founding, identity, membership, node_list, recall)]
+    ),
+    # A node that was ever a member does not found again.
+    "founding-file": Fix(26, [replaced(node_list.DiskFolder, "_read_founding", lambda _: None)]),
+    # An empty journal is no evidence against the disk that is mounted later.
+    "empty-journal": Fix(14, [replaced(membership, "has_been_member", lambda _, record: record.state is not MemberState.NEW)]),
+    # The list beside the key shows a founder that its data is from before the growth.
+    "list-beside-key": Fix(
+        2,
+        [
+            replaced(recall, "_lacks_growth", lambda *_: False),
+            rewritten(recall, "recall", ("newest = key_nodes if", "newest = nodes or key_nodes if")),
+        ],
+    ),
+    # A founder that is shown a growth which it has signed stops serving.
+    "vouchers": Fix(70, [replaced(Vouchers, "issue", lambda *_: UNSET)]),
+    # Recovery finds a repository by its ID, not by a name that has passed to another one.
+    "recovery-by-id": Fix(60, [rewritten(RecoveryService, "_find", ("name.key if by_id else ", ""))]),
+    # Advice names a repository by its ID.
+    "advice-by-id": Fix(60, [rewritten(survey, "recover_command", ("--id {stored.id}", "{stored.name}"))]),
+    # Recovery covers repositories in every state, not only live ones.
+    "every-state": Fix(
+        0,
+        [
+            rewritten(
+                survey.Survey, "stranded", ("if not each.has_majority", "if each.state == 'live' and not each.has_majority")
+            )
+        ],
+    ),
+}

@@ -1,0 +1,110 @@
+"""A node of the simulation, built from its real folder as ``node/serve.py`` builds it, with its journal and objects in memory.
+
+When a node stops, its disk is kept under a number that is written into ``data/.journal``. So copying, moving and deleting a
+data directory have the effect that they have on a real node.
+"""
+
+import copy
+from contextvars import ContextVar
+from dataclasses import replace
+from types import SimpleNamespace
+
+from node import serve
+from node.access.packs import packed
+from node.config import Config
+from node.crypto.keys import public_text
+from node.membership.recall import recall
+from node.peers.epochs import SeenEpochs
+from node.ports.errors import NodeError
+from node.ports.hooks import HookEdges
+from node.protocol.messages import Ping
+from node.runtime import Runtime
+from node.storage.node_list import DiskFolder, load_nodes
+from node.storage.reset import reset_if_requested
+from tests.support.fakes.fakes import FakeObjects, FakePeers, FakeTransport, SeededEntropy
+from tests.support.fakes.hooks import KEY, FakeReceivers
+from tests.support.fakes.journal import MemoryJournal
+from tests.support.in_process.runtime import Box
+
+serving = ContextVar["Machine"]("serving")
+"""The machine that answers the current request."""
+
+
+class Blobs(FakeObjects):
+    """Objects in memory, for repositories whose refs point to blobs."""
+
+    async def pack_between(self, source, target, tips, known):
+        yield packed((await self.read_blobs(source, tips)).values())[0]
+
+    async def contains(self, first, second, commit, ancestor):
+        return commit == ancestor
+
+
+class Machine(Box):
+    """One process. A node that starts again gets a new ``Machine``."""
+
+    def __init__(self, simulation, place):
+        super().__init__(SimpleNamespace(network=simulation.network, disks=None), place.id)
+        self.place, self.pid = place, next(simulation.numbers)
+        self.config = Config.from_file(place.config)
+        self._simulation = simulation
+        self._label = place.data / ".journal" / "disk"
+
+    async def start(self):
+        config, network = self.config, self._simulation.network
+        reset_if_requested(config.data_dir, config.private_key)
+        if (known := load_nodes(config.data_dir, config.private_key)) and config.me in known.having("removed"):
+            raise NodeError(f"{config.me} was removed from its cluster")
+        signer = serve._keyring(config)
+        self.public_key = public_text(signer.private)
+        self._mount()
+        folders = DiskFolder.of_data(config.data_dir), DiskFolder.of_key(config.private_key)
+        epochs = SeenEpochs(self.journal.epochs)
+        nodes, identity = await recall(config, self.journal.epochs, *folders, self.clock.wall_ms())
+        direct = FakePeers(network, self.node, epochs)
+        signer.set_keys(nodes.public_keys, nodes.retired_keys)
+        nodes.subscribe(lambda: signer.set_keys(nodes.public_keys, nodes.retired_keys))
+        runtime = self._runtime = Runtime(
+            config,
+            clock=self.clock,
+            entropy=SeededEntropy(f"{self.node} {self.pid}"),
+            signer=signer,
+            nodes=nodes,
+            journal=self.journal,
+            store=self.store,
+            transport=FakeTransport(network, self.node, epochs),
+            direct=direct,
+            identity=identity,
+            show_voucher=direct.show_voucher,
+            grace_s=serve.GRACE_HEARTBEATS * config.heartbeat_s,
+            epochs=epochs,
+            hooks=HookEdges(lambda: (KEY,), FakeReceivers(None, self.node), self.marks),
+            access_stamp=self.stamp,
+            probe=self._probe,
+        )
+        network.down.discard(self.node)
+        network.attach(self.node, runtime.serving.on_question, runtime.serving.on_download, epochs)
+        network.places[self.node].voucher = runtime.serving.on_voucher
+        await runtime.start()
+
+    async def _probe(self, node, record):
+        network = self._simulation.network
+        network.probed.add(frozenset((self.node, node)))
+        try:
+            return await FakePeers(network, self.node).ask(node, Ping(), timeout_s=serve.PROBE_S)
+        finally:
+            network.probed.discard(frozenset((self.node, node)))
+
+    def _mount(self):
+        if self._label.exists():
+            journal, store, self.stamp.stamp = self._simulation.disks[int(self._label.read_text())]
+            self.journal, self.store = journal.copy(), copy.deepcopy(store)
+        else:
+            self.journal, self.store = MemoryJournal(self.node, journal=f"journal-{self.pid}"), Blobs()
+            self._label.parent.mkdir(parents=True, exist_ok=True)
+        self.journal.epochs.epoch = replace(self.journal.epochs.epoch, boot_id=f"process-{self.pid}")
+
+    async def crash(self):
+        await super().crash()
+        self._simulation.disks[self.pid] = self.journal, self.store, self.stamp.stamp
+        self._label.write_text(str(self.pid))

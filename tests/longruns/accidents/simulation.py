@@ -1,0 +1,276 @@
+"""Runs the real command code against nodes in this process, on simulated time.
+
+The commands stay synchronous. The nodes' event loop runs whenever a command sleeps or waits for an answer. Replaced are the
+clock, the HTTP connection, the control of processes, and the link between regions.
+"""
+
+import asyncio
+import time
+from contextlib import ExitStack, contextmanager
+from functools import cache, reduce
+from http.client import HTTPMessage
+from itertools import count, permutations
+from types import SimpleNamespace
+from unittest.mock import patch
+from urllib.parse import urlsplit
+
+import structlog
+
+from api.app import create_app
+from api.forwarding.upstream import Upstream
+from api.git.smart_http import SmartHttp
+from node.command import client
+from node.command.cluster import waiting
+from node.command.doctor import machine as machine_checks
+from node.command.local import account, link, processes, sockets, up
+from node.command.local.link_files import direction_name
+from node.crypto.keys import KeyRefused
+from node.ports.errors import NodeError, PeerUnreachable
+from tests.longruns.accidents.machine import Machine, serving
+from tests.support.asgi import ask
+from tests.support.fakes.fakes import Network
+from tests.support.in_process.runtime import SimulatedLoop
+
+NEVER_S = 1e9
+POLL_S = 0.7
+"""Commands ask less often than usual, because every request costs more than a simulated second of an idle node."""
+
+
+class Simulation:
+    """The nodes of the local cluster in ``home``."""
+
+    def __init__(self, home):
+        self.home = home
+        self.machines = {}
+        self.disks = {}
+        self.numbers = count(1)
+        self.network = _KeyedNetwork(self.machines)
+        self.loop = _Loop()
+        self.errors = []
+        """Internal errors that a node has logged."""
+        self.log = lambda line: None
+        self._link = None
+
+    @contextmanager
+    def running(self):
+        replacements = {
+            time: {"sleep": self._sleep, "monotonic": self.loop.time, "time": lambda: 1_700_000_000 + self.loop.time()},
+            client: {"connection_to": self._connect, "ThreadPoolExecutor": _InTurn},
+            processes: {"running": self._running, "start": self._start, "kill": self._kill, "stop": self._stop},
+            link: {"_apply": self._apply_link},
+            _Upstream: {"simulation": self},
+            # These concern only the machine that runs the test.
+            sockets: {"is_free": lambda *_: True},
+            account: {"renew": lambda _: None},
+            up: {"check_environment": lambda: None, "POLL_S": POLL_S},
+            waiting: {"POLL_S": POLL_S},
+            machine_checks: {"requirements": list, "server_script": lambda: "rabbitmq-server"},
+        }
+        with ExitStack() as stack:
+            for owner, values in replacements.items():
+                stack.enter_context(patch.multiple(owner, **values))
+            stack.callback(structlog.configure, **structlog.get_config())
+            structlog.configure(processors=[self._note], wrapper_class=structlog.make_filtering_bound_logger("info"))
+            stack.callback(self._close)
+            yield self
+
+    def _note(self, logger, level, event):
+        if event.get("exc_info") or level == "exception":
+            self.errors.append(structlog.processors.format_exc_info(logger, level, {"exc_info": True} | event))
+        self.log(f"{getattr(serving.get(None), 'node', '')}: {event}")
+        raise structlog.DropEvent
+
+    def _close(self):
+        self._stop([each.place for each in self.machines.values()], 0)
+        for task in (tasks := asyncio.all_tasks(self.loop)):
+            task.cancel()
+        self.loop.run_until_complete(_ended(tasks))
+        self.loop.run_until_complete(self.loop.shutdown_asyncgens())
+        self.loop.close()
+
+    def _sleep(self, seconds):
+        self.loop.run_until_complete(asyncio.sleep(seconds))
+
+    # ------------------------------------------------------------ processes
+
+    def _running(self, place):
+        return self._link if place.id == "link" else self.machines.get(place.id)
+
+    def _start(self, place, command=None, environ=None):
+        if place.id in self.machines:
+            return self.machines[place.id]
+        place.process.write_text("{}")
+        machine = self.machines[place.id] = Machine(self, place)
+
+        async def start():
+            serving.set(machine)
+            await machine.start()
+
+        try:
+            self.loop.run_until_complete(start())
+        except (NodeError, KeyRefused) as error:
+            del self.machines[place.id]
+            place.log.write_text(f"gitquorum: {error}\n")
+        return machine
+
+    def _kill(self, place):
+        if (machine := self.machines.pop(place.id, None)) is None:
+            return None
+        self.loop.run_until_complete(machine.crash())
+        return machine.pid
+
+    def _stop(self, places, timeout_s):
+        how = {place.id: "stopped" if self._kill(place) else "was not running" for place in places}
+        for place in places:
+            place.process.unlink(missing_ok=True)
+        return how
+
+    def _apply_link(self, place, settings, *, launch=False):
+        place.save_settings(settings)
+        self._link = self._link or (SimpleNamespace(pid=next(self.numbers)) if launch else None)
+        pairs = permutations(self.home.load().nodes, 2)
+        self.network.cut = {frozenset((a.id, b.id)) for a, b in pairs if direction_name(a.region, b.region) in settings.cut}
+
+    # ------------------------------------------------------------ HTTP
+
+    def _connect(self, url, timeout_s, **_):
+        return _Connection(self, url, timeout_s)
+
+    def listener(self, url):
+        port = urlsplit(url).port
+        if (found := next((each for each in self.machines.values() if each.place.port == port), None)) is None:
+            raise ConnectionRefusedError
+        return found
+
+    async def answer(self, machine, method, target, body, headers):
+        async def serve():
+            serving.set(machine)
+            return await ask(_application(), method, target, body, headers)
+
+        return await asyncio.create_task(serve())
+
+
+class _Loop(SimulatedLoop):
+    """Work for a thread is done at once, so that time cannot jump meanwhile."""
+
+    def run_in_executor(self, executor, function, *arguments):
+        future = self.create_future()
+        try:
+            future.set_result(function(*arguments))
+        except Exception as error:
+            future.set_exception(error)
+        return future
+
+
+class _InTurn(ExitStack):
+    """Stands in for a pool of threads."""
+
+    map = map
+
+    def __init__(self, max_workers):
+        super().__init__()
+
+
+class _KeyedNetwork(Network):
+    """Refuses a message unless the receiver knows the sender's key, as the real envelope does. Vouchers need none."""
+
+    def __init__(self, machines):
+        super().__init__()
+        self.probed = set()
+        self._machines = machines
+
+    async def carry(self, sender, to, message):
+        place = await super().carry(sender, to, message)
+        self.log.clear()
+        known = self._machines[to].runtime.nodes.public_keys.get(sender, ()) if to in self._machines else ()
+        trusted = sender in self._machines and self._machines[sender].public_key in known
+        if not trusted and not isinstance(message, bytes) and frozenset((sender, to)) not in self.probed:
+            raise PeerUnreachable(f"{to} refused: unknown sender")
+        return place
+
+
+class _Connection:
+    """What the commands use of ``http.client.HTTPConnection``."""
+
+    def __init__(self, simulation, url, timeout_s):
+        self._simulation, self._url, self._timeout_s = simulation, url, timeout_s
+
+    def connect(self):
+        self._simulation.listener(self._url)
+
+    def request(self, method, target, body=None, headers=None):
+        simulation, headers = self._simulation, {"Host": urlsplit(self._url).netloc, **(headers or {})}
+        answering = simulation.answer(simulation.listener(self._url), method, target, body or b"", headers)
+        self._answer = simulation.loop.run_until_complete(asyncio.wait_for(answering, self._timeout_s))
+
+    def getresponse(self):
+        headers = HTTPMessage()
+        for name, value in self._answer.headers.items():
+            headers[name] = value
+        return SimpleNamespace(status=self._answer.status, headers=headers, read=lambda *_: self._answer.body)
+
+    def close(self):
+        pass
+
+
+class _Upstream(Upstream):
+    """Forwards requests without a socket. It also stands in for aiohttp's session."""
+
+    simulation = None
+
+    def _connections(self, **_):
+        return self
+
+    async def request(self, method, url, *, headers, data, **_):
+        simulation = self.simulation
+        machine = simulation.listener(str(url))
+        if frozenset((serving.get().node, machine.node)) in simulation.network.cut:
+            await asyncio.sleep(NEVER_S)
+        body = b"".join([piece async for piece in data]) if data else b""
+        answer = await simulation.answer(machine, method, url.raw_path_qs, body, [("Host", url.authority), *headers])
+        return _Forwarded(answer)
+
+
+class _Forwarded:
+    """What forwarding uses of ``aiohttp.ClientResponse``."""
+
+    def __init__(self, answer):
+        self.status, self.headers, self.content, self._body = answer.status, answer.headers, self, answer.body
+        self.raw_headers = [(name.encode(), value.encode("latin-1")) for name, value in answer.headers.items()]
+
+    async def iter_any(self):
+        yield self._body
+
+    async def __aenter__(self):
+        return self
+
+    async def __aexit__(self, *_):
+        pass
+
+
+class _Serving:
+    """A part of whichever machine answers the current request."""
+
+    def __init__(self, path):
+        self._path = path.split(".")
+
+    def __getattr__(self, name):
+        return getattr(reduce(getattr, self._path, serving.get()), name)
+
+
+@cache
+def _application():
+    """All nodes share one, because building it takes longer than most seeds."""
+    service, config = _Serving("service"), _Serving("config")
+    return create_app(
+        service,
+        config,
+        smart_http=SmartHttp(service, config),
+        upstream=_Upstream(_Serving("service.routing"), lambda _: None),
+        integrity=_Serving("runtime.integrity"),
+        rejoins=_Serving("runtime.membership"),
+    )
+
+
+async def _ended(tasks):
+    await asyncio.gather(*tasks, return_exceptions=True)

@@ -1,0 +1,191 @@
+"""Each stuck state makes doctor exit 1 with its cause, and the printed commands end it. No command waits in vain."""
+
+import random
+import shutil
+import time
+from unittest.mock import patch
+
+import pytest
+
+from node.command.local import grow, processes, replace
+from node.command.output import CommandError, Exit
+from node.maintenance.repair import backfill
+from node.maintenance.repair.sources import Unrepaired
+from node.protocol.recovery import snapshot
+from tests.longruns.accidents.accidents import FULL, Accidents
+from tests.longruns.accidents.ledger import Ledger
+from tests.longruns.accidents.seed import local_cluster
+
+WEB = "acme/web"
+
+
+class Operator:
+    """A simulated cluster with one repository that has one push."""
+
+    def __init__(self, site, simulation):
+        self.site, self.simulation, self.ledger = site, simulation, Ledger(site)
+        self.accidents = Accidents(site, self.ledger, random.Random(0))
+
+    def up(self, *options):
+        """Returns the repository's voters."""
+        self.site.must("up", "--broker", "direct", "--admin", "ada", *options)
+        self.ledger.create(WEB, self.site.nodes[0])
+        return [self.site.home.load().node(each) for each in self.site.must("repo", "where", WEB, "--json").json["voters"]]
+
+    def lose(self, *nodes):
+        for node in nodes:
+            processes.kill(node)
+            shutil.rmtree(node.folder)
+
+    def advice(self, *options):
+        """The one finding that has commands."""
+        time.sleep(3)
+        result = self.site.run("doctor", "--json", *options)
+        assert result.code == Exit.FAILED
+        assert "firewall" not in result.out
+        (found,) = [each for each in result.json if each["commands"]]
+        return found
+
+    def follow(self, cause, *words):
+        found = self.advice()
+        assert cause in found["detail"]
+        assert all(word in " ".join(found["commands"]) for word in words), found["commands"]
+        for line in found["commands"]:
+            assert (result := self.site.paste(line)).code == 0, result.err
+        return found
+
+    def is_healthy(self):
+        time.sleep(12)
+        assert (result := self.site.run("doctor")).code == 0, result.out
+        self.ledger.audit(random.Random(0))
+        return True
+
+
+@pytest.fixture
+def operator():
+    with local_cluster() as made:
+        yield Operator(*made)
+
+
+def test_two_lost_nodes_are_drained_their_repository_is_recovered_and_they_are_removed(operator):
+    first, second, _ = operator.up("--nodes", 5)
+    operator.lose(first, second)
+    operator.follow("only one silent node of a region", f"drain {first.id}", f"drain {second.id}")
+    watched = operator.site.run("node", "list", "--watch")
+    assert (watched.code, "has no majority, such as acme/web" in watched.err) == (Exit.UNAVAILABLE, True)
+    printed = operator.site.run("doctor").out
+    assert printed.index("# MAY BE LOST: acme/web: any push after version 2\n") < printed.index(" repo recover --id acme/web ")
+    operator.follow("1 repository has no majority", "--accept-loss")
+    operator.follow("until removed", f"remove {first.id}", f"remove {second.id}")
+    assert operator.is_healthy()
+    assert len(operator.site.nodes) == 3
+
+
+def test_a_cluster_that_lost_most_nodes_with_their_keys_gets_them_back(operator):
+    first, second, third = operator.up()
+    third.config.write_text("# my own note\n" + third.config.read_text())
+    assert operator.site.run("node", "replace", third.id).code == Exit.USAGE
+    operator.lose(first, second)
+    operator.follow("too few to change the cluster", "node replace node-1 node-2")
+    found = operator.follow("node-1 cannot rejoin", "rejoin --node node-1 --from node-3 --accept-loss")
+    assert {each["id"] for each in found["may_lose"]} == {WEB, "gitquorum/access"}
+    assert operator.is_healthy()
+    assert third.config.read_text().startswith("# my own note\n")
+
+
+def test_an_interrupted_replacement_can_be_run_again(operator):
+    _, second, third = sorted(operator.up(), key=lambda node: node.id)
+    operator.lose(second, third)
+    with patch.object(replace.brokers, "configure", side_effect=CommandError("interrupted")):
+        assert operator.site.run("node", "replace", second.id, third.id, "--yes").code == Exit.FAILED
+    operator.site.must("node", "replace", second.id, third.id, "--yes")
+    operator.follow("cannot rejoin")
+    assert operator.is_healthy()
+
+
+def test_no_loss_is_proposed_while_a_node_can_be_started_and_waiting_commands_end(operator):
+    first, second, _ = operator.up()
+    for node in (first, second):
+        processes.kill(node)
+    shutil.rmtree(first.data)
+    began_at, started = time.monotonic(), operator.site.run("start", first.id)
+    assert (started.code, "it needs 2 other members with their data" in started.err) == (Exit.UNAVAILABLE, True)
+    rejoined = operator.site.run("rejoin", "--node", first.id, "--from", second.id, "--accept-loss", "--yes")
+    assert (rejoined.code, "it waits for node-2" in rejoined.err) == (Exit.UNAVAILABLE, True)
+    assert time.monotonic() - began_at < 15
+    operator.follow("node-2 is gone", "start node-2")
+    assert operator.is_healthy()
+
+
+def test_an_outpost_of_two_voters_that_lost_a_disk_rejoins_without_a_loss(operator):
+    operator.up("--regions", "us:3,eu:2")
+    operator.site.must("repo", "edit", WEB, "--outpost", "eu", "--writes", "always")
+    operator.site.must("link", "cut")
+    node = operator.site.nodes[-1]
+    assert operator.ledger.push(WEB, node)
+    processes.kill(node)
+    shutil.rmtree(node.data)
+    processes.start(node)
+    operator.follow("link between the regions is cut", "link restore")
+    time.sleep(10)
+    assert not operator.follow("acme/web (outpost", f"rejoin --node {node.id}")["may_lose"]
+    assert operator.is_healthy()
+
+
+def test_a_removed_node_is_named_in_the_cluster_folder_and_on_its_own_machine(operator):
+    operator.up("--nodes", 4)
+    before = operator.site.home.load()
+    node = before.nodes[0]
+    operator.site.must("node", "drain", node.id, "--watch")
+    operator.site.must("kill", node.id)
+    operator.site.must("node", "remove", node.id, "--yes")
+    operator.site.home.save(before)
+    processes.start(node)
+    own = operator.site.paste(f"gitquorum -C {node.folder} doctor --json")
+    assert [each["check"] for each in own.json if each["state"] == "problem"] == ["removed"]
+    operator.follow("node-1 was removed", "node remove node-1")
+    assert operator.is_healthy()
+
+
+def test_a_full_disk_ends_a_drain_and_can_be_left(operator):
+    voters = operator.up("--nodes", 4)
+    (spare,) = set(operator.site.nodes) - set(voters)
+    operator.accidents.configure(spare, FULL + spare.config.read_text())
+    drained = operator.site.run("node", "drain", voters[0].id, "--watch")
+    assert (drained.code, "its disk has no room" in drained.err) == (Exit.UNAVAILABLE, True)
+    operator.site.must("node", "drain", voters[0].id, "--stop")
+    time.sleep(5)
+    operator.follow(f"{spare.id} cannot write: Disk full", f"drain {spare.id}", f"remove {spare.id}")
+    assert operator.is_healthy()
+
+
+def test_a_growth_that_was_interrupted_is_finished(operator):
+    operator.up()
+    with patch.object(grow, "admit", side_effect=KeyboardInterrupt):
+        assert operator.site.run("up", "--nodes", 4).code
+    operator.follow("node-4 runs, but has not been added", " up")
+    assert operator.is_healthy()
+
+
+def test_a_node_that_has_stopped_for_good_is_restarted(operator):
+    node, *_ = operator.up()
+    operator.simulation.loop.call_soon(processes.running(node).runtime.membership._stop, "node-2", "it is outdated")
+    operator.follow("This node is stopped", "kill node-1", "start node-1")
+    assert operator.is_healthy()
+
+
+def test_a_history_that_no_node_has_is_begun_again(operator):
+    first, second, survivor = operator.up()
+    processes.kill(survivor)
+    for _ in range(6):
+        assert operator.ledger.push(WEB, first)
+    with patch.object(snapshot, "FAR", 2), patch.object(backfill, "fill", side_effect=Unrepaired("not yet")):
+        processes.start(survivor)
+        time.sleep(5)
+        operator.lose(first, second)
+    operator.follow("too few to change the cluster")
+    operator.follow("cannot rejoin")
+    time.sleep(20)
+    operator.follow("no node has the whole record of past pushes to acme/web", "--archived", "repo recover", "--no-archived")
+    time.sleep(backfill.PAUSE_S_MAX)
+    assert operator.is_healthy()

@@ -1,0 +1,330 @@
+"""The short operations during which faults are injected. Each starts from a prepared disk and runs until all is settled.
+
+``operation`` may be called again, before or after a restart. It continues from the state that it finds, and returns whether it
+succeeded.
+"""
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from dataclasses import dataclass, field
+from pathlib import Path
+
+from node.access.rules import Credential
+from node.maintenance.housekeeping.pack_replacement import NotReplaced
+from node.ports.errors import NodeError
+from node.ports.objects import EMPTY_PACK
+from node.ports.service import Command
+from node.protocol.consensus.outcome import OutcomeKind
+from node.protocol.messages import Abort, Claim, Commit, Prepare, Promise, Vote, VoteKind
+from node.protocol.model.change import Change
+from node.protocol.model.ids import ZERO_OID, Ballot, NodeId, RefName
+from node.protocol.model.names import RepositoryName
+from node.protocol.model.register import Register
+from node.service.write.push import whole
+from tests.longruns.crash.subject import Subject
+from tests.longruns.crash.values import NAME, A, B, C, Chain, Packed, packed
+from tests.support.in_process.insides import context, packing_parts, sweeping
+from tests.support.in_process.repacked import files_of, pack_files
+from tests.support.values.git import git
+
+SMALL, LARGE = 2_000, 150_000
+"""Sizes of an incompressible file, below and above the limit for inline packs (64 KiB)."""
+
+PUSHES_MAX = 6
+ALONE, THREE = (A,), (A, B, C)
+
+Step = Callable[["Script", Subject], Awaitable[bool]]
+
+
+async def _nothing(script: "Script", node: Subject) -> bool:
+    return True
+
+
+@dataclass
+class Script:
+    """One scenario. ``prepare`` creates the disk that every run starts from, and faults are injected into ``operation``."""
+
+    name: str
+    nodes: tuple[NodeId, ...]
+    operation: Step
+    prepare: Step = _nothing
+    large: bool = False
+    chain: Chain | None = None
+    packs: list[Packed] = field(default_factory=list)
+
+    def make(self, folder: Path) -> None:
+        """Builds the packs and the history that uses them, deterministically."""
+        parent = None
+        for number in range(PUSHES_MAX):
+            pack, tip = packed(folder, f"{self.name}-{number}", size=LARGE if self.large else SMALL, parent=parent)
+            self.packs.append(pack)
+            parent = tip if self.nodes == THREE else None
+        if self.nodes == THREE:
+            self.chain = Chain()
+            self.chain.create()
+            for pack in self.packs[:3]:
+                self.chain.push(pack)
+
+    @property
+    def history(self) -> Chain:
+        assert self.chain is not None
+        return self.chain
+
+
+# ---------------------------------------------------------------- as coordinator
+
+
+async def _create(script: Script, node: Subject) -> bool:
+    for number in range(PUSHES_MAX):
+        name = RepositoryName("alice", f"project-{number}" if number else "project")
+        replica = await node.replica(name.key)
+        if replica.register.exists:
+            continue
+        if await node.create(name):
+            return True
+        if not replica.register.exists:
+            return False
+    raise AssertionError("all names are taken")
+
+
+async def _created(script: Script, node: Subject) -> bool:
+    return await node.create()
+
+
+async def _push(script: Script, node: Subject) -> bool:
+    """Pushes the next branch. If that only settles an in-doubt push from before the restart, pushes the following one."""
+    replica = await node.replica()
+    for number, pack in enumerate(script.packs):
+        ref = RefName(f"refs/heads/b{number}")
+        if ref in replica.register.refs:
+            continue
+        if await node.push(ref, pack):
+            return True
+        if ref not in replica.register.refs or replica.register.refs[ref].oid != pack.tip:
+            return False
+    raise AssertionError("all branches are pushed")
+
+
+async def _created_and_pushed(script: Script, node: Subject) -> bool:
+    return await node.create() and await _push(script, node)
+
+
+async def _upload(script: Script, node: Subject) -> bool:
+    """Uploads a large file, with different content each time (L1)."""
+    return await node.upload(script.packs[len((await node.replica()).register.files)].content)
+
+
+async def _fork(script: Script, node: Subject) -> bool:
+    """Completes an interrupted fork, or creates another one if there is none."""
+    for number in range(1, PUSHES_MAX):
+        name = RepositoryName("alice", f"project-{number}")
+        if (await node.replica(name.key)).register.refs:
+            continue
+        if await node.fork(name):
+            return True
+        if not (await node.replica(name.key)).register.refs:
+            return False
+    raise AssertionError("all names are taken")
+
+
+async def _delete(script: Script, node: Subject) -> bool:
+    """Deletes the repository, or creates it if it is absent. May first settle an in-doubt change from before the restart."""
+    replica = await node.replica()
+    for _ in range(2):
+        existed = replica.register.exists
+        if await (node.delete() if existed else node.create()):
+            return True
+        if replica.register.exists == existed:
+            break
+    return False
+
+
+async def _with_two_packs(script: Script, node: Subject) -> bool:
+    """Creates a repository with two packs and a multi-pack index."""
+    if not (await _created_and_pushed(script, node) and await _push(script, node)):
+        return False
+    await node.settle()
+    git("-C", node.store.path(str(NAME)), "multi-pack-index", "write")
+    return True
+
+
+def _only_listed_packs(node: Subject, register: Register) -> bool:
+    folder = node.store.path(str(NAME))
+    return folder.is_dir() and pack_files(folder) == files_of(register)  # the fault "gone" takes the folder
+
+
+async def _remove_obsolete(node: Subject) -> None:
+    """Runs both rounds of obsolete pack removal (K4). A round waits only seconds for the disk, and relies on a later one."""
+    _, removal = packing_parts(node.runtime)
+    removal._keep_s = 0.0
+    if not node.hindered:
+        await node.settle()
+    for _ in range(2):
+        await removal.round(NAME.key)
+
+
+async def _join(script: Script, node: Subject) -> bool:
+    """Repacks (K2, K5) and removes the obsolete packs (K4). May settle the same repack, left in doubt before the restart."""
+    replica, (joining, _) = await node.replica(), packing_parts(node.runtime)
+    try:
+        if len(replica.register.packs) > 1:
+            with suppress(NotReplaced):
+                await joining.join(replica.register, replica.register.needs(0).packs)
+        await _remove_obsolete(node)
+    except NodeError as error:
+        node.tell("no", reason=str(error))
+        return False
+    if len(replica.register.packs) > 1:
+        return False
+    node.tell("committed", version=replica.register.position.version, digest=replica.register.position.digest)
+    return _only_listed_packs(node, replica.register)
+
+
+async def _with_a_deleted_branch(script: Script, node: Subject) -> bool:
+    if not await _with_two_packs(script, node):
+        return False
+    register = (await node.replica()).register
+    ref = next(ref for ref in register.refs if ref != register.head)
+    outcome = await node.runtime.service.push(
+        NAME, [Command(ref, register.refs[ref].oid, ZERO_OID)], whole(EMPTY_PACK), by=Credential()
+    )
+    await node.settle()
+    return outcome.kind is OutcomeKind.COMMITTED
+
+
+async def _sweep(script: Script, node: Subject) -> bool:
+    """Marks and sweeps (K3), removes the obsolete packs (K4), and erases deleted data from the journal's log."""
+    replica = await node.replica()
+    try:
+        if not replica.register.marked:
+            await node.runtime.service.mark(NAME, by=Credential(), now=True)
+        if replica.register.marked_packs:
+            with suppress(NotReplaced):
+                await sweeping(node.runtime).sweep(replica.register)
+        await _remove_obsolete(node)
+        erased = await context(node.runtime).journal.integrity.erase_deleted()
+    except NodeError as error:
+        node.tell("no", reason=str(error))
+        return False
+    if len(replica.register.packs) > 1:
+        return False
+    node.tell("committed", version=replica.register.position.version, digest=replica.register.position.digest)
+    return erased and _only_listed_packs(node, replica.register)
+
+
+# ---------------------------------------------------------------- as voter
+
+
+def _prepare_of(script: Script, change: Change, round_: int) -> Prepare:
+    packs = tuple(pack.inline for pack in script.packs if pack.ref in change.packs) if not script.large else ()
+    voters = script.history.voters.digest
+    return Prepare(NAME.key, voters, Ballot(round_, B, 1), change, 2, 15.0, packs, (B,))
+
+
+async def _prepared(script: Script, node: Subject, change: Change, round_: int) -> bool:
+    message = _prepare_of(script, change, round_)
+    reply = await node.request(message)
+    if isinstance(reply, Vote) and reply.kind is VoteKind.YES:
+        node.tell("accepted", round=round_, attempt=1, digest=change.position.digest)
+        return True
+    node.tell("no", reason=f"{type(reply).__name__}: {getattr(reply, 'reason', '')}")
+    return isinstance(reply, Vote) and reply.kind is VoteKind.ALREADY_COMMITTED
+
+
+async def _committed(script: Script, node: Subject, change: Change) -> bool:
+    history = script.history
+    node.commit(Commit(NAME.key, history.voters.digest, change.position, history.certificate(change)))
+    replica = await node.replica()
+    applied = await replica.wait_applied(change.position.version, node.patience_s)
+    if applied and await replica.place(timeout_s=node.patience_s, patient=True):
+        node.tell("committed", version=change.position.version, digest=change.position.digest)
+        return True
+    node.tell("no", reason="the commit is not placed")
+    return False
+
+
+async def _learned_creation(script: Script, node: Subject) -> bool:
+    change = script.history.changes[0]
+    return await _prepared(script, node, change, 1) and await _committed(script, node, change)
+
+
+async def _vote(script: Script, node: Subject) -> bool:
+    """Sends the node a claim, followed by a prepare."""
+    claim = Claim(NAME.key, script.history.voters.digest, Ballot(2, B, 0), 15.0)
+    record = (await node.replica()).voter.record
+    if record.promised <= claim.ballot:
+        reply = await node.request(claim)
+        if not isinstance(reply, Promise):
+            node.tell("no", reason=f"{type(reply).__name__}: {getattr(reply, 'reason', '')}")
+            return False
+        node.tell("promised", round=2, attempt=0)
+    return await _prepared(script, node, script.history.changes[1], 2)
+
+
+async def _accepted(script: Script, node: Subject) -> bool:
+    return await _learned_creation(script, node) and await _vote(script, node)
+
+
+async def _commit(script: Script, node: Subject) -> bool:
+    return await _committed(script, node, script.history.changes[1])
+
+
+async def _abort(script: Script, node: Subject) -> bool:
+    history = script.history
+    message = Abort(NAME.key, history.voters.digest, Ballot(2, B, 2), history.changes[0].position, 2, 15.0)
+    reply = await node.request(message)
+    if isinstance(reply, Vote) and reply.kind is VoteKind.YES:
+        node.tell("accepted", round=2, attempt=2, digest="")
+        return True
+    node.tell("no", reason=f"{type(reply).__name__}: {getattr(reply, 'reason', '')}")
+    return False
+
+
+async def _catch_up(script: Script, node: Subject) -> bool:
+    replica = await node.replica()
+    target = script.history.position
+    replica.catch_up(target.version, (B,))
+    done = await replica.wait_applied(target.version, node.patience_s)
+    if not done:
+        node.tell("no", reason=f"applied {replica.applied} of {target.version}; {replica.aside}")
+        return False
+    node.tell("committed", version=target.version, digest=target.digest)
+    return True
+
+
+async def _snapshot(script: Script, node: Subject) -> bool:
+    """Catches up from a snapshot (K9), and waits until the skipped history is filled in (K10)."""
+    script.history.by_snapshot = True
+    if not await _catch_up(script, node):
+        return False
+    for _ in range(int(node.patience_s * 100)):
+        if not await node.journal.skipped(NAME.key):
+            break
+        await asyncio.sleep(0.01)
+    whole = not await node.journal.skipped(NAME.key)
+    if not whole:
+        node.tell("no", reason="history is not filled")
+    return whole
+
+
+def all_scripts() -> list[Script]:
+    return [
+        Script("create", ALONE, _create),
+        Script("push-small", ALONE, _push, _created),
+        Script("push-large", ALONE, _push, _created, large=True),
+        Script("upload", ALONE, _upload, _created),
+        Script("fork", ALONE, _fork, _created_and_pushed, large=True),
+        Script("delete", ALONE, _delete, _created_and_pushed),
+        Script("join", ALONE, _join, _with_two_packs),
+        Script("sweep", ALONE, _sweep, _with_a_deleted_branch),
+        Script("prepare-small", THREE, _vote, _learned_creation),
+        Script("prepare-large", THREE, _vote, _learned_creation, large=True),
+        Script("commit-small", THREE, _commit, _accepted),
+        Script("commit-large", THREE, _commit, _accepted, large=True),
+        Script("abort", THREE, _abort, _accepted),
+        Script("catch-up-small", THREE, _catch_up, _learned_creation),
+        Script("catch-up-large", THREE, _catch_up, _learned_creation, large=True),
+        Script("snapshot-small", THREE, _snapshot, _accepted),
+        Script("snapshot-large", THREE, _snapshot, _learned_creation, large=True),
+    ]

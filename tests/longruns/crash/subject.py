@@ -1,0 +1,250 @@
+"""The node under fault injection: the real runtime, journal and object store on real files, with a fake network.
+
+``Subject`` is one run of that node. It reports each promise to ``tell`` at the moment when the client or peer would receive it,
+so that the later check knows what must be on disk.
+"""
+
+import asyncio
+from collections.abc import AsyncIterator, Callable
+from dataclasses import replace
+from pathlib import Path
+
+from node.access.rules import Credential
+from node.hooks.receivers import HttpReceivers
+from node.maintenance.housekeeping import obsolete_packs, pack_scheduler
+from node.peers.epochs import SeenEpochs
+from node.ports.errors import NodeError, PeerUnreachable
+from node.ports.hooks import HookEdges
+from node.ports.service import Command
+from node.protocol.consensus.outcome import Outcome, OutcomeKind
+from node.protocol.messages import (
+    INLINE_PACK_BYTES_MAX,
+    Commit,
+    DirectReply,
+    DirectRequest,
+    Download,
+    History,
+    HistoryEntry,
+    HistoryPage,
+    SnapshotWanted,
+    TransportReply,
+    TransportRequest,
+)
+from node.protocol.model.ids import ZERO_OID, NodeId, RefName, RepoId
+from node.protocol.model.names import RepositoryName
+from node.protocol.recovery.epochs import MemberState
+from node.protocol.recovery.snapshot import Snapshot
+from node.replica import applier
+from node.replica.host import ReplicaHost
+from node.runtime import Runtime
+from node.storage.git.packs import repacker
+from node.storage.git.process import GitLimits
+from node.storage.git.store import DiskObjects
+from node.storage.journal.journal import SqliteJournal
+from tests.longruns.crash.values import NAME, A, B, Chain, Packed, config, keyring
+from tests.support.fakes.fakes import FakePeers, FakeTransport, LoopClock, Network, SeededEntropy
+from tests.support.fakes.hooks import MemoryMarks
+from tests.support.in_process.insides import breakers, registry
+from tests.support.in_process.messaging import reply_to
+from tests.support.values.lfs import file_of
+
+Tell = Callable[..., None]
+"""A callback that receives ``(kind, **facts)``. See ``checks.py`` for the kinds."""
+
+LINGER_S = 0.002
+LIMITS = GitLimits(free_bytes_min=0, warm_max=0)
+HURRY = {"SYNC_DELAY_S": 0.01, "APPLY_PAUSE_S_MAX": 0.1, "SYNC_PAUSE_S_MAX": 0.1}
+"""Shorter pauses for the applier, in seconds, because the node is run thousands of times."""
+
+PATIENCE_S, HINDERED_S = 30.0, 3.0
+"""Timeouts for events that must happen, and for events that a fault may prevent. No verdict depends on the second."""
+
+
+def hurry() -> None:
+    """Shortens the pauses for the whole process. A test that shares its process must patch them itself instead."""
+    for name, value in HURRY.items():
+        setattr(applier, name, value)
+    repacker.NICE = 0
+    pack_scheduler.TICK_S, obsolete_packs.SYNC_POLL_S, obsolete_packs.SYNC_POLLS = (
+        3600.0,
+        0.01,
+        300,
+    )  # the script triggers these steps itself
+
+
+class Source:
+    """A fake peer that serves history and packs from memory, and answers nothing else."""
+
+    def __init__(self, chain: Chain | None, packs: list[Packed]) -> None:
+        self._chain = chain
+        self._packs = {pack.ref.sha256: pack.inline for pack in packs}
+
+    async def ask(self, sender: NodeId, message: DirectRequest) -> DirectReply:
+        if not isinstance(message, History | SnapshotWanted) or self._chain is None:
+            raise PeerUnreachable("nobody is there")
+        chain = self._chain
+        entries = tuple(HistoryEntry(change, chain.certificate(change), 1) for change in chain.changes[message.since :])
+        if isinstance(message, SnapshotWanted):
+            small = tuple(pack for pack in self._packs.values() if len(pack.pack) < INLINE_PACK_BYTES_MAX)
+            return replace(Snapshot(chain.register, entries[-1]).page(0), packs=small)
+        far = chain.by_snapshot and message.to_catch_up
+        return HistoryPage(message.repository, entries[: message.limit], chain.position, 0, snapshot_is_shorter=far)
+
+    async def download(self, sender: NodeId, message: Download) -> AsyncIterator[bytes] | None:
+        held = self._packs.get(message.pack.sha256)
+        return _chunks((held.index if message.index else held.pack)[message.offset :]) if held else None
+
+
+class Subject:
+    """One run of the node in ``data_dir``, from start to stop."""
+
+    def __init__(
+        self, data_dir: Path, nodes: tuple[NodeId, ...], tell: Tell, chain: Chain | None, packs: list[Packed], epoch: str
+    ) -> None:
+        """``epoch`` names this run, so that no two runs on a disk use the same transaction IDs."""
+        self.data_dir = data_dir
+        self.tell = tell
+        self._nodes = nodes
+        self._network = Network()
+        self._network.rule = lambda sender, to, message: 0.0
+        source = Source(chain, packs)
+        for node in nodes[1:]:
+            self._network.attach(node, source.ask, source.download)
+        self.free_bytes_min = 0
+        self.hindered = False
+        """Whether a fault may keep the node from going on."""
+        self._entropy = SeededEntropy(f"{A} {epoch}")
+        self.journal: SqliteJournal
+        self.store: DiskObjects
+        self.runtime: Runtime
+
+    @property
+    def patience_s(self) -> float:
+        return HINDERED_S if self.hindered else PATIENCE_S
+
+    async def start(self) -> None:
+        """Starts the node. Raises ``NodeError`` if it refuses to start."""
+        deadline = {"prepare_timeout_s": self.patience_s} if len(self._nodes) == 1 else {}  # alone, it waits only for its disk
+        settings = config(self.data_dir, self._nodes, free_bytes_min=self.free_bytes_min, bitmap_objects=1, **deadline)
+        self.journal = await asyncio.to_thread(
+            SqliteJournal.open, self.data_dir, node=A, cluster=settings.cluster, linger_s=LINGER_S
+        )
+        if self.journal.epochs.member_record.state is MemberState.NEW:  # found the cluster without any peers
+            await self.journal.epochs.found((self.journal.identity.journal,), 1)
+        self.store = await asyncio.to_thread(DiskObjects, self.data_dir, replace(LIMITS, free_bytes_min=self.free_bytes_min))
+        epochs = SeenEpochs(self.journal.epochs)
+        self.runtime = Runtime(
+            settings,
+            clock=LoopClock(),
+            entropy=self._entropy,
+            signer=keyring(A),
+            journal=self.journal,
+            store=self.store,
+            transport=FakeTransport(self._network, A, epochs),
+            direct=FakePeers(self._network, A, epochs),
+            epochs=epochs,
+            hooks=HookEdges(lambda: (b"",), HttpReceivers(), MemoryMarks()),
+        )
+        # The peer answers no heartbeats, but must still be asked for history and packs, however slow the machine is.
+        breakers(self.runtime).admits = lambda node: True  # type: ignore[method-assign]
+        await self.runtime.start()
+
+    async def stop(self) -> None:
+        await self.runtime.stop()
+
+    async def settle(self) -> None:
+        """Waits until all applied changes are synced and recorded as synced. Gives up if the disk keeps failing."""
+        try:
+            async with asyncio.timeout(self.patience_s):
+                if not self.journal.failed:
+                    await self.journal.flush()
+                while not self.journal.failed and await self.journal.unsynced():  # noqa: ASYNC110 - nothing tells of it
+                    await asyncio.sleep(0.005)
+                await self.journal.flush()
+        except (NodeError, TimeoutError) as error:
+            self.tell("unsettled", reason=str(error) or "still unsynced")
+
+    async def settle_doubts(self) -> list[str]:
+        """On a single-node cluster, settles the accepted changes as a read would, because an acknowledged push may be among
+        them (J1). Returns those that stay in doubt."""
+        stay = []
+        for repository in await self.journal.in_doubt() if len(self._nodes) == 1 else ():
+            replica = await self.replica(repository)
+            replica.settle(replica.register.position.version)
+            try:
+                async with asyncio.timeout(PATIENCE_S):
+                    while replica.in_doubt:  # noqa: ASYNC110 - nothing tells of it
+                        await asyncio.sleep(0.005)
+            except TimeoutError:
+                stay.append(f"{repository} stays in doubt")
+        await self.settle()
+        return stay
+
+    async def replica(self, repository: RepoId = NAME.key) -> ReplicaHost:
+        return await registry(self.runtime).get(repository)
+
+    # ------------------------------------------------------------ what clients and peers ask
+
+    async def create(self, name: RepositoryName = NAME, tell: Tell | None = None) -> bool:
+        outcome = await self.runtime.service.create(name, by=Credential(), head=None, key=None)
+        return _told(outcome, tell or self.tell)
+
+    async def delete(self, name: RepositoryName = NAME, tell: Tell | None = None) -> bool:
+        return _told(await self.runtime.service.delete(name, by=Credential(), key=None), tell or self.tell)
+
+    async def push(self, ref: RefName, pack: Packed, name: RepositoryName = NAME, tell: Tell | None = None) -> bool:
+        tell = tell or self.tell
+        txn = self._entropy.next_txn
+        tell("asked", ref=ref, oid=pack.tip, txn=txn)
+        try:
+            register = (await self.replica(name.key)).register
+            old = register.refs[ref].oid if ref in register.refs else ZERO_OID
+            command = Command(ref, old, pack.tip)
+            outcome = await self.runtime.service.push(name, [command], _chunks(pack.content), by=Credential())
+        except NodeError as error:
+            tell("no", txn=txn, reason=str(error))
+            return False
+        if not _told(outcome, tell):
+            return False
+        tell("pushed", ref=ref, oid=pack.tip)
+        return True
+
+    async def upload(self, content: bytes) -> bool:
+        try:
+            register = (await self.replica()).register
+            outcome = await self.runtime.service.files.upload(register, file_of(content), _chunks(content), by=Credential())
+        except NodeError as error:
+            self.tell("no", reason=str(error))
+            return False
+        return _told(outcome, self.tell)
+
+    async def fork(self, name: RepositoryName) -> bool:
+        try:
+            return _told((await self.runtime.service.fork(NAME, name, by=Credential(), key=None)).outcome, self.tell)
+        except NodeError as error:
+            self.tell("no", reason=str(error))
+            return False
+
+    async def request(self, message: TransportRequest) -> TransportReply:
+        return await reply_to(self.runtime, B, message)
+
+    def commit(self, commit: Commit) -> None:
+        self.runtime.serving.on_request(B, "by-hand", commit)
+
+    def tell_state(self) -> None:
+        state = self.runtime.service.state()
+        self.tell("state", ready=state.ready, write_ready=state.write_ready, problem=state.problem, failed=self.journal.failed)
+
+
+def _told(outcome: Outcome, tell: Tell) -> bool:
+    if outcome.kind is OutcomeKind.COMMITTED:
+        assert outcome.position is not None
+        tell("committed", version=outcome.position.version, digest=outcome.position.digest)
+        return True
+    tell(outcome.kind.value, txn=outcome.txn, reason=outcome.reason)
+    return False
+
+
+async def _chunks(content: bytes) -> AsyncIterator[bytes]:
+    for at in range(0, len(content), 16 * 1024):
+        yield content[at : at + 16 * 1024]

@@ -1,0 +1,14 @@
+"""A short run of ``python -m tests.longruns.crash.killed``."""
+
+import pytest
+
+from tests.longruns.crash.killed import run
+
+
+@pytest.mark.cluster
+@pytest.mark.slow
+@pytest.mark.long
+def test_a_start_that_checks_only_marked_repositories_misses_nothing() -> None:
+    result = run(pushes=100, kills=1, idle=20)
+    assert (result["lost"], result["unfinished"]) == (0, 0)
+    assert result["replays"] > 0, "the kill came while something was unsynced"

@@ -1,0 +1,176 @@
+"""Checks the Helm chart without Kubernetes: schemas, and real nodes from the configuration that it renders.
+
+Needs ``helm`` and ``kubernetes-validate`` (PyPI) on PATH.
+
+    .venv/bin/python -m tests.longruns.kubernetes.chart
+"""
+
+import json
+import os
+import re
+import shutil
+import subprocess
+import sys
+import tempfile
+import tomllib
+from contextlib import ExitStack, suppress
+from pathlib import Path
+from urllib.request import ProxyHandler, build_opener
+
+import yaml
+
+from node.command.local import authority
+from tests.support.cluster.harness import wait
+from tests.support.fakes.command_cluster import base_port
+
+CHART = Path(__file__).parents[3] / "chart"
+GITQUORUM = (sys.executable, "-P", "-m", "node")
+
+
+def run(*command, **options):
+    return subprocess.run(command, check=True, stdout=subprocess.PIPE, text=True, timeout=300, **options).stdout
+
+
+class Release:
+    """Pod n listens on 127.0.0.1n."""
+
+    def __init__(self, stack, *settings):
+        self.stack, self.port = stack, base_port()
+        self.processes = {}
+        self.folder = Path(stack.enter_context(tempfile.TemporaryDirectory()))
+        self.options = [CHART, "-n", "dev", "-f", self.folder / "git-helm/values.json", *(f"--set={s}" for s in settings)]
+
+    def render(self, pods, *words):
+        run(*GITQUORUM, "init", "--helm", "dev/git", "--nodes", str(pods), *words, cwd=self.folder)
+        authority.issue(self.folder / "git-helm/keys", [f"127.0.0.1{pod}" for pod in range(pods)])
+        run("helm", "lint", "--strict", *self.options)
+        documents = list(yaml.safe_load_all(run("helm", "template", "git", *self.options)))
+        (self.folder / "all.yaml").write_text(yaml.safe_dump_all(d for d in documents if "istio" not in d["apiVersion"]))
+        sys.stdout.write(run("kubernetes-validate", "--strict", self.folder / "all.yaml"))
+        self.kinds = {document["kind"]: document for document in documents}
+        self.template = self.kinds["StatefulSet"]["spec"]["template"]
+
+    def local(self, text, pod):
+        root = self.folder / f"git-{pod}"
+        text = re.sub(r"git-(\d)\.git-nodes\.dev\.svc", r"127.0.0.1\1", text).replace("0.0.0.0", f"127.0.0.1{pod}")
+        ports = ("3001", "3021", "3101")
+        text = re.sub(rf"\b({'|'.join(ports)})\b", lambda found: str(self.port + ports.index(found[0])), text)
+        text = re.sub(r"/etc/gitquorum|/mnt/config|/data(?=/node)", str(root), text)
+        return text.replace("/mnt/keys", str(self.folder / "git-helm/keys"))
+
+    def start(self, pod):
+        root = self.folder / f"git-{pod}"
+        root.mkdir(exist_ok=True)
+        (root / f"{root.name}.toml").write_text(self.local(self.kinds["ConfigMap"]["data"][f"{root.name}.toml"], pod))
+        script = self.template["spec"]["initContainers"][0]["command"]
+        run(*(self.local(word, pod) for word in script), env={**os.environ, "POD": root.name})
+        process = subprocess.Popen([*GITQUORUM, "serve", "--config", root / "node.toml", "--log", root / "log"])
+        self.stack.callback(process.wait, 60)
+        self.stack.callback(process.terminate)
+        self.processes[pod] = process
+
+    def stop(self, pod):
+        self.processes[pod].terminate()
+        self.processes[pod].wait(60)
+
+    def add(self, pod, node):
+        """Starts the pod, and runs the command that Helm's notes print for it."""
+        self.start(pod)
+        self.probe(pod, "startup")
+        notes = run("helm", "install", "--dry-run=client", "git", *self.options)
+        self.execute(0, *self.local(re.search(f"node add {node} .*", notes)[0], 0).split())
+        self.probe(pod, "readiness")
+        self.execute(0, "node", "list", "--watch")
+        self.execute(pod, "selfcheck")
+
+    def nodes(self, pod):
+        return [each["node_id"] for each in json.loads(self.execute(pod, "node", "list", "--json"))["nodes"]]
+
+    def settings(self, *options):
+        """Those of the first pod, or the text of Helm's error."""
+        command = ["helm", "template", "git", *self.options, "-s", "templates/configmap.yaml", *options]
+        done = subprocess.run(command, capture_output=True, text=True, timeout=60, check=False)
+        return done.stderr if done.returncode else tomllib.loads(yaml.safe_load(done.stdout)["data"]["git-0.toml"])
+
+    def probe(self, pod, kind):
+        container = self.template["spec"]["containers"][0]
+        request = container[f"{kind}Probe"]["httpGet"]
+        (port,) = (each["containerPort"] for each in container["ports"] if each["name"] == request["port"])
+        url = self.local(f"http://0.0.0.0:{port}{request['path']}", pod)
+
+        def passes():
+            with suppress(OSError), build_opener(ProxyHandler({})).open(url, timeout=5):
+                return True
+            return False
+
+        wait(passes, 120, f"the {kind} probe of pod {pod} passes")
+
+    def execute(self, pod, *words):
+        return run(*GITQUORUM, "-C", self.folder / f"git-{pod}", *words)
+
+
+def install(release, pods):
+    release.render(pods)
+    for pod in range(pods):
+        release.start(pod)
+    for pod in range(pods):
+        for kind in ("startup", "liveness", "readiness"):
+            release.probe(pod, kind)
+    release.execute(0, "selfcheck")
+
+
+def grow(release):
+    before = release.template
+    release.render(4)
+    assert release.template == before, "growing restarts no pod"
+    release.add(3, "git-3")
+    assert release.nodes(3) == ["git-0", "git-1", "git-2", "git-3"]
+
+
+def shrink_and_grow(release):
+    """The last pod gets a new node, which refuses the volume of the removed one."""
+    before = release.template
+    release.execute(0, "node", "drain", "git-3", "--watch")
+    release.execute(0, "node", "remove", "git-3", "--yes")
+    release.stop(3)
+    release.render(4, "--removed", "git-3")
+    assert release.template == before, "growing again restarts no pod"
+    release.start(3)
+    assert release.processes[3].wait(60) != 0
+    shutil.rmtree(release.folder / "git-3")
+    release.add(3, "git-3-2")
+    release.stop(0)
+    release.start(0)
+    release.probe(0, "readiness")
+    assert release.nodes(0) == release.nodes(3) == ["git-0", "git-1", "git-2", "git-3-2"]
+    release.execute(0, "verify")
+    release.execute(3, "audit")
+
+
+def check_values(release):
+    release.render(3)
+    own = ["git", "git.dev", "git.dev.svc", "git.dev.svc.cluster.local"]
+    assert release.settings()["host_names"] == own
+    assert release.settings("--set=clusterDomain=example.net")["host_names"][-1] == "git.dev.svc.example.net"
+    assert release.settings("--set-literal=extraConfig=host_names = []")["host_names"] == own
+    extra = release.settings(
+        '--set-literal=extraConfig=trash_days = 30\n host_names=[\n  "a.example",  # one\n  "b.example"\n]'
+    )
+    assert (extra["host_names"], extra["trash_days"], extra["replicas"]) == ([*own, "a.example", "b.example"], 30, 3)
+    assert "extraConfig cannot set port" in release.settings("--set-literal=extraConfig=port = 80")
+    assert "Set service.type=ClusterIP" in release.settings("--set=service.type=LoadBalancer")
+    assert release.settings("--set=service.type=LoadBalancer", "--is-upgrade")["plaintext"]
+    assert release.settings("--set=service.type=LoadBalancer,mesh=none")["mutual_tls"] == "strict"
+
+
+if __name__ == "__main__":
+    with ExitStack() as stack:
+        check_values(Release(stack, "mesh=linkerd", "rabbitmq.existingSecret=broker", "persistence.storageClass=fast"))
+    with ExitStack() as stack:
+        install(release := Release(stack, "mesh=none"), 3)
+        grow(release)
+        shrink_and_grow(release)
+    with ExitStack() as stack:
+        install(release := Release(stack, "mesh=istio", "updater.enabled=false"), 4)
+        shrink_and_grow(release)
+    sys.stdout.write("the chart passes\n")

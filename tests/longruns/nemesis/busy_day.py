@@ -1,0 +1,233 @@
+"""A load test: clients push, clone and fetch continuously, while nodes are killed and packs are repacked and swept.
+
+    python -m tests.longruns.nemesis.busy_day --pushes 10000 --kill-every 120 --sweep-every 30      the settings of a real
+    cluster python -m tests.longruns.nemesis.busy_day --pushes 500 --repack-packs 8 --keep 1 --quiet 2
+
+One more client deletes a branch and pushes it again, always with the same pack (K4). No reader may fail, unless its node was
+killed meanwhile. In the end each node has at most 20 packs, equal by checksum, and no other files beside them.
+"""
+
+import argparse
+import json
+import re
+import shutil
+import sys
+import tempfile
+import threading
+import time
+from collections import Counter
+from collections.abc import Iterable
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing, suppress
+from dataclasses import dataclass
+from datetime import datetime
+from hashlib import sha256
+from itertools import compress, count, cycle
+from pathlib import Path
+from typing import Any
+
+from node.command.client import NodeSilent
+from node.command.drill.load import Lane
+from node.command.drill.push import ZERO, Client, Fate, Pushed, commit
+from tests.support.cluster.harness import NODES, Cluster, git, wait
+
+PACKS_MAX = 20
+MAINTENANCE = ("packs joined", "packs swept", "replaced packs deleted", "bitmap made")
+AROUND_S = 0.1
+"""A push that begins this close to maintenance work counts as overlapping it."""
+
+
+@dataclass(frozen=True)
+class Dose:
+    pushes: int = 10_000
+    pushers: int = 8
+    readers: int = 16
+    pause: float = 0.0
+    """Seconds between two pushes of a client."""
+    again: int = 1
+    """0 disables the client that keeps re-pushing a branch. It switches nodes each time, which makes other clients wait."""
+    kill_every: float = 0.0
+    sweep_every: float = 0.0
+    join_packs: int = 128
+    keep: float = 600.0
+    quiet: float = 120.0
+    bitmap_objects: int = 50_000
+
+
+class Day:
+    """One run on one repository."""
+
+    def __init__(self, cluster: Cluster, dose: Dose) -> None:
+        self.cluster, self.dose, self.name = cluster, dose, cluster.create()
+        self.counts: Counter[str] = Counter()
+        self.violations: list[str] = []
+        self._upkeep: list[tuple[float, float]] = []
+        """The ``time.monotonic`` intervals in which a node repacked, swept or deleted packs."""
+        self.over = threading.Event()
+        self._turns = dict.fromkeys(NODES, 0)
+        """A counter for each node, which is odd while the node is down."""
+
+    def client(self, number: int) -> Client:
+        return Client(f"node-{(node := NODES[number % len(NODES)])}", self.cluster.url(node), self.name, 60.0)
+
+    def read(self, number: int) -> None:
+        """Repeats a clone followed by three fetches. git checks that it has every object that the refs reach."""
+        node, copy = NODES[number % len(NODES)], self.cluster.folder / f"reader-{number}"
+        for turn in count():
+            if self.over.is_set():
+                return
+            before, kind = self._turns[node], "fetch" if turn % 4 and copy.exists() else "clone"
+            if kind == "clone":
+                shutil.rmtree(copy, ignore_errors=True)
+            words = ("-C", str(copy), "fetch", "-p") if kind == "fetch" else ("clone", "--mirror", self.url(node), str(copy))
+            ran = git(*words, "--quiet", cwd=self.cluster.folder, ok=False, timeout_s=300)
+            if not ran.code:
+                self.counts[kind] += 1
+            elif before % 2 or self._turns[node] != before:
+                self.counts["reads of a dead node"] += 1
+                self.over.wait(0.5)
+            else:
+                self.violations.append(f"{kind} from node-{node}: {ran.err[-300:]}")
+
+    def url(self, node: int) -> str:
+        return self.cluster.url(node, self.name)
+
+    def again(self) -> None:
+        """Repeatedly pushes and deletes one branch. The branch exists at the end."""
+        tip, pack = commit(ZERO, "again and again")
+        for turn in count():
+            with closing(self.client(turn)) as client:
+                there = client.push("refs/heads/again", ZERO, tip, pack).fate is Fate.ACKNOWLEDGED
+                self.counts["pushed again"] += there
+                if self.over.wait(0.1 if self.dose.again else None) and there:
+                    return
+                client.push("refs/heads/again", tip, ZERO, b"")
+
+    def kill(self) -> None:
+        while self.dose.kill_every and not self.over.wait(self.dose.kill_every):
+            node = NODES[self.counts["kills"] % len(NODES)]
+            self._turns[node] += 1
+            self.cluster.kill(node)
+            self.counts["kills"] += 1
+            self.over.wait(self.dose.kill_every / 4)
+            self.cluster.start(node)
+            wait(self.cluster.ready, 120, "all nodes are ready")
+            self._turns[node] += 1
+
+    def sweep(self) -> None:
+        """Starts sweeps at a fixed interval, whether or not the previous one has finished."""
+        for node in cycle(NODES):
+            if not self.dose.sweep_every or self.over.wait(self.dose.sweep_every):
+                return
+            with suppress(NodeSilent):
+                self.counts["marks"] += self.cluster.post(node, f"/repos/{self.name}/sweep", {}).status == 200
+
+    def packs(self, node: int) -> dict[str, str]:
+        """Returns the checksum of each pack file, or nothing if a file vanished meanwhile."""
+        folder = self.cluster.folder_of(node, self.name) / "objects" / "pack"
+        try:
+            return {file.name: sha256(file.read_bytes()).hexdigest() for file in folder.glob("pack-*")}
+        except FileNotFoundError:
+            return {}
+
+    def tidy(self) -> bool:
+        if any(any(self.cluster.folder_of(node, self.name).glob("objects/pack/*.replaced")) for node in NODES):
+            return False  # there may be thousands, and their checksums would take a core
+        first, *others = map(self.packs, NODES)
+        shown = sum(name.endswith(".idx") for name in first)
+        if self.cluster.get(NODES[0], f"/repos/{self.name}/sweep").body.get("running", True):
+            return False
+        return 0 < shown <= PACKS_MAX and len(first) == 2 * shown and all(other == first for other in others)
+
+    def run(self) -> dict[str, Any]:
+        dose, began_at = self.dose, time.monotonic()
+        lanes = [Lane([self.client(number)], f"b{number}", dose.pause) for number in range(dose.pushers)]
+        lanes[0].once()  # the default branch, which cannot be deleted
+        with ThreadPoolExecutor(dose.readers + 3) as pool:
+            jobs = [pool.submit(job) for job in (self.again, self.kill, self.sweep)]
+            jobs += [pool.submit(self.read, number) for number in range(dose.readers)]
+            try:
+                for lane in lanes:
+                    lane.start()
+                while sum(len(lane.acknowledged()) for lane in lanes) < dose.pushes and not jobs[0].done():
+                    time.sleep(0.5)
+            finally:
+                self.over.set()
+                for lane in lanes:
+                    lane.end()
+            pushed = [each for lane in lanes for each in lane.stop()]
+            for job in jobs:
+                job.result()
+        ended_at = time.monotonic()
+        try:
+            wait(self.tidy, dose.quiet * 2 + dose.keep + 240, "each node has the same few packs", 0.5)
+        except AssertionError as late:
+            self.violations.append(str(late))
+        tidy_s = time.monotonic() - ended_at
+        acknowledged = [each for each in pushed if each.fate is Fate.ACKNOWLEDGED]
+        self._judge({each.new for each in acknowledged})
+        during = [any(begin <= each.began_at <= end for begin, end in self._upkeep) for each in acknowledged]
+        return {
+            "seconds": round(ended_at - began_at),
+            "pushes": dict(Counter(each.fate.value for each in pushed)),
+            "refusals": dict(Counter(re.sub(r"\S*\d\S*", "…", it.reason)[:120] for it in pushed if it.fate is Fate.REFUSED)),
+            "push_ms": _times(each for each, then in zip(acknowledged, during, strict=True) if not then),
+            "push_ms_during_upkeep": _times(compress(acknowledged, during)),
+            **self.counts,
+            "tidy_after_s": round(tidy_s),
+            "packs": len(self.packs(NODES[0])) // 2,
+            "violations": self.violations,
+        }
+
+    def _judge(self, acknowledged: set[str]) -> None:
+        for node in NODES:
+            copy = self.cluster.clone(node, self.name, self.cluster.folder / f"last-{node}", "--mirror")
+            copy.git("fsck", "--strict")
+            if lost := acknowledged - set(copy.git("rev-list", "--all").out.split()):
+                self.violations.append(f"node-{node} lacks {len(lost)} acknowledged commits")
+            if "refs/heads/again" not in copy.refs():
+                self.violations.append(f"node-{node} lacks the branch that was pushed again")
+            for line in self.cluster.log(node).splitlines():
+                said = json.loads(line) if line.startswith("{") and line.endswith("}") else {}
+                if (event := said.get("event")) in MAINTENANCE:
+                    self.counts[event] += said["count"] if event == "replaced packs deleted" else 1
+                    at = datetime.fromisoformat(said["timestamp"]).timestamp() - time.time() + time.monotonic()
+                    self._upkeep.append((at - said.get("ms", 0) / 1000 - AROUND_S, at + AROUND_S))
+                elif event in ("packs not joined", "packs not swept", "packing called off", "taking a snapshot"):
+                    self.counts[event] += 1
+                elif said.get("level") == "error" or event == "files changed by others":
+                    self.violations.append(f"node-{node}: {line[:400]}")
+        faults = ("packs joined", "replaced packs deleted", "pushed again", *["kills"] * bool(self.dose.kill_every))
+        faults += ("packs swept",) * bool(self.dose.sweep_every) + ("clone",) * bool(self.dose.readers)
+        self.violations += [f"never happened: {what}" for what in faults if not self.counts[what]]
+
+
+def _times(pushed: Iterable[Pushed]) -> dict[str, float]:
+    took_ms = sorted(round(each.took_s * 1000) for each in pushed)
+    shares = {"median": 0.5, "p99": 0.99, "max": 1.0} if took_ms else {}
+    return {"count": len(took_ms), **{name: took_ms[int(share * (len(took_ms) - 1))] for name, share in shares.items()}}
+
+
+def busy_day(folder: Path, dose: Dose) -> dict[str, Any]:
+    settings = {"JOIN_PACKS": dose.join_packs, "REPLACED_PACKS_KEEP_S": dose.keep, "JOIN_QUIET_S": dose.quiet}
+    settings["BITMAP_OBJECTS"] = dose.bitmap_objects
+    with closing(Cluster(folder, "direct", settings={f"GITQUORUM_{k}": str(v) for k, v in settings.items()})) as cluster:
+        cluster.up()
+        return Day(cluster, dose).run()
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(prog="python -m tests.longruns.nemesis.busy_day", description=__doc__)
+    for name, usual in vars(Dose()).items():
+        parser.add_argument(f"--{name.replace('_', '-')}", type=type(usual), default=usual, help=f"({usual})")
+    dose, folder = Dose(**vars(parser.parse_args())), Path(tempfile.mkdtemp(prefix="busy-day-"))
+    sys.stderr.write(f"the cluster is in {folder}; it stays there if the run fails\n")
+    result = busy_day(folder, dose)
+    sys.stdout.write(json.dumps(result, indent=2) + "\n")
+    if not result["violations"]:
+        shutil.rmtree(folder)
+    return 1 if result["violations"] else 0
+
+
+if __name__ == "__main__":
+    sys.exit(main())

@@ -1,0 +1,608 @@
+"""One function for each kind of fault. It breaks something, waits, repairs it, and returns how often the fault took effect.
+
+The effect is verified: a process is gone or stopped, bytes were held back, the broker reports its alarm, the node's clock is
+wrong, or its log shows that the fault point fired. A fault without effect is not counted, and a kind that never takes effect
+fails the run.
+"""
+
+import asyncio
+import json
+import os
+import shutil
+import signal
+import subprocess
+import tempfile
+import time
+from collections.abc import Awaitable, Callable
+from contextlib import asynccontextmanager, closing, suppress
+from dataclasses import dataclass
+from datetime import UTC, datetime
+from pathlib import Path
+from random import Random
+from urllib.error import HTTPError, URLError
+from urllib.parse import quote
+
+import pika
+import psutil
+
+from broker.topology import VHOST
+from node.common.fault_points import FaultPoint
+from tests.longruns.nemesis.field import FREE_BYTES_MIN, Field
+from tests.longruns.nemesis.proxy import BROKER, Link, Way
+from tests.support.cluster.brokers import ADMIN
+
+HOLD_S = (1.0, 5.0)
+SHORT_HOLD_S = (0.3, 4.0)
+DEATH_WAIT_S = 25.0
+"""How long an armed node may take to come to its fault point."""
+ALARM_WAIT_S = 10.0
+REPAIR_TIMEOUT_S = 120.0
+READERS = 3
+CLONE_TIMEOUT_S = 20.0
+REJOIN_TIMEOUT_S = 180.0
+"""Allows for network faults that cut the node off from a majority, and for the data that it has to copy."""
+HISTORY_WAIT_S = 15.0
+"""After this wait, a fault that destroys a disk is skipped in favor of the next fault."""
+
+
+@dataclass
+class Scene:
+    """The cluster and the random generator that a fault works with."""
+
+    field: Field
+    rng: Random
+
+    def node(self) -> int:
+        return self.rng.choice(self.field.members)
+
+    async def hold(self, low_s: float = HOLD_S[0], high_s: float = HOLD_S[1]) -> None:
+        await asyncio.sleep(self.rng.uniform(low_s, high_s))
+
+
+Act = Callable[[Scene], Awaitable[int]]
+
+
+@dataclass(frozen=True)
+class Kind:
+    """One kind of fault. Kinds with a different ``hand`` may run concurrently."""
+
+    name: str
+    hand: str
+    act: Act
+    needs: str = ""
+    """The feature of ``Field`` that it requires: ``disks`` or ``clocks``."""
+    times: int = 2
+    """Its weight in the schedule, which is lower if it stops all writes or takes long (a broker may need 30 s to start)."""
+
+
+# ---------------------------------------------------------------- nodes
+
+
+async def kill(scene: Scene) -> int:
+    """One node dies (SIGKILL) and is started again."""
+    return await _killed(scene, scene.node())
+
+
+async def kill_majority(scene: Scene) -> int:
+    """Kills two or three nodes at once."""
+    return await _killed(scene, *scene.rng.sample(scene.field.at_home, scene.rng.choice((2, 2, 3))))
+
+
+async def _killed(scene: Scene, *numbers: int) -> int:
+    await scene.field.kill(*numbers)
+    struck = sum(not scene.field.nodes[number].alive for number in numbers)
+    await scene.hold(0.2, 4.0)
+    for number in numbers:
+        await scene.field.start(number, wait=False)
+    for number in numbers:
+        await scene.field.ready(number)
+    return struck
+
+
+async def pause(scene: Scene) -> int:
+    """Pauses a node with SIGSTOP and SIGCONT, for anything from less than the suspicion timeout to more than any deadline."""
+    return await _paused(scene, scene.node())
+
+
+async def pause_majority(scene: Scene) -> int:
+    return await _paused(scene, *scene.rng.sample(scene.field.at_home, 2))
+
+
+async def _paused(scene: Scene, *numbers: int) -> int:
+    field = scene.field
+    try:
+        for number in numbers:
+            field.pause(number)
+        await scene.hold(*SHORT_HOLD_S)  # wait first: a process stops only once it is scheduled
+        processes = [field.nodes[number].process for number in numbers]
+        struck = sum(psutil.Process(each.pid).status() == psutil.STATUS_STOPPED for each in processes if each is not None)
+    finally:
+        for number in numbers:
+            field.resume(number)
+    return struck
+
+
+def dies_at(point: FaultPoint) -> Act:
+    """Returns a fault that restarts a node so that it dies at ``point``, on the first push that reaches it."""
+
+    async def act(scene: Scene) -> int:
+        number = scene.rng.choice(scene.field.at_home)
+        field, node = scene.field, scene.field.nodes[number]
+        said = f"fault {point.value} fired"
+        before = node.log().count(said)
+        await field.kill(number)
+        await field.start(number, wait=False, env={"GITQUORUM_FAULT_POINTS": json.dumps([point.value])})
+        process = node.process
+        assert process is not None
+        with suppress(subprocess.TimeoutExpired):
+            await asyncio.to_thread(process.wait, DEATH_WAIT_S)
+        struck = node.log().count(said) - before
+        await field.kill(number)  # a dead node leaves git processes and connections; a live one is still armed
+        await scene.hold(0.0, 3.0)
+        await field.start(number)
+        return struck
+
+    act.__doc__ = f"A node dies at its fault point {point.value}."
+    return act
+
+
+async def disk_watermark(scene: Scene) -> int:
+    """Free space falls below the node's ``free_bytes_min``."""
+    return await _filled(scene, FREE_BYTES_MIN // 2)
+
+
+async def disk_full(scene: Scene) -> int:
+    """Not one block is left: journal, stage and git cannot write."""
+    return await _filled(scene, 0)
+
+
+async def _filled(scene: Scene, leave_bytes: int) -> int:
+    number = scene.node()
+    node = scene.field.nodes[number]
+    try:
+        await asyncio.to_thread(scene.field.fill, number, leave_bytes)
+        struck = int(node.free_bytes() <= leave_bytes + 1024**2)
+        await scene.hold()
+    finally:
+        scene.field.empty(number)
+    if not node.alive:
+        await scene.field.kill(number)
+        await scene.field.start(number)
+    return struck
+
+
+async def clock_jump(scene: Scene) -> int:
+    """A node's wall clock jumps by up to a day, either way, and back; monotonic time goes on, as it does on real machines."""
+    number = scene.node()
+    offset_s = scene.rng.choice((-1, 1)) * scene.rng.choice((30, 3600, 86_400))
+    try:
+        scene.field.set_clock(number, offset_s)
+        struck = await _offset_shown(scene.field, number, offset_s)
+        await scene.hold()
+    finally:
+        scene.field.set_clock(number, 0)
+    return struck
+
+
+async def _offset_shown(field: Field, number: int, offset_s: int) -> int:
+    _, health = await field.get(number, "/health")
+    if not health:
+        return 0
+    shown_s = (datetime.fromisoformat(health["timestamp"]) - datetime.now(UTC)).total_seconds()
+    return int(abs(shown_s - offset_s) < 10)
+
+
+async def wipe(scene: Scene) -> int:
+    """Erases a node's disk and restarts it. The node must detect the loss and rejoin before its vote counts."""
+    if not (number := await _spare_disk(scene)):
+        return 0
+    before = await scene.field.incarnation(number)
+    await scene.field.kill(number)
+    await asyncio.to_thread(scene.field.wipe, number)
+    await scene.hold(0.0, 3.0)
+    return await _rejoined(scene, number, before)
+
+
+async def restore(scene: Scene) -> int:
+    """Restarts a node from an older copy of its data, so that its peers have seen a later state of it."""
+    if not (number := await _spare_disk(scene)):
+        return 0
+    field = scene.field
+    await field.kill(number)
+    await asyncio.to_thread(field.keep_copy, number)
+    await field.start(number)
+    before, had = await field.incarnation(number), await field.versions(number)
+    await scene.hold(4.0, 10.0)
+    has = await field.versions(number)
+    await field.kill(number)
+    await asyncio.to_thread(field.restore_copy, number)
+    if not _moved(had, has):  # perhaps nothing was lost: it may come back as it is
+        await field.start(number)
+        return 0
+    return await _rejoined(scene, number, before)
+
+
+async def vanish(scene: Scene) -> int:
+    """Removes a running node's data or only its journal, and may put an older copy in its place. The node must not continue as
+    if nothing had happened, even if it is killed at the same moment."""
+    if not (number := await _spare_disk(scene)):
+        return 0
+    field = scene.field
+    part = scene.rng.choice(("", ".journal"))
+    copied, killed = scene.rng.random() < 0.5, scene.rng.random() < 0.3
+    before, had = await field.incarnation(number), await field.versions(number)
+    if copied:
+        await asyncio.to_thread(field.copy_running, number)
+        await scene.hold(1.0, 4.0)
+    has = await field.versions(number)
+    await asyncio.to_thread(field.vanish, number, part, copied=copied)
+    if killed:
+        await field.kill(number)
+        if copied and not _moved(had, has):  # the copy may lack nothing: then the node may come back as it is
+            await field.start(number)
+            return 0
+        return await _rejoined(scene, number, before)
+    return await _back(scene, number, before)
+
+
+async def _spare_disk(scene: Scene) -> int:
+    """Picks a node whose disk may be destroyed, or 0. Like an operator, it waits until the others have all history (K10)."""
+    number = scene.node()
+    return 0 if await scene.field.lacking_history(set(scene.field.members) - {number}, HISTORY_WAIT_S) else number
+
+
+def _moved(had: dict[str, int], has: dict[str, int]) -> bool:
+    """Whether a node has certainly written between two listings. With access control, an isolated node lists nothing."""
+    return any(had[name] < has[name] for name in had.keys() & has.keys())
+
+
+async def _rejoined(scene: Scene, number: int, before: int) -> int:
+    await scene.field.start(number, wait=False)
+    return await _back(scene, number, before)
+
+
+async def _back(scene: Scene, number: int, before: int) -> int:
+    """Waits until the node has rejoined with a new incarnation, and returns 1. Until then no other node may lose data."""
+    give_up_at = time.monotonic() + REJOIN_TIMEOUT_S
+    while time.monotonic() < give_up_at:
+        if (await scene.field.get(number, "/readyz"))[0] == 200 and await scene.field.incarnation(number) > before:
+            return 1
+        await asyncio.sleep(0.3)
+    raise RuntimeError(
+        f"node-{number} has not rejoined within {REJOIN_TIMEOUT_S:g} s: {(await scene.field.get(number, '/health'))[1]}"
+    )
+
+
+async def flip(scene: Scene) -> int:
+    """Flips a bit in a pack, an index, a loose object or a ref of a running node. An immediate check must find the damage, and
+    the repository must be repaired from the other nodes."""
+    number = scene.node()
+    names = [name for name in await scene.field.versions(number) if name.startswith("steady/")]
+    if not names:
+        return 0
+    name = scene.rng.choice(sorted(names))
+    flipped = await asyncio.to_thread(_flip, scene, number, name)
+    if not flipped:
+        return 0
+    _, first = await scene.field.get(number, f"/repair/{name}")
+    struck = int(bool(first) and bool(first.get("found")))
+    give_up_at = time.monotonic() + REPAIR_TIMEOUT_S
+    while time.monotonic() < give_up_at:
+        await scene.field.post(number, f"/repair/{name}")
+        status, left = await scene.field.get(number, f"/repair/{name}")
+        if (status == 200 and not left["found"]) or (status == 404 and scene.field.listed):  # it has moved away
+            return struck
+        await asyncio.sleep(1)
+    raise RuntimeError(f"node-{number} has not repaired {name} ({flipped}) within {REPAIR_TIMEOUT_S:g} s: {left}")
+
+
+def _flip(scene: Scene, number: int, name: str) -> str:
+    """Flips a random bit in the repository. Returns its location, or "" if no file was available."""
+    bare = scene.field.nodes[number].place.data / f"{name}.git"
+    files = [path for path in bare.rglob("*") if path.is_file() and _damageable(bare, path.relative_to(bare))]
+    with suppress(FileNotFoundError, IndexError, ValueError):  # it was just replaced or moved, or is empty
+        path = scene.rng.choice(sorted(files))
+        path.chmod(0o600)
+        with path.open("r+b") as file:
+            at = scene.rng.randrange(path.stat().st_size)
+            file.seek(at)
+            byte = file.read(1)[0]
+            file.seek(at)
+            file.write(bytes([byte ^ 1 << scene.rng.randrange(8)]))
+        return f"{path.relative_to(bare)} byte {at}"
+    return ""
+
+
+def _damageable(bare: Path, path: Path) -> bool:
+    if path.suffix == ".pack" and not (bare / path).with_suffix(".idx").exists():
+        return False  # replaced and hidden: no git reads it
+    if path.parts[0] == "objects":
+        return path.suffix in (".pack", ".idx") or len(path.parts[-2]) == 2
+    return path.parts[0] in ("refs", "packed-refs", "HEAD") and path.suffix != ".lock"
+
+
+async def damage_under_readers(scene: Scene) -> int:
+    """Corrupts, empties or removes part of a repository while git clients clone it from that node. The clients' requests alone
+    must trigger the repair, and a clone must eventually succeed."""
+    number = scene.node()
+    names = [name for name in await scene.field.versions(number) if name.startswith("steady/")]
+    if not names:
+        return 0
+    name = scene.rng.choice(sorted(names))
+    before = await scene.field.get(number, "/scrub")
+    reading = [asyncio.create_task(_clone(scene, number, name)) for _ in range(READERS)]
+    try:
+        await asyncio.sleep(scene.rng.uniform(0.0, 0.3))
+        try:
+            damaged = await asyncio.to_thread(_damage, scene, number, name)
+        except (FileNotFoundError, IndexError):  # the repository has just moved away
+            return 0
+        give_up_at = time.monotonic() + REPAIR_TIMEOUT_S
+        while not await _clone(scene, number, name):
+            if time.monotonic() > give_up_at:
+                raise RuntimeError(f"node-{number} cannot be cloned {REPAIR_TIMEOUT_S:g} s after {damaged} of {name}")
+            await asyncio.sleep(0.2)
+    finally:
+        await asyncio.gather(*reading)
+    after = await scene.field.get(number, "/scrub")
+    # A node restarted by another fault resets its count, and a file that a push has rewritten is no longer damaged.
+    return int(before[0] == after[0] == 200 and after[1]["repaired"] > before[1]["repaired"])
+
+
+async def _clone(scene: Scene, number: int, name: str) -> bool:
+    """Clones with stock git, and returns whether that succeeded."""
+    with tempfile.TemporaryDirectory(prefix="nemesis-clone-") as folder:
+        shown = (f"--config=http.extraHeader={header}: {value}" for header, value in scene.field.authorization.items())
+        command = ("git", "clone", "--quiet", "--bare", *shown, f"{scene.field.nodes[number].url}/{name}.git", folder)
+        process = await asyncio.create_subprocess_exec(*command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
+        try:
+            async with asyncio.timeout(CLONE_TIMEOUT_S):
+                return await process.wait() == 0
+        except TimeoutError:
+            return False  # the node was paused, or is cut off
+        finally:
+            if process.returncode is None:
+                process.kill()
+                await process.wait()
+
+
+def _damage(scene: Scene, number: int, name: str) -> str:
+    """Damages the repository in a random way, and returns a description."""
+    bare = scene.field.nodes[number].place.data / f"{name}.git"
+    how = scene.rng.choice(("flipped", "emptied", "removed", "folder removed"))
+    if how == "flipped":
+        return f"a flip in {_flip(scene, number, name)}"
+    if how == "folder removed":
+        aside = bare.with_name(f"{bare.name}.removed")
+        bare.rename(aside)
+        shutil.rmtree(aside)
+        return "the removal"
+    files = sorted(path for path in bare.rglob("*") if path.is_file() and _damageable(bare, path.relative_to(bare)))
+    path = scene.rng.choice(files)
+    with suppress(FileNotFoundError):  # it was just replaced
+        if how == "removed":
+            path.unlink()
+        else:
+            os.truncate(path, 0)
+    return f"{path.relative_to(bare)} was {how}"
+
+
+# ---------------------------------------------------------------- broker
+
+
+async def broker_kill(scene: Scene) -> int:
+    """Kills the broker with SIGKILL, so that it loses whatever was not on disk."""
+    await scene.field.broker_kill()
+    return await _started_again(scene)
+
+
+async def broker_stop(scene: Scene) -> int:
+    """Stops the broker cleanly and restarts it."""
+    await scene.field.broker_stop()
+    return await _started_again(scene)
+
+
+async def _started_again(scene: Scene) -> int:
+    struck = int(scene.field.rabbit.endpoints() is None)
+    await scene.hold(0.0, 3.0)
+    await scene.field.broker_start()
+    return struck
+
+
+async def broker_pause(scene: Scene) -> int:
+    """Pauses the broker with SIGSTOP. Connections stay open, but no messages move."""
+    at = scene.field.rabbit.endpoints()
+    assert at is not None, "the broker runs"
+    try:
+        scene.field.broker_signal(signal.SIGSTOP)
+        await scene.hold()
+        struck = int(psutil.Process(at.pid).status() == psutil.STATUS_STOPPED)
+    finally:
+        scene.field.broker_signal(signal.SIGCONT)
+    return struck
+
+
+async def broker_alarm(scene: Scene) -> int:
+    """Triggers the broker's memory or disk alarm, which blocks all publishers."""
+    memory = scene.rng.random() < 0.5
+    on, off, shown = (
+        (("set_vm_memory_high_watermark", "0.000001"), ("set_vm_memory_high_watermark", "0.2"), "mem_alarm")
+        if memory
+        else (("set_disk_free_limit", "900000000000000"), ("set_disk_free_limit", "50000000"), "disk_free_alarm")
+    )
+    struck = 0
+    try:
+        await scene.field.ctl(*on)
+        give_up_at = time.monotonic() + ALARM_WAIT_S
+        while not struck and time.monotonic() < give_up_at:
+            await asyncio.sleep(0.5)
+            struck = int(any(node.get(shown) for node in await scene.field.api("nodes")))
+        await scene.hold()
+    finally:
+        await scene.field.ctl(*off)
+    return struck
+
+
+async def queue_delete(scene: Scene) -> int:
+    """Deletes a node's two queues, which the node must declare again."""
+    struck = 0
+    for path in scene.field.queues(scene.node()):
+        with suppress(HTTPError, URLError):
+            await scene.field.api(path, "DELETE")
+            struck += 1
+    await scene.hold()
+    return struck
+
+
+async def queue_purge(scene: Scene) -> int:
+    """Purges the queues of a node that has stopped reading, and returns the number of messages. The node's connection is broken
+    first, so that messages already sent to it are requeued too."""
+    number = scene.node()
+    link = scene.field.network.link(f"node-{number}", BROKER)
+    try:
+        link.cut(Way.BACK)
+        await scene.hold(2.0, 5.0)
+        await link.refuse()
+        await asyncio.sleep(0.5)
+        return await asyncio.to_thread(_purge, scene.field, number)
+    finally:
+        link.mend()
+        await link.listen()
+
+
+def _purge(field: Field, number: int) -> int:
+    at = field.rabbit.endpoints()
+    assert at is not None, "the broker runs"
+    url = f"amqp://{ADMIN}:{quote(field.passwords[ADMIN])}@127.0.0.1:{at.amqp_port}/{quote(VHOST, safe='')}"
+    found = 0
+    with closing(pika.BlockingConnection(pika.URLParameters(url))) as connection:
+        channel = connection.channel()
+        for queue in ("inbox", "replies"):
+            found += channel.queue_purge(f"gitquorum.node-{number}.{queue}").method.message_count
+    return found
+
+
+# ---------------------------------------------------------------- network
+
+
+@asynccontextmanager
+async def _mended(links: list[Link]):  # type: ignore[no-untyped-def]
+    try:
+        yield
+    finally:
+        for link in links:
+            link.mend()
+
+
+async def _cut(scene: Scene, links: list[Link], *ways: Way) -> int:
+    """Cuts links, and returns how much was held back. Afterwards it arrives late or, half of the time, connections break."""
+    before = sum(link.counts["held"] for link in links)
+    async with _mended(links):
+        for link in links:
+            link.cut(*ways)
+        await scene.hold(1.0, 6.0)
+        if scene.rng.random() < 0.5:
+            for link in links:
+                link.reset()
+    return sum(link.counts["held"] for link in links) - before
+
+
+async def isolate(scene: Scene) -> int:
+    """Cuts one node off from all peers and from the broker, in both directions."""
+    name, *others = _shuffled(scene)
+    return await _cut(scene, scene.field.network.between(name, name, *others, BROKER), *Way)
+
+
+async def cut_pair(scene: Scene) -> int:
+    """Two nodes do not reach each other; the others reach both."""
+    one, other, *_ = _shuffled(scene)
+    return await _cut(scene, scene.field.network.between(one, other), *Way)
+
+
+async def cut_broker(scene: Scene) -> int:
+    """One node, or two, cannot reach the broker."""
+    names = _shuffled(scene)[: scene.rng.choice((1, 2))]
+    return await _cut(scene, [scene.field.network.link(name, BROKER) for name in names], *Way)
+
+
+async def one_way(scene: Scene) -> int:
+    """Blocks either everything that one node sends or everything that it receives."""
+    name, *others = _shuffled(scene)
+    links = scene.field.network.between(name, name, *others, BROKER)
+    deaf = scene.rng.random() < 0.5
+    before = sum(link.counts["held"] for link in links)
+    async with _mended(links):
+        for link in links:
+            link.cut(Way.THERE if (link.asked != name) is not deaf else Way.BACK)
+        await scene.hold(1.0, 6.0)
+    return sum(link.counts["held"] for link in links) - before
+
+
+async def delay(scene: Scene) -> int:
+    """Delays all traffic between one node and its peers."""
+    name, *others = _shuffled(scene)
+    return await _delayed(scene, scene.field.network.between(name, name, *others), scene.rng.uniform(0.02, 1.0))
+
+
+async def delay_broker(scene: Scene) -> int:
+    """Delays all traffic to and from the broker."""
+    links = [link for link in scene.field.network.links if link.asked == BROKER]
+    return await _delayed(scene, links, scene.rng.uniform(0.01, 0.5))
+
+
+async def _delayed(scene: Scene, links: list[Link], seconds: float) -> int:
+    before = sum(link.counts["late"] for link in links)
+    async with _mended(links):
+        for link in links:
+            link.delay(seconds, *Way)
+        await scene.hold()
+    return sum(link.counts["late"] for link in links) - before
+
+
+async def reset(scene: Scene) -> int:
+    """Connections between nodes, and to the broker, break again and again."""
+    network = scene.field.network
+    before = network.count("reset")
+    for _ in range(scene.rng.randrange(3, 12)):
+        scene.rng.choice([link for link in network.links if link.busy] or network.links).reset()
+        await asyncio.sleep(0.2)
+    return network.count("reset") - before
+
+
+def _shuffled(scene: Scene) -> list[str]:
+    names = [f"node-{number}" for number in scene.field.members]
+    scene.rng.shuffle(names)
+    return names
+
+
+KINDS = (
+    Kind("kill", "nodes", kill),
+    Kind("kill-majority", "nodes", kill_majority, times=1),
+    Kind("pause", "nodes", pause),
+    Kind("pause-majority", "nodes", pause_majority),
+    Kind("die-before-decision", "nodes", dies_at(FaultPoint.BEFORE_DECISION)),
+    Kind("die-before-commit-sent", "nodes", dies_at(FaultPoint.BEFORE_COMMIT_SENT)),
+    Kind("die-after-accept", "nodes", dies_at(FaultPoint.AFTER_ACCEPT)),
+    Kind("disk-watermark", "nodes", disk_watermark, "disks"),
+    Kind("disk-full", "nodes", disk_full, "disks"),
+    Kind("clock-jump", "nodes", clock_jump, "clocks"),
+    Kind("flip", "nodes", flip),
+    Kind("damage-under-readers", "nodes", damage_under_readers),
+    Kind("wipe", "nodes", wipe),
+    Kind("restore", "nodes", restore),
+    Kind("vanish", "nodes", vanish),
+    Kind("broker-kill", "wires", broker_kill, times=1),
+    Kind("broker-stop", "wires", broker_stop, times=1),
+    Kind("broker-pause", "wires", broker_pause),
+    Kind("broker-alarm", "wires", broker_alarm, times=1),
+    Kind("queue-delete", "wires", queue_delete),
+    Kind("queue-purge", "wires", queue_purge),
+    Kind("isolate", "wires", isolate),
+    Kind("cut-pair", "wires", cut_pair),
+    Kind("cut-broker", "wires", cut_broker),
+    Kind("one-way", "wires", one_way),
+    Kind("delay", "wires", delay),
+    Kind("delay-broker", "wires", delay_broker),
+    Kind("reset", "wires", reset),
+)
+BY_NAME = {kind.name: kind for kind in KINDS}

@@ -1,0 +1,58 @@
+"""Lists refs and pushes without starting git, for clients that make thousands of requests."""
+
+from collections.abc import Mapping
+from dataclasses import dataclass
+
+import aiohttp
+
+from api.git.pkt import pkt
+from tests.longruns.nemesis.clients import PUSH_CAPABILITIES, TIMEOUT_S
+from tests.longruns.nemesis.commits import Commit
+from tests.support.wire import PUSH_TYPE, Report, packets, push_body, report_of
+
+FAILURES = (aiohttp.ClientError, OSError, AssertionError)
+"""No answer, a status other than 200, or an answer that breaks off."""
+
+
+@dataclass(frozen=True, slots=True)
+class Listing:
+    refs: dict[str, str]
+    headers: Mapping[str, str]
+
+
+class GitSession:
+    """An HTTP session whose methods take repository URLs, and raise ``FAILURES``."""
+
+    def __init__(self, headers: Mapping[str, str], timeout_s: float = TIMEOUT_S) -> None:
+        self.internal_errors: list[str] = []
+        self._session = aiohttp.ClientSession(
+            connector=aiohttp.TCPConnector(limit=0, keepalive_timeout=1.0),
+            timeout=aiohttp.ClientTimeout(total=timeout_s),
+            headers=headers,
+        )
+
+    async def __aenter__(self) -> "GitSession":
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        await self._session.close()
+
+    async def list(self, url: str, prefix: str = "refs/heads/", consistency: str = "") -> Listing:
+        body = pkt(b"command=ls-refs\n") + b"0001" + pkt(f"ref-prefix {prefix}\n".encode()) + b"0000"
+        headers = {"Content-Type": "application/x-git-upload-pack-request", "Git-Protocol": "version=2"}
+        headers |= {"X-Gitquorum-Consistency": consistency} if consistency else {}
+        data, answered = await self._post(f"{url}/git-upload-pack", body, headers)
+        return Listing({ref: oid for oid, ref in (line.decode().split()[:2] for line in packets(data))}, answered)
+
+    async def push(self, url: str, ref: str, old: str, commit: Commit) -> Report:
+        body = push_body([(old, commit.oid, ref)], commit.pack, PUSH_CAPABILITIES)
+        data, _ = await self._post(f"{url}/git-receive-pack", body, {"Content-Type": PUSH_TYPE})
+        return report_of(data)
+
+    async def _post(self, url: str, body: bytes, headers: Mapping[str, str]) -> tuple[bytes, Mapping[str, str]]:
+        async with self._session.post(url, data=body, headers=headers) as answer:
+            data = await answer.read()
+            if answer.status == 500:
+                self.internal_errors.append(f"{url}: {data[:300]!r}")
+            assert answer.status == 200, f"{answer.status} {data[:300]!r}"
+            return data, answer.headers

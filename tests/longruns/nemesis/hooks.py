@@ -1,0 +1,244 @@
+"""Pushes go on while a webhook's receiver fails, hangs and is away, and while the sending node is killed. No event is lost.
+
+    python -m tests.longruns.nemesis.hooks --pushes 1000 --repositories 50 --kills 10 --away 60 --json
+
+Bob's hook names all repositories of a group, which he leaves. He keeps a grant on each, but not on some secret ones that are
+pushed to as well. The receiver redirects some events to a trap. The nodes have the trap as their proxy, and an imported hook
+names it. It is not in ``hook_targets``, so nothing may connect to it. The run ends with the receiver's absence.
+"""
+
+import argparse
+import json
+import os
+import random
+import sys
+import threading
+import time
+from collections import Counter, defaultdict
+from collections.abc import Mapping
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing, suppress
+from typing import Any
+
+from standardwebhooks import Webhook, WebhookVerificationError
+
+from node.command.client import NodeSilent, request
+from node.command.drill.push import ZERO, Fate, commit
+from node.hooks.receivers import ANSWER_S
+from node.protocol.model.ids import NodeId, RepoId
+from node.protocol.model.quorum import VoterSet
+from node.protocol.model.register import preferred
+from tests.support.cluster.lab import Lab, lab, wait
+from tests.support.fakes.hooks import HttpReceiver, Posted
+
+SECRET = [f"acme/secret-{number}" for number in range(3)]
+CLIENTS = 4
+FATES = {"taken": 24, "failed": 6, "redirected": 2, "taken, answer lost": 2, "hung": 1}
+"""What the receiver does with an event, and how often."""
+
+
+class Judge:
+    """Decides how the receiver responds to each event, and checks the event."""
+
+    def __init__(self, seed: int, trap: str) -> None:
+        self.secret = ""
+        self.well = False
+        self.faults = Counter[str]()
+        self.violations: list[str] = []
+        self.highest = Counter[str]()
+        self.last = Counter[str]()
+        self.refs: defaultdict[str, dict[str, str]] = defaultdict(dict)
+        """The refs as reconstructed from events alone."""
+        self.repeated = 0
+        self.heard = threading.Event()
+        self.sent_last = ""
+        """The repository of the latest request."""
+        self._chance = random.Random(seed)
+        self._trap = trap
+        self._lock = threading.Lock()
+
+    def answer(self, posted: Posted) -> tuple[int, Mapping[str, str]]:
+        with self._lock:
+            self._check(posted)
+            fate = "taken" if self.well else self._fate()
+            self.faults[fate] += 1
+            if fate.startswith("taken"):
+                self._take(posted.data)
+            self.sent_last = posted.data["repository"]
+        self.heard.set()
+        time.sleep(ANSWER_S + 1 if fate == "hung" else 0 if self.well else 0.05)
+        if fate == "redirected":
+            return self._chance.choice((301, 302, 303, 307, 308)), {"Location": self._trap}
+        return (204 if fate == "taken" else 500), {}
+
+    def _fate(self) -> str:
+        """Picks a response. Each kind is used once first, so that even a short run covers them all."""
+        return next((fate for fate in FATES if not self.faults[fate]), self._chance.choices([*FATES], [*FATES.values()])[0])
+
+    def _check(self, posted: Posted) -> None:
+        try:
+            Webhook(self.secret).verify(posted.body, dict(posted.headers))
+        except WebhookVerificationError as error:
+            self.violations.append(f"not signed: {error}")
+        if not posted.data["repository"].startswith("acme/open-") or b"secret" in posted.body:
+            self.violations.append(f"bob may not read this: {posted.data}")
+
+    def _take(self, event: dict[str, Any]) -> None:
+        name = event["repository"]
+        if event["from"] > max(1, self.highest[name]):  # version 1 is the creation, before the hook
+            self.violations.append(f"{name}: from {event['from']} is above {self.highest[name]}")
+        self.repeated += event["from"] < self.highest[name]
+        self.last[name] = event["to"]
+        if event["to"] > self.highest[name]:
+            self.highest[name] = event["to"]
+            self.refs[name] |= {ref["ref"]: ref["after"] for ref in event["refs"]}
+
+
+class Run:
+    """Drives the pushes and faults on one cluster."""
+
+    def __init__(self, cluster: Lab, judge: Judge, options: argparse.Namespace) -> None:
+        self.names = [f"acme/open-{number}" for number in range(options.repositories)]
+        self.pushes = Counter[str]()
+        self._cluster = cluster
+        self._judge = judge
+        self._options = options
+        self._chance = random.Random(options.seed)
+        self._allowed = threading.Semaphore(0)
+        """Paces the pushes, so that they are spread over the faults."""
+
+    def prepare(self, receiver: str, trap: str) -> None:
+        self._ask("PATCH", "/access", {"bob": {"kind": "user"}, "acme": {"kind": "group", "members": {"bob": "admin"}}})
+        for name in (*self.names, *SECRET):
+            self._cluster.create(name)
+        bob = {"Authorization": f"Bearer {self._ask('POST', '/tokens', {'for': 'bob', 'name': 'x', 'may': 'all'})['token']}"}
+        url, wish = self._cluster.node(1).url, {"name": "ci", "repos": ["acme/*"]}
+        assert request(url, "POST", "/hooks", body={**wish, "url": trap}, headers=bob).status == 422
+        self._judge.secret = request(url, "POST", "/hooks", body={**wish, "url": receiver}, headers=bob).body["secret"]
+        patch = {"acme": {"members": {"bob": None}}, "hook:trap": {"url": trap, "repos": ["*"], "by": "operator", "since": 0}}
+        self._ask("PATCH", "/access", patch | {name: {"grants": {"bob": "read"}} for name in self.names})
+
+    def push(self, numbers: range) -> None:
+        """Each push is tried until one node acknowledges it; every tenth is followed by a secret one."""
+        for number in numbers:
+            assert self._allowed.acquire(timeout=600), "the faults have stopped"
+            for name in (self._chance.choice(self.names), *([self._chance.choice(SECRET)] * (number % 10 == 0))):
+                wait(lambda name=name: self._pushed(name), 120, f"a push to {name}")  # type: ignore[misc]
+
+    def disturb(self, receiver: HttpReceiver) -> None:
+        """Injects the faults. Returns once the receiver has been down for long enough, and leaves it down."""
+        options = self._options
+        share = options.pushes // (options.kills + 2)
+        for _ in range(options.kills):
+            self._judge.heard.clear()
+            self._allow(share // 2, 2.0)
+            assert self._judge.heard.wait(120), "no event came"
+            self._judge.heard.clear()
+            self._allowed.release(share - share // 2)
+            self._judge.heard.wait(15)
+            self._kill(self._sender(self._judge.sent_last))  # most likely it waits for the answer now
+        self._allow(share, 3.0)
+        receiver.leave()
+        self._judge.faults["away"] += 1
+        self._allow(options.pushes - share * (options.kills + 1), options.away)
+
+    def truth(self) -> dict[str, tuple[int, dict[str, str]]]:
+        """Version and refs of each repository that was pushed to."""
+        found = {name: self._ask("GET", f"/repos/{name}/refs?limit=1000") for name in self.names}
+        return {
+            name: (self._last_push(name, each["version"]), {ref["name"]: ref["oid"] for ref in each["refs"]})
+            for name, each in found.items()
+            if each["refs"]
+        }
+
+    def _last_push(self, name: str, version: int) -> int:
+        """Returns the version of the last push. A repack adds a version but sends no event."""
+        while self._ask("GET", f"/repos/{name}/history?since={version - 1}&limit=1")["changes"][0]["kind"] == "pack":
+            version -= 1
+        return version
+
+    def _allow(self, pushes: int, within_s: float) -> None:
+        for _ in range(pushes):
+            self._allowed.release()
+            time.sleep(within_s / pushes)
+
+    def _pushed(self, name: str) -> bool:
+        new, pack = commit(ZERO, f"{name} {self._chance.random()}")
+        with closing(self._cluster.client(self._chance.randint(1, 3), name)) as client:
+            fate = client.push(f"refs/heads/{new[:12]}", ZERO, new, pack).fate
+        self.pushes[f"{'secret, ' * (name in SECRET)}{fate.value}"] += 1
+        return fate is Fate.ACKNOWLEDGED
+
+    def _sender(self, name: str) -> int:
+        nodes = [NodeId(node.id) for node in self._cluster.nodes]
+        return 1 + nodes.index(preferred(RepoId(name), VoterSet.of(nodes), nodes) or nodes[0])
+
+    def _kill(self, number: int) -> None:
+        self._cluster.kill(number)
+        self._judge.faults["sender killed"] += 1
+        time.sleep(self._chance.uniform(0.2, 3.0))
+        self._cluster.start(number)
+        self._cluster.wait_well(120)
+
+    def _ask(self, method: str, path: str, body: dict[str, Any] | None = None) -> Any:
+        for _ in range(50):
+            with suppress(NodeSilent):
+                if (answer := request(self._cluster.node(1).url, method, path, body=body)).status in (200, 201):
+                    return answer.body
+                assert answer.status in (202, 503), answer
+            time.sleep(0.2)
+        raise AssertionError(f"{method} {path} is not answered")
+
+
+def run(options: argparse.Namespace) -> dict[str, Any]:
+    with HttpReceiver() as trap, HttpReceiver() as receiver:
+        judge = Judge(options.seed, trap.url)
+        receiver.answer = judge.answer
+        os.environ |= {"GITQUORUM_HOOK_TARGETS": json.dumps([receiver.url]), "http_proxy": trap.url, "no_proxy": ""}
+        with lab(access="tokens") as cluster, ThreadPoolExecutor(CLIENTS) as pool:
+            done = Run(cluster, judge, options)
+            done.prepare(f"{receiver.url}/events", trap.url)
+            pushing = pool.map(done.push, [range(first, options.pushes, CLIENTS) for first in range(CLIENTS)])
+            done.disturb(receiver)
+            list(pushing)
+            truth, judge.well = done.truth(), True
+            behind = sum(judge.highest[name] < version for name, (version, _) in truth.items())
+            receiver.come()
+            back_at = time.monotonic()
+            with suppress(AssertionError):  # reported below
+                wait(lambda: all(judge.last[name] >= version for name, (version, _) in truth.items()), 60, "all events")
+            back_s = time.monotonic() - back_at
+            logs = [path.read_text(errors="replace") for node in cluster.nodes for path in node.folder.glob("log*")]
+    wrong = [
+        f"{name} is not as its events say"
+        for name, (version, refs) in truth.items()
+        if judge.last[name] < version or judge.refs[name] != refs
+    ]
+    wrong += [f"{trap.connections} connections to the trap"] * bool(trap.connections)
+    wrong += ["a traceback in a node's log" for log in logs if "Traceback" in log]
+    wrong += [f"never happened: {fault}" for fault in (*FATES, "sender killed", "away") if not judge.faults[fault]]
+    return {
+        "pushes": dict(done.pushes),
+        "receiver_and_nodes": dict(judge.faults),
+        "events_that_overlapped": judge.repeated,
+        "repositories_behind_at_return": behind,
+        "all_current_after_s": round(back_s, 2),
+        "violations": judge.violations + wrong,
+    }
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(prog="python -m tests.longruns.nemesis.hooks", description=__doc__)
+    for name, default in {"pushes": 1000, "repositories": 50, "kills": 10, "seed": 1}.items():
+        parser.add_argument(f"--{name}", type=int, default=default, help=f"({default})")
+    parser.add_argument("--away", type=float, default=60, help="seconds for which the receiver is away (60)")
+    parser.add_argument("--within", type=float, default=5, help="seconds after its return in which it must be current (5)")
+    parser.add_argument("--json", action="store_true")
+    options = parser.parse_args()
+    result = run(options)
+    sys.stdout.write(json.dumps(result, indent=None if options.json else 2) + "\n")
+    return 1 if result["violations"] or result["all_current_after_s"] > options.within else 0
+
+
+if __name__ == "__main__":
+    sys.exit(main())

@@ -1,0 +1,89 @@
+"""Adds, drains and removes nodes while the other faults strike. The cluster has four to six members at home."""
+
+import asyncio
+import time
+
+from tests.longruns.nemesis.faults import Kind, Scene
+from tests.longruns.nemesis.field import NUMBERS_MAX, PLACED_NODES, Field
+
+CHANGE_S = 180.0
+"""How long other faults may delay a change of the list."""
+DRAIN_S = 30.0
+"""A removal waits this long for the moves, and is otherwise left to its next turn."""
+
+
+async def add(scene: Scene) -> int:
+    """A new machine joins. Other faults may strike it as soon as it serves."""
+    field = scene.field
+    if len(field.at_home) > len(PLACED_NODES) or len(field.nodes) == NUMBERS_MAX:
+        return 0
+    node = await field.new_machine()
+    await _insist(scene, "POST", "/-/nodes", {"node_id": node.name, "url": field.listed_url(node), "public_key": node.key})
+    await field.ready(node.number)
+    field.enlist(node.number)
+    if field.far:  # the listed address bypasses the inter-region link; their new settings use it
+        async with field.hands["nodes"]:
+            await field.restart(*field.far)
+    return 1
+
+
+async def drain(scene: Scene) -> int:
+    """A node begins to hand over its repositories. One time in four, the operator then stops that."""
+    field = scene.field
+    if field.draining or len(field.at_home) < len(PLACED_NODES):
+        return 0
+    field.draining = scene.rng.choice(field.at_home)
+    path = f"/-/nodes/node-{field.draining}"
+    await _insist(scene, "PATCH", path, {"draining": True})
+    if scene.rng.random() < 0.25:
+        await scene.hold()
+        await _insist(scene, "PATCH", path, {"draining": False})
+        field.draining = 0
+    return 1
+
+
+async def remove(scene: Scene) -> int:
+    """The draining node is removed, and killed for good as soon as the cluster allows it."""
+    field, give_up_at = scene.field, time.monotonic() + DRAIN_S
+    while field.draining and time.monotonic() < give_up_at:
+        async with field.hands["nodes"]:  # or another fault would wait for its return
+            if await _removed(scene):
+                await field.retire(field.draining)
+                field.draining = 0
+                return 1
+        await asyncio.sleep(1.0)
+    return 0
+
+
+async def _removed(scene: Scene) -> bool:
+    field = scene.field
+    field.sign_without(field.draining)
+    return await _insist(scene, "DELETE", f"/-/nodes/node-{field.draining}", None, (200, 404, 409)) != 409
+
+
+async def _insist(scene: Scene, method: str, path: str, body: object, final: tuple[int, ...] = (200, 202)) -> int:
+    field, give_up_at = scene.field, time.monotonic() + CHANGE_S
+    while True:
+        through = scene.rng.choice([number for number in field.members if number != field.draining])
+        status, answer = await field.ask(through, method, path, {}, body)
+        if status in final:
+            return status
+        if status == 500 or time.monotonic() > give_up_at:
+            raise RuntimeError(f"node-{through} answers {method} {path} with {status}: {answer}")
+        await asyncio.sleep(0.5)
+
+
+async def unfinished_moves(field: Field) -> list[str]:
+    """After the faults: waits until every repository has its voters, and no others."""
+    give_up_at = time.monotonic() + CHANGE_S
+    while True:
+        status, listed = await field.get(field.members[0], "/-/nodes")
+        well = status == 200 and all(each["reachable"] and each["state"] != "joining" for each in listed["nodes"])
+        if well and listed["settled"] and not listed["under_replicated"]:
+            return []
+        if time.monotonic() > give_up_at:
+            return [f"repositories are still moving after {CHANGE_S:g} s: {listed}"]
+        await asyncio.sleep(1.0)
+
+
+MEMBER_KINDS = tuple(Kind(act.__name__, "members", act, times=1) for act in (add, drain, remove))

@@ -1,0 +1,80 @@
+"""Pushes to a repository with an outpost, and its law: every acknowledged commit ends in a branch or a conflict ref at home.
+
+Such a repository is not linearizable, so its operations stay out of the run's history. Every push adds one commit to the value
+that its node has just shown. No client removes a commit, so any loss is the cluster's.
+"""
+
+import asyncio
+import tempfile
+import time
+from collections import Counter
+from collections.abc import Mapping
+from pathlib import Path
+from random import Random
+
+from tests.longruns.nemesis.commits import Commits
+from tests.longruns.nemesis.git_session import FAILURES, GitSession
+from tests.longruns.nemesis.history import ZERO
+from tests.support.cluster.harness import git
+
+MEET_TIMEOUT_S = 180.0
+TAKEN_BY_OUTPOST = "taken by the outpost"
+
+
+class Ledger:
+    """Pushes to one repository, and records the outcomes. Its methods take node URLs."""
+
+    def __init__(self, repository: str, headers: Mapping[str, str]) -> None:
+        self.repository = repository
+        self.headers = headers
+        self.acknowledged: set[str] = set()
+        self.counts: Counter[str] = Counter()
+        """Pushes by outcome: ``home``, ``outpost``, ``refused`` and ``failed``."""
+        self._commits = Commits(repository, Random(repository))
+
+    def at(self, url: str) -> str:
+        return f"{url}/{self.repository}.git"
+
+    async def extend(self, session: GitSession, url: str, ref: str) -> str:
+        """Adds a commit to the branch, and returns the outcome."""
+        try:
+            old = (await session.list(self.at(url), ref)).refs.get(ref, ZERO)
+            (commit,) = self._commits.on([old])
+            report = await session.push(self.at(url), ref, old, commit)
+        except FAILURES:
+            outcome = "failed"
+        else:
+            outcome = "refused"
+            if report.refs.get(ref) == "ok":
+                self.acknowledged.add(commit.oid)
+                outcome = "outpost" if TAKEN_BY_OUTPOST in report.remote else "home"
+        self.counts[outcome] += 1
+        return outcome
+
+    async def unmet(self, home_url: str, far_url: str, timeout_s: float = MEET_TIMEOUT_S) -> list[str]:
+        """After the last push: waits until both ends are equal and home has every commit. Returns what is still wrong."""
+        give_up_at = time.monotonic() + timeout_s
+        async with GitSession(self.headers) as session:
+            while (wrong := await self._difference(session, home_url, far_url)) and time.monotonic() < give_up_at:  # noqa: ASYNC110
+                await asyncio.sleep(0.5)
+        return [f"{self.repository}: {wrong}"] if wrong else []
+
+    async def _difference(self, session: GitSession, home_url: str, far_url: str) -> str:
+        try:
+            home, far = [(await session.list(self.at(url))).refs for url in (home_url, far_url)]
+            if unequal := sorted(ref for ref in home.keys() | far.keys() if home.get(ref) != far.get(ref)):
+                return f"the ends differ in {len(unequal)} branches: {unequal[:5]}"
+            lost = sorted(self.acknowledged - await asyncio.to_thread(self._commits_at, home_url))
+        except FAILURES as error:
+            return f"cannot be read: {error!r}"
+        return f"{len(lost)} acknowledged commits are in no branch or conflict ref at home: {lost[:5]}" if lost else ""
+
+    def mirror(self, url: str, folder: Path) -> None:
+        shown = (f"--config=http.extraHeader={name}: {value}" for name, value in self.headers.items())
+        git("clone", "--quiet", "--mirror", *shown, self.at(url), ".", cwd=folder)
+
+    def _commits_at(self, url: str) -> set[str]:
+        """What stock git reaches from branches and conflict refs."""
+        with tempfile.TemporaryDirectory(prefix="gitquorum-mirror-") as folder:
+            self.mirror(url, Path(folder))
+            return set(git("rev-list", "--branches", "--glob=refs/conflicts", cwd=Path(folder)).out.split())

@@ -1,0 +1,92 @@
+"""Chooses the order of faults from a seed. The choice is reproducible, but the timing is not.
+
+Two groups of faults ("hands") run concurrently, one on nodes and disks and one on the broker and network, so that a node may
+die during a partition. Each goes through a shuffled list of its kinds and then reshuffles it, so even a short run covers every
+kind. With placement, a third group changes the members.
+"""
+
+import asyncio
+import time
+from collections import Counter
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass, field
+from random import Random
+
+from tests.longruns.nemesis.faults import KINDS, Kind, Scene
+from tests.longruns.nemesis.field import Field
+from tests.longruns.nemesis.members import MEMBER_KINDS
+from tests.longruns.nemesis.regions import REGION_KINDS
+
+PAUSE_S = (1.0, 5.0)
+"""The pause between two faults of one group, in which clients can see a healthy cluster."""
+MEMBERS_PAUSE_S = (5.0, 20.0)
+
+EXTRA_S = 180.0
+"""How long a run may be extended for kinds that have not taken effect yet."""
+
+
+@dataclass
+class Tally:
+    """For each kind: how often it was tried, how often it took effect, and its total effect (messages, connections, etc.)."""
+
+    tried: Counter[str] = field(default_factory=Counter)
+    fired: Counter[str] = field(default_factory=Counter)
+    effect: Counter[str] = field(default_factory=Counter)
+    broken: list[str] = field(default_factory=list)
+    """The faults from which the cluster did not recover."""
+
+    def silent(self, kinds: Sequence[Kind]) -> list[str]:
+        """Returns the kinds that never took effect."""
+        return [kind.name for kind in kinds if not self.fired[kind.name]]
+
+
+def chosen(names: Sequence[str], place: Field) -> tuple[list[Kind], list[str]]:
+    """Returns the requested kinds that are possible on this machine, and the reasons why the others are not."""
+    known = (*KINDS, *MEMBER_KINDS * place.placed, *REGION_KINDS * place.regions)
+    wanted = [kind for kind in known if "all" in names or kind.name in names]
+    unknown = set(names) - {"all"} - {kind.name for kind in known}
+    if unknown:
+        raise ValueError(f"no such fault: {', '.join(sorted(unknown))}; there are {', '.join(kind.name for kind in known)}")
+    reasons = {
+        "disks": "" if place.disks else "needs root, mkfs.ext4 and loop devices",
+        "clocks": "" if place.clocks else "needs a C compiler, for wall_clock.c",
+    }
+    possible = [kind for kind in wanted if not reasons.get(kind.needs)]
+    return possible, [f"{kind.name}: {reasons[kind.needs]}" for kind in wanted if kind not in possible]
+
+
+def deck(rng: Random, kinds: Sequence[Kind]) -> Iterator[Kind]:
+    """Yields each kind ``times`` times in random order, and repeats that forever with a new order."""
+    cards = [kind for kind in kinds for _ in range(kind.times)]
+    while True:
+        yield from rng.sample(cards, len(cards))
+
+
+async def strike(
+    hand: str, kinds: Sequence[Kind], place: Field, seed: int, until: float, tally: Tally, say: Callable[[str], None]
+) -> None:
+    """Runs faults one at a time, each repaired before the next, until the ``time.monotonic`` deadline. Then continues for a
+    while with only the kinds that have not taken effect yet."""
+    mine = [kind for kind in kinds if kind.hand == hand]
+    if not mine:
+        return
+    rng = Random(f"{seed}/hand/{hand}")
+    for kind in deck(rng, mine):
+        if time.monotonic() >= until:
+            if not tally.silent(mine) or time.monotonic() >= until + EXTRA_S:
+                return
+            if tally.fired[kind.name]:
+                continue
+        await asyncio.sleep(rng.uniform(*(MEMBERS_PAUSE_S if hand == "members" else PAUSE_S)))
+        began = time.monotonic()
+        tally.tried[kind.name] += 1
+        try:
+            async with place.hands[hand]:
+                effect = await kind.act(Scene(place, Random(f"{seed}/{kind.name}/{tally.tried[kind.name]}")))
+        except RuntimeError as error:  # the cluster did not recover; the history so far is still checked
+            tally.broken.append(f"{kind.name}: {error}")
+            say(tally.broken[-1])
+            return
+        tally.fired[kind.name] += effect > 0
+        tally.effect[kind.name] += effect
+        say(f"{kind.name} ({effect}), {time.monotonic() - began:.1f} s")

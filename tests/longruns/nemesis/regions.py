@@ -1,0 +1,54 @@
+"""Faults for a cluster with a second region behind a high-latency link."""
+
+from tests.longruns.nemesis.faults import Kind, Scene
+from tests.longruns.nemesis.proxy import Way
+
+CUT_S = (2.0, 20.0)
+"""Shorter and longer than the ten seconds after which an outpost takes pushes."""
+
+
+async def cut_region(scene: Scene) -> int:
+    """Cuts the link between the regions in both directions."""
+    return await _cut(scene, to_home=True, from_home=True)
+
+
+async def cut_region_one_way(scene: Scene) -> int:
+    """Cuts the link between the regions in one direction."""
+    to_home = scene.rng.random() < 0.5
+    return await _cut(scene, to_home=to_home, from_home=not to_home)
+
+
+async def kill_region(scene: Scene) -> int:
+    """All nodes of the second region die at once."""
+    field = scene.field
+    await field.kill(*field.far)
+    struck = sum(not field.nodes[number].alive for number in field.far)
+    await scene.hold()
+    await field.restart(*field.far)
+    return struck
+
+
+async def _cut(scene: Scene, *, to_home: bool, from_home: bool) -> int:
+    """Returns how much was held back. Half of the time, the connections do not survive."""
+    network = scene.field.network
+    links = [link for link in network.links if network.crosses(link.asker, link.asked)]
+    before = network.count("held")
+    try:
+        for link in links:
+            homeward, outward = (Way.THERE, Way.BACK) if link.asker in network.far else (Way.BACK, Way.THERE)
+            link.cut(*[homeward] * to_home, *[outward] * from_home)
+        await scene.hold(*CUT_S)
+        if scene.rng.random() < 0.5:
+            for link in links:
+                link.reset()
+    finally:
+        for link in links:
+            link.mend()
+    return network.count("held") - before
+
+
+REGION_KINDS = (
+    Kind("cut-region", "wires", cut_region, times=3),
+    Kind("cut-region-one-way", "wires", cut_region_one_way),
+    Kind("kill-region", "nodes", kill_region, times=1),
+)

@@ -1,0 +1,252 @@
+"""The final checks: replicas are equal, certificates are valid, acknowledged objects are readable, and git fsck passes.
+
+The running nodes are checked over HTTP first, and their disks after they have stopped.
+"""
+
+import asyncio
+import subprocess
+import time
+from base64 import b64decode
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Any
+
+import msgspec
+from cryptography.exceptions import InvalidSignature
+from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PublicKey
+
+from node.protocol.model.certificate import Certificate, SignedVote
+from node.protocol.model.handover import Handover
+from node.protocol.model.ids import Ballot, Digest, NodeId, Position, RepoId
+from node.protocol.model.quorum import VoterSet
+from tests.longruns.nemesis.chains import Change
+from tests.longruns.nemesis.field import REPLICAS, Field, number_of
+from tests.longruns.nemesis.history import ZERO, Operation, Outcome
+from tests.support.cluster.harness import GIT, git_environment, refs_of
+
+SETTLED_TIMEOUT_S = 60.0
+"""The time to settle after the last fault. A doubt takes two deadlines, and noticing a dead broker connection up to 18 s."""
+
+HISTORY_TIMEOUT_S = 150.0
+"""The additional time for history to be filled in. A node whose downloads have failed pauses for up to 30 s."""
+
+FSCK = [
+    word for sin in ("badTimezone", "missingSpaceBeforeDate", "zeroPaddedFilemode") for word in ("-c", f"fsck.{sin}=ignore")
+]
+LOCAL = {"X_Gitquorum_Consistency": "local"}
+
+
+@dataclass
+class Replica:
+    """One node's local view of a repository."""
+
+    version: int
+    digest: str
+    head: str
+    refs: dict[str, str]
+    changes: list[Change]
+    certificates: list[dict[str, Any] | None]
+    handovers: dict[int, Handover]
+    """The handovers, keyed by version."""
+
+
+@dataclass
+class Look:
+    """The results of the final checks. ``corrupt`` holds descriptions of the damage."""
+
+    replicas: dict[str, dict[int, Replica]] = field(default_factory=dict)
+    folders: dict[str, str] = field(default_factory=dict)
+    corrupt: list[str] = field(default_factory=list)
+    unequal: list[str] = field(default_factory=list)
+    certificates: int = 0
+    certificates_missing: int = 0
+    objects: int = 0
+    read_replicas: int = 0
+
+
+async def settled(field_: Field, repositories: Iterable[str]) -> list[str]:
+    """Waits until all replicas of each repository are current. Returns the state of those that time out."""
+    give_up_at = time.monotonic() + SETTLED_TIMEOUT_S
+    left = list(repositories)
+    stand: dict[str, Any] = {}
+    while left and time.monotonic() < give_up_at:
+        still = []
+        for name in left:
+            found = [(await field_.get(number, f"/repos/{name}/replicas", **LOCAL))[1] or {} for number in field_.members]
+            stand[name] = [
+                [(each["node_id"], each["state"], each["version"], each["applied"]) for each in one.get("replicas", [])]
+                for one in found
+            ]
+            if not all(one and all(state == "current" for _, state, _, _ in one) for one in stand[name]):
+                still.append(name)
+        left = still
+        if left:
+            await asyncio.sleep(0.5)
+    behind = [f"{name} is not current everywhere after {SETTLED_TIMEOUT_S:g} s: {stand[name]}" for name in left]
+    lacking = await field_.lacking_history(field_.members, HISTORY_TIMEOUT_S)
+    return behind + [f"node-{number} lacks history after {HISTORY_TIMEOUT_S:g} s" for number in lacking]
+
+
+async def look(field_: Field, repositories: Iterable[str]) -> Look:
+    """Fetches and compares the replicas of every running node."""
+    seen = Look()
+    keys = {node.name: [node.key] for node in field_.nodes.values()}
+    for name in repositories:
+        status, where = await field_.get(field_.members[0], f"/repos/{name}/voters")
+        if status != 200 or len(where["voters"]) != REPLICAS or where["voters"] != where["target"]:
+            seen.unequal.append(f"{name} is not where it belongs: {where}")
+        if status != 200:
+            continue
+        seen.folders[name] = f"{where['id']}.git"
+        replicas = {number: await _replica(field_, number, name) for number in map(number_of, where["voters"])}
+        seen.replicas[name] = {number: each for number, each in replicas.items() if each is not None}
+        if missing := [number for number, each in replicas.items() if each is None]:
+            seen.unequal.append(f"{name} is not served by {missing}")
+        states = {
+            (each.version, each.digest, each.head, tuple(sorted(each.refs.items()))) for each in seen.replicas[name].values()
+        }
+        if len(states) > 1:
+            seen.unequal.append(f"{name} differs: {states}")
+        for number, each in seen.replicas[name].items():
+            await asyncio.to_thread(_certified, seen, keys, name, number, each, VoterSet.of(where["voters"]))
+    return seen
+
+
+async def _replica(field_: Field, number: int, name: str) -> Replica | None:
+    status, shown = await field_.get(number, f"/repos/{name}", **LOCAL)
+    if status != 200:
+        return None
+    _, table = await field_.get(number, f"/repos/{name}/refs?limit=1000", **LOCAL)
+    found: list[dict[str, Any]] = []
+    while True:
+        status, page = await field_.get(number, f"/repos/{name}/history?since={len(found)}&limit=200", **LOCAL)
+        if status != 200:
+            return None
+        found += page["changes"]
+        if page["next"] is None:
+            break
+    return Replica(
+        shown["version"],
+        shown["digest"],
+        shown["head"],
+        {each["name"]: each["oid"] for each in table["refs"]},
+        [Change.of_json(each) for each in found],
+        [each["certificate"] for each in found],
+        {each["version"]: msgspec.convert(each["handover"], Handover) for each in found if each["kind"] == "handover"},
+    )
+
+
+# ---------------------------------------------------------------- certificates
+
+
+def _certified(seen: Look, keys: Mapping[str, Sequence[str]], name: str, number: int, replica: Replica, last: VoterSet) -> None:
+    """Verifies certificates offline with only public keys, using OpenSSL, whereas nodes use libsodium. A change that was
+    learned by inference has no certificate until one is needed."""
+    voters = next((each.old for each in replica.handovers.values()), last)
+
+    def verify(node: NodeId, message: bytes, signature: bytes) -> bool:
+        for key in keys.get(node, ()):
+            try:
+                Ed25519PublicKey.from_public_bytes(b64decode(key)).verify(signature, message)
+            except InvalidSignature:
+                continue
+            return True
+        return False
+
+    for change, data in zip(replica.changes, replica.certificates, strict=True):
+        deciders = voters
+        if handover := replica.handovers.get(change.version):
+            if objection := handover.objection(voters):
+                seen.corrupt.append(f"handover of {name} version {change.version} on node-{number}: {objection}")
+            voters = handover.new
+        if data is None:
+            seen.certificates_missing += 1
+            continue
+        seen.certificates += 1
+        certificate = _certificate(data)
+        flaw = certificate.flaw(deciders, verify)
+        if (certificate.position.version, certificate.position.digest) != (change.version, change.digest):
+            flaw = "it is of another change"
+        if flaw:
+            seen.corrupt.append(f"certificate of {name} version {change.version} on node-{number}: {flaw}")
+    if voters.nodes != last.nodes:
+        seen.corrupt.append(f"the history of {name} on node-{number} leads to {voters.nodes}, not to {last.nodes}")
+
+
+def _certificate(data: Mapping[str, Any]) -> Certificate:
+    def vote(each: Mapping[str, Any]) -> SignedVote:
+        return SignedVote(NodeId(each["node_id"]), each["incarnation"], b64decode(each["signature"]))
+
+    number, _, rest = data["ballot"].partition(".")
+    node, _, attempt = rest.rpartition(".")
+    return Certificate(
+        RepoId(data["repository"]),
+        Digest(data["voters"]),
+        data["quorum"],
+        Position(data["version"], Digest(data["digest"])),
+        Ballot(int(number), NodeId(node), int(attempt)),
+        tuple(vote(each) for each in data["votes"]),
+        vote(data["decision"]),
+    )
+
+
+# ---------------------------------------------------------------- disks
+
+
+def look_at_disks(field_: Field, seen: Look, acknowledged: Mapping[str, set[str]]) -> None:
+    """Checks the disks of stopped nodes. The ``acknowledged`` oids, and all objects that they reach, must be readable."""
+    for name, replicas in seen.replicas.items():
+        for number, replica in replicas.items():
+            bare = field_.nodes[number].place.data / seen.folders[name]
+            seen.corrupt += [
+                f"{name} on node-{number}: {what}" for what in _flaws(bare, replica, acknowledged.get(name, set()))
+            ]
+            seen.objects += len(acknowledged.get(name, ()))
+        if field_.far and replicas:
+            _look_at_read_replicas(field_, seen, name, acknowledged.get(name, set()))
+
+
+def _look_at_read_replicas(field_: Field, seen: Look, name: str, acknowledged: set[str]) -> None:
+    """Each repository has been read in the second region since its last change, so a copy there must equal the voters'."""
+    folders = {number: field_.nodes[number].place.data / seen.folders[name] for number in field_.far}
+    voter = next(iter(seen.replicas[name].values()))
+    flaws = {number: list(_flaws(bare, voter, acknowledged)) for number, bare in folders.items() if bare.is_dir()}
+    seen.read_replicas += len(flaws)
+    if all(flaws.values()):  # a second copy, made while the first node was down, may be out of date
+        seen.corrupt.append(f"{name} has no correct read replica: {flaws}")
+
+
+def _flaws(bare: Path, replica: Replica, acknowledged: set[str]) -> Iterable[str]:
+    fsck = _git(bare, *FSCK, "fsck", "--full", "--strict", "--no-progress", "--no-dangling")
+    if fsck.returncode or "error" in fsck.stderr or "missing" in fsck.stdout:
+        yield f"git fsck: {fsck.stdout[-400:]} {fsck.stderr[-400:]}"
+    table = refs_of(_git(bare, "show-ref").stdout)
+    if table != replica.refs:
+        yield f"stock git finds {table}, the register holds {replica.refs}"
+    head = _git(bare, "symbolic-ref", "HEAD").stdout.strip()
+    if head != replica.head:
+        yield f"HEAD is {head}, not {replica.head}"
+    if acknowledged:
+        walked = _git(bare, "rev-list", "--objects", "--quiet", "--stdin", text="\n".join(sorted(acknowledged)))
+        if walked.returncode:
+            yield f"an acknowledged object, or one that it needs, cannot be read: {walked.stderr[-400:]}"
+
+
+def _git(bare: Path, *arguments: str, text: str = "") -> "subprocess.CompletedProcess[str]":
+    command = [GIT, "-c", "safe.directory=*", *arguments]
+    return subprocess.run(
+        command, cwd=bare, env=git_environment(), input=text, capture_output=True, text=True, check=False, timeout=300
+    )
+
+
+def acknowledged(operations: Sequence[Operation], chain: Sequence[Change]) -> set[str]:
+    """Returns the oids of acknowledged pushes since the repository was last created. Earlier ones were deleted with it."""
+    since = max((change.version for change in chain if change.kind == "create"), default=0)
+    return {
+        update.new
+        for each in operations
+        if each.outcome is Outcome.COMMITTED and each.writes and (each.version is None or each.version > since)
+        for update in each.updates
+        if update.new != ZERO
+    }

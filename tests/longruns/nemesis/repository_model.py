@@ -1,0 +1,58 @@
+"""The sequential model of a repository (a ref table, or nothing), and a run's operations as calls on it.
+
+Aborted, rejected and unsent operations change nothing and are left out, so a read of a value that they carried cannot be
+explained. A refusal is never a violation: the server may refuse for its own reasons, such as being behind.
+"""
+
+import math
+from collections.abc import Iterable, Sequence
+
+from tests.longruns.nemesis.history import ZERO, Kind, Operation, Outcome, Refs, Update, Value
+from tests.longruns.nemesis.linearizability import Call
+
+
+class RepositoryModel:
+    """Sequential meaning of pushes, creations, deletions and reads. Nothing exists before it is created."""
+
+    initial: Value = None
+
+    def step(self, state: Value, action: Operation) -> tuple[Value, ...]:
+        match action.kind:
+            case Kind.READ:
+                return (state,) if action.value == state else ()
+            case Kind.CREATE:
+                return ((),) if state is None else ()
+            case Kind.DELETE:
+                return (None,) if state is not None else ()
+            case Kind.PUSH:
+                after = pushed(state, action.updates)
+                return (after,) if after is not None else ()
+            case Kind.LOCAL_READ:
+                raise ValueError("a local read promises no moment")
+
+    def reads(self, action: Operation) -> bool:
+        return action.kind is Kind.READ
+
+
+def pushed(state: Value, updates: Sequence[Update]) -> Value:
+    """Returns the ref table after an atomic push that names each ref once, or ``None`` if an old value does not match."""
+    if state is None or not all(_fits(state, update) for update in updates):
+        return None
+    table = dict(state) | {update.ref: update.new for update in updates}
+    return tuple(sorted((ref, oid) for ref, oid in table.items() if oid != ZERO))
+
+
+def _fits(state: Refs, update: Update) -> bool:
+    """Whether the update's old value matches. It builds no table, because it is called repeatedly for every pending push."""
+    if update.old != ZERO:
+        return (update.ref, update.old) in state
+    return all(ref != update.ref for ref, _ in state)
+
+
+def calls_of(operations: Iterable[Operation]) -> list[Call[Operation]]:
+    """Returns the operations that a linearizable history has to explain, as calls."""
+    return [
+        Call(each.start, each.end if each.outcome is Outcome.COMMITTED else math.inf, each)
+        for each in operations
+        if each.may_have_effect or (each.kind is Kind.READ and each.outcome is Outcome.COMMITTED)
+    ]

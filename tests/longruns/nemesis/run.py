@@ -1,0 +1,386 @@
+"""One run of the nemesis: starts a cluster and clients, injects faults, lets the cluster recover, and checks the results."""
+
+import asyncio
+import json
+import subprocess
+import tempfile
+import time
+from collections import Counter
+from collections.abc import Callable, Sequence
+from dataclasses import asdict, dataclass, field
+from pathlib import Path
+from typing import Any
+
+from tests.longruns.nemesis import replicas
+from tests.longruns.nemesis.chains import Fault, Violation, check_chains, check_histories
+from tests.longruns.nemesis.clients import Client, Recorder
+from tests.longruns.nemesis.field import FAR, Field
+from tests.longruns.nemesis.history import History, Kind, Operation, Outcome
+from tests.longruns.nemesis.linearizability import CONFIGURATIONS_MAX, Finding, Verdict, check
+from tests.longruns.nemesis.members import unfinished_moves
+from tests.longruns.nemesis.outposts import Ledger
+from tests.longruns.nemesis.plan import Tally, chosen, strike
+from tests.longruns.nemesis.repository_model import RepositoryModel, calls_of
+from tests.longruns.nemesis.workload import GitUser, Person, Town, sweep, write_branches
+
+PROGRESS_S = 15.0
+OURS = (
+    *('"alarm"', '"machine failed"', '"task failed"', '"internal error"', '"callback failed"', '"scrub failed"'),
+    '"event": "handler of ',
+)
+"""Log events that indicate a bug in the product, which no injected fault excuses."""
+MAINTENANCE = {
+    "packs joined": 120,
+    "packs swept": 120,
+    "replaced packs deleted": 120,
+    "bitmap made": 120,
+    "taking a snapshot": 600,
+    "old history compressed": 600,
+}
+"""Maintenance events that must occur in a run of at least this many seconds, at the normal pace."""
+FEWER_BITMAPS = {"GITQUORUM_BITMAP_OBJECTS": "900"}
+"""Settings for a slower pace. Otherwise nearly every push renews a bitmap on every copy."""
+OUTPOSTS = {"outposts/always": ("always", "last-writer-wins"), "outposts/cut-off": ("cut-off", "keep-both")}
+Say = Callable[[str], None]
+
+
+@dataclass
+class Summary:
+    """The results of a run. ``bad`` describes what was wrong, and is empty after a good run."""
+
+    seed: int
+    git_commit: str
+    seconds: float = 0.0
+    attempts: int = 0
+    acknowledged: int = 0
+    acknowledged_over_ssh: int = 0
+    aborted: int = 0
+    rejected: int = 0
+    unknown: int = 0
+    unsent: int = 0
+    reads: int = 0
+    local_reads: int = 0
+    reads_failed: int = 0
+    far_reads: int = 0
+    """How many of ``reads`` were made in the second region."""
+    read_replicas: int = 0
+    """Copies in the second region that were compared with the voters' at the end."""
+    outposts: dict[str, dict[str, int]] = field(default_factory=dict)
+    """For each repository with an outpost, its pushes by outcome."""
+    repositories: int = 0
+    handovers: int = 0
+    write_availability: float = 0.0
+    """The share of writes that were acknowledged, among those that reached a node and were not rejected."""
+    read_availability: float = 0.0
+    faults: dict[str, dict[str, int]] = field(default_factory=dict)
+    faults_not_possible: list[str] = field(default_factory=list)
+    upkeep: dict[str, int] = field(default_factory=dict)
+    """How often the nodes have logged each of ``MAINTENANCE``."""
+    lost: int = 0
+    divergent: int = 0
+    non_linearizable: int = 0
+    undecided: int = 0
+    corrupt: int = 0
+    unsettled: int = 0
+    odd_answers: int = 0
+    certificates: int = 0
+    certificates_missing: int = 0
+    objects_read: int = 0
+    configurations_most: int = 0
+    bad: list[str] = field(default_factory=list)
+
+    @property
+    def good(self) -> bool:
+        return not self.bad
+
+    def json(self) -> dict[str, Any]:
+        return asdict(self)
+
+
+@dataclass(frozen=True)
+class Wish:
+    """The options of a run."""
+
+    folder: Path
+    seconds: float
+    seed: int
+    faults: Sequence[str] = ("all",)
+    persons: int = 6
+    git_users: int = 1
+    configurations_max: int = CONFIGURATIONS_MAX
+    ssh_users: int = 0
+    """The number of SSH clients. If there are any, the cluster requires tokens."""
+    placement: bool = False
+    regions: bool = False
+    outposts: bool = False
+    pace: float = 1.0
+    """Multiplies the clients' pauses."""
+
+    def has_one_history(self, name: str) -> bool:
+        return not ((self.placement or self.regions) and name.startswith("churn/"))
+
+
+async def run(wish: Wish, say: Say) -> Summary:
+    """Performs a run. All processes that it started have stopped when it returns or raises."""
+    settings = FEWER_BITMAPS if wish.pace > 1 else {}
+    place = Field(wish.folder, closed=bool(wish.ssh_users), placed=wish.placement, regions=wish.regions, settings=settings)
+    kinds, impossible = chosen(wish.faults, place)
+    summary = Summary(wish.seed, _git_commit(), faults_not_possible=impossible)
+    for each in impossible:
+        say(f"not possible here: {each}")
+    recorder = Recorder(History(wish.folder / "history.jsonl"))
+    tally = Tally()
+    town = Town()
+    try:
+        say(f"seed {wish.seed}, {wish.seconds:g} s, {len(kinds)} kinds of faults, data in {wish.folder}")
+        await place.open()
+        recorder.authorization = place.authorization
+        say(f"{len(place.members)} nodes and a broker run")
+        if place.regions:
+            summary.bad += await unfinished_moves(place)
+        ledgers = await _make_outposts(place) if wish.outposts else []
+        began = time.monotonic()
+        await _storm(wish, place, kinds, town, ledgers, recorder, tally, say)
+        summary.seconds = round(time.monotonic() - began, 1)
+        say("peace: everything is mended")
+        await _log_tail(place, town, recorder)
+        names = [each.name for each in town.all]
+        unsettled = await unfinished_moves(place) if place.listed else []
+        for ledger in ledgers:
+            await _judge_outpost(summary, place, ledger)
+        unsettled += await replicas.settled(place, names)
+        for number in await place.without_broker(replicas.SETTLED_TIMEOUT_S):
+            summary.bad.append(f"node-{number} has not returned to the broker")
+        seen = await replicas.look(place, names)
+        for number in place.members:
+            if code := await place.stop(number):
+                summary.bad.append(f"node-{number} ended with {code} after SIGTERM")
+        histories = recorder.history.by_repository()
+        needed = {
+            name: replicas.acknowledged(histories.get(name, []), next(iter(each.values())).changes)
+            for name, each in seen.replicas.items()
+            if each and wish.has_one_history(name)
+        }
+        say("judging: disks")
+        await asyncio.to_thread(replicas.look_at_disks, place, seen, needed)
+    finally:
+        if place.session is not None:
+            await place.session.close()
+        await place.close()
+    say("judging: histories")
+    _count(summary, recorder, tally, kinds)
+    _judge(summary, wish, recorder, seen, unsettled)
+    if place.regions:
+        _judge_regions(summary, place, recorder, seen)
+    for number, node in place.nodes.items():
+        for line in node.log().splitlines():
+            if '"level":"error"' in line.replace(" ", "") or "Traceback" in line:
+                summary.bad += [f"node-{number} logged: {line[:400]}"] if _is_ours(line) else []
+    said = "".join(node.log() for node in place.nodes.values())
+    summary.upkeep = {event: said.count(f'"{event}"') for event in MAINTENANCE}
+    due = [event for event, seconds in MAINTENANCE.items() if wish.seconds >= seconds * max(1.0, wish.pace)]
+    summary.bad += [f"never: {event}" for event in due if not summary.upkeep[event]]
+    return summary
+
+
+def _is_ours(line: str) -> bool:
+    """Whether a log line shows a bug that no injected fault excuses (docs/reference.md, Log). Setting a replica aside after a
+    bit flip is correct behavior."""
+    if '"alarm"' in line and '"damaged' in line:
+        return False
+    uncaught = '"logger": "asyncio"' in line
+    return uncaught or any(event in line for event in OURS)
+
+
+async def _make_outposts(place: Field) -> list[Ledger]:
+    for name, (writes, policy) in OUTPOSTS.items():
+        await place.insist("POST", "/repos", {"repo_id": name}, (201, 409))
+        await place.insist("PUT", f"/repos/{name}/outposts/{FAR}", {"writes": writes, "policy": policy})
+    return [Ledger(name, place.authorization) for name in OUTPOSTS]
+
+
+async def _storm(
+    wish: Wish,
+    place: Field,
+    kinds: Sequence[Any],
+    town: Town,
+    ledgers: Sequence[Ledger],
+    recorder: Recorder,
+    tally: Tally,
+    say: Say,
+) -> None:
+    """Runs clients and faults concurrently. Afterwards no request is in flight, and all faults are repaired."""
+    urls, over_ssh = place.urls, place.ssh_urls
+    persons = [Person(number, wish.seed, urls, town, recorder) for number in range(wish.persons + 1)]
+    users = [
+        GitUser(number, wish.seed, door, town, recorder, wish.folder / f"git-{number}.git")
+        for number, door in enumerate([urls] * wish.git_users + [over_ssh] * wish.ssh_users, start=1)
+    ]
+    for user in users:
+        await asyncio.to_thread(user.client.open)
+    enough = asyncio.Event()
+    until = time.monotonic() + wish.seconds
+    try:
+        async with asyncio.TaskGroup() as group:
+            for person in persons:
+                group.create_task(person.live(enough, wish.pace))
+            for user in users:
+                group.create_task(user.live(enough, wish.pace))
+            writers = [group.create_task(write_branches(place, each, wish.seed, enough, wish.pace)) for each in ledgers]
+            group.create_task(sweep(place, town, wish.seed, enough, wish.pace))
+            progress = group.create_task(_progress(recorder, tally, say))
+            async with asyncio.TaskGroup() as hands:
+                for hand in place.hands:
+                    hands.create_task(strike(hand, kinds, place, wish.seed, until, tally, say))
+                hands.create_task(asyncio.sleep(wish.seconds))
+            await _mend(place)
+            await asyncio.sleep(3)  # allow some writes without faults
+            progress.cancel()
+            enough.set()
+        recorder.odd += [answer for writer in writers for answer in writer.result()]
+    finally:
+        for person in persons:
+            await person.client.close()
+
+
+async def _mend(place: Field) -> None:
+    """Repairs anything that a fault left broken. This is a safeguard, since each fault cleans up after itself."""
+    place.network.mend()
+    if place.rabbit.endpoints() is None:
+        await place.broker_start()
+    for number in place.members:
+        node = place.nodes[number]
+        if node.paused:
+            place.resume(number)
+        if not node.alive:
+            await place.start(number)
+
+
+async def _progress(recorder: Recorder, tally: Tally, say: Say) -> None:
+    while True:
+        await asyncio.sleep(PROGRESS_S)
+        outcomes = Counter(each.outcome.value for each in recorder.history.operations if each.writes)
+        reads = sum(not each.writes for each in recorder.history.operations)
+        told = ", ".join(f"{number} {outcome}" for outcome, number in sorted(outcomes.items()))
+        say(f"{recorder.now():.0f} s: {reads} reads; writes: {told}; {sum(tally.fired.values())} faults")
+
+
+async def _log_tail(place: Field, town: Town, recorder: Recorder) -> None:
+    """Reads each repository once more on every node. Deleted ones are recreated first, so that their history is visible."""
+    client = Client("last", place.urls, recorder)
+    try:
+        for count, repository in enumerate(town.all):
+            for attempt in range(30):
+                node = place.members[(count + attempt) % len(place.members)]
+                read = await client.read(node, repository.name)
+                if read.outcome is Outcome.COMMITTED and read.value is not None:
+                    break
+                if read.outcome is Outcome.COMMITTED:
+                    await client.create(node, repository.name)
+                else:
+                    await asyncio.sleep(0.5)
+        for repository in town.all:
+            for node in place.members:
+                await client.read(node, repository.name)
+    finally:
+        await client.close()
+
+
+# ---------------------------------------------------------------- judgement
+
+
+def _count(summary: Summary, recorder: Recorder, tally: Tally, kinds: Sequence[Any]) -> None:
+    operations = recorder.history.operations
+    writes = Counter(each.outcome for each in operations if each.writes)
+    summary.attempts = sum(writes.values())
+    summary.acknowledged = writes[Outcome.COMMITTED]
+    summary.acknowledged_over_ssh = sum(o.writes and o.via == "ssh" and o.outcome is Outcome.COMMITTED for o in operations)
+    summary.aborted = writes[Outcome.ABORTED]
+    summary.rejected = writes[Outcome.REJECTED]
+    summary.unknown = writes[Outcome.UNKNOWN]
+    summary.unsent = writes[Outcome.UNSENT]
+    strong = [each for each in operations if each.kind is Kind.READ]
+    summary.reads = sum(each.outcome is Outcome.COMMITTED for each in strong)
+    summary.reads_failed = len(strong) - summary.reads
+    summary.local_reads = sum(each.kind is Kind.LOCAL_READ and each.outcome is Outcome.COMMITTED for each in operations)
+    tried = summary.attempts - summary.rejected - summary.unsent
+    summary.write_availability = round(summary.acknowledged / tried, 4) if tried else 0.0
+    asked = sum(each.outcome is not Outcome.UNSENT for each in strong)
+    summary.read_availability = round(summary.reads / asked, 4) if asked else 0.0
+    summary.faults = {
+        kind.name: {"tried": tally.tried[kind.name], "fired": tally.fired[kind.name], "effect": tally.effect[kind.name]}
+        for kind in kinds
+    }
+    summary.bad += tally.broken
+    summary.bad += [f"fault {name} never fired" for name in tally.silent(kinds)]
+    summary.odd_answers = len(recorder.odd)
+    summary.bad += [f"odd answer: {each}" for each in recorder.odd[:20]]
+
+
+def _judge(summary: Summary, wish: Wish, recorder: Recorder, seen: replicas.Look, unsettled: Sequence[str]) -> None:
+    by_repository = recorder.history.by_repository()
+    summary.repositories = len(by_repository)
+    violations: list[Violation] = []
+    for name, operations in by_repository.items():
+        histories = {number: each.changes for number, each in seen.replicas.get(name, {}).items()}
+        violations += check_chains(operations, histories) if wish.has_one_history(name) else check_histories(histories)
+        finding = check(RepositoryModel(), calls_of(operations), wish.configurations_max)
+        summary.configurations_most = max(summary.configurations_most, finding.configurations)
+        summary.non_linearizable += finding.verdict is Verdict.NOT_LINEARIZABLE
+        summary.undecided += finding.verdict is Verdict.UNDECIDED
+        if finding.verdict is not Verdict.LINEARIZABLE:
+            summary.bad.append(f"{name}: {explained(finding)}")
+    counted = Counter(each.fault for each in violations)
+    summary.divergent = counted[Fault.DIVERGENT] + len(seen.unequal)
+    summary.lost = sum(number for fault, number in counted.items() if fault is not Fault.DIVERGENT)
+    summary.corrupt = len(seen.corrupt)
+    summary.unsettled = len(unsettled)
+    summary.certificates, summary.certificates_missing = seen.certificates, seen.certificates_missing
+    summary.handovers = sum(max((len(each.handovers) for each in held.values()), default=0) for held in seen.replicas.values())
+    if "drain" in summary.faults and not summary.handovers:
+        summary.bad.append("no repository was handed over")
+    summary.objects_read = seen.objects
+    summary.bad += [*map(str, violations), *seen.unequal, *seen.corrupt, *unsettled]
+    if not summary.acknowledged or not summary.reads or (wish.ssh_users and not summary.acknowledged_over_ssh):
+        summary.bad.append("nothing was acknowledged, or nothing read: this run shows nothing")
+
+
+def _judge_regions(summary: Summary, place: Field, recorder: Recorder, seen: replicas.Look) -> None:
+    operations = recorder.history.operations
+    summary.far_reads = sum(o.kind is Kind.READ and o.outcome is Outcome.COMMITTED and o.node in place.far for o in operations)
+    summary.read_replicas = seen.read_replicas
+    if not summary.far_reads or not summary.read_replicas:
+        summary.bad.append("the second region has served no read, or has no copy: this run shows nothing about it")
+
+
+async def _judge_outpost(summary: Summary, place: Field, ledger: Ledger) -> None:
+    summary.bad += await ledger.unmet(place.urls[place.at_home[0]], place.urls[place.far[0]])
+    summary.outposts[ledger.repository] = dict(ledger.counts)
+    if not ledger.counts["outpost"] and (OUTPOSTS[ledger.repository][0] == "always" or summary.seconds >= 900):
+        summary.bad.append(f"the outpost of {ledger.repository} has taken no push")
+
+
+def explained(finding: Finding[Operation]) -> str:
+    """Formats a finding for debugging."""
+    if finding.stuck is None:
+        return finding.verdict.value
+    lines = [f"{finding.verdict.value}: {finding.stuck.action} cannot be explained"]
+    lines += [f"  could be: {state}" for state in finding.states[:5]]
+    lines += [f"  under way: {call.action}" for call in finding.pending[-15:]]
+    return "\n".join(lines)
+
+
+def _git_commit() -> str:
+    done = subprocess.run(
+        ["git", "rev-parse", "--short", "HEAD"], cwd=Path(__file__).parent, capture_output=True, text=True, check=False
+    )
+    return done.stdout.strip() or "unknown"
+
+
+def new_folder() -> Path:
+    """Creates a folder for the data of one run."""
+    return Path(tempfile.mkdtemp(prefix="nemesis-", dir="/tmp"))
+
+
+def write(summary: Summary, file: Path) -> None:
+    file.write_text(json.dumps(summary.json(), indent=2) + "\n")

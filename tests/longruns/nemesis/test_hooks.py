@@ -1,0 +1,18 @@
+"""Webhooks under faults; ``python -m tests.longruns.nemesis.hooks`` does a thousand pushes."""
+
+import json
+import subprocess
+import sys
+
+import pytest
+
+
+@pytest.mark.slow
+def test_a_receiver_learns_every_ref_and_no_secret_whatever_fails() -> None:
+    small = ["--pushes", "60", "--repositories", "6", "--kills", "1", "--away", "2", "--within", "60", "--json"]
+    command = [sys.executable, "-m", "tests.longruns.nemesis.hooks", *small]
+    done = subprocess.run(command, capture_output=True, text=True, check=False, timeout=280)
+    assert done.returncode == 0, done.stdout + done.stderr
+    result = json.loads(done.stdout)
+    assert (result["pushes"]["acknowledged"], result["violations"]) == (60, [])
+    assert result["repositories_behind_at_return"]

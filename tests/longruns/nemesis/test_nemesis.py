@@ -1,0 +1,25 @@
+"""A short nemesis run with a few faults on real processes. ``make test-nemesis`` is the full version."""
+
+import json
+import shutil
+
+import pytest
+
+from tests.longruns.nemesis.field import missing
+from tests.longruns.nemesis.run import Wish, new_folder, run
+
+pytestmark = [pytest.mark.cluster, pytest.mark.slow, pytest.mark.timeout(600)]
+
+FAULTS = ("kill", "pause", "die-before-commit-sent", "disk-watermark", "one-way", "cut-broker", "broker-pause", "reset")
+SECONDS = 25.0
+
+
+async def test_nothing_is_lost_under_a_handful_of_faults() -> None:
+    if why := missing():
+        pytest.skip(why)
+    folder = new_folder()
+    said: list[str] = []
+    summary = await run(Wish(folder, SECONDS, seed=7, faults=FAULTS), said.append)
+    print("\n".join(said), json.dumps(summary.json(), indent=2), sep="\n")  # noqa: T201  # pytest shows it with a failure
+    assert summary.good, f"data kept in {folder}:\n" + "\n".join(summary.bad)
+    shutil.rmtree(folder)

@@ -1,0 +1,137 @@
+"""Uploads large files while nodes are killed. After each 200 a quorum of disks has the file, so any one may be lost.
+
+    python -m tests.longruns.nemesis.uploads [--uploads 200] [--mb 50] [--kill-every 8] [--seed 1] [--bucket]
+
+Every third kill also takes the node's disk, once no node lacks a file (L6). In the end every node has to serve every file that
+was acknowledged. With ``GITQUORUM_LFS_STORE`` and the other settings of a bucket in the environment, the files go there.
+``--bucket`` starts one in memory that is killed, slow, full or damages bytes, in turn.
+"""
+
+import argparse
+import json
+import os
+import random
+import shutil
+import sys
+import threading
+import time
+from collections import Counter
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, closing, suppress
+from hashlib import file_digest
+from http.client import HTTPException
+from itertools import cycle
+
+from node.command.client import connection_to
+from node.protocol.model.lfs import LargeFile
+from tests.support.cluster.lab import Lab, lab, wait
+from tests.support.fakes.s3 import Bucket, bucket
+from tests.support.values.lfs import file_of
+
+NAME, NODES, CLIENTS, TRIES = "ada/films", (1, 2, 3), 3, 60
+BUCKET_FAULTS = ("killed", "slow", "full", "damages")
+
+
+class Run:
+    def __init__(self, cluster: Lab, seed: int, mb: float) -> None:
+        self.cluster, self.seed, self.mb = cluster, seed, mb
+        self.acknowledged: list[LargeFile] = []
+        self.counts: Counter[str] = Counter()
+        self.wrong: list[str] = []
+        self._disks = threading.Lock()
+        """Held while the disks are checked after an upload, and while a disk is destroyed."""
+
+    def upload(self, number: int) -> None:
+        """Uploads a file, retrying until it gets a 200, as git-lfs does."""
+        rng = random.Random(f"{self.seed} {number}")
+        content = rng.randbytes(1000) * int(1000 * rng.uniform(min(1, self.mb), self.mb))
+        file = file_of(content)
+        for _ in range(TRIES):
+            wipes, status = self.counts["disks lost"], 0
+            with closing(connection_to(self.cluster.node(rng.choice(NODES)).url, 40)) as to, suppress(OSError, HTTPException):
+                to.request("PUT", f"/{NAME}.git/info/lfs/objects/{file.sha256}", content)
+                status = to.getresponse().status
+            self.counts[f"answered {status or 'nothing'}"] += 1
+            if status == 200:
+                return self._check_disks(file, wipes)
+            time.sleep(0.5)
+        self.wrong.append(f"upload {number} never came through")
+
+    def _check_disks(self, file: LargeFile, wipes: int) -> None:
+        with self._disks:
+            self.acknowledged.append(file)
+            paths = (self.cluster.node(node).data / ".lfs" / file.sha256[:2] / file.sha256 for node in NODES)
+            copies = sum(path.exists() and path.stat().st_size == file.size_bytes for path in paths)
+            if copies + self.counts["disks lost"] - wipes < 2 and not os.environ.get("GITQUORUM_LFS_STORE"):
+                self.wrong.append(f"{file.sha256} was acknowledged with {copies} copies")
+
+    def kill(self, enough: threading.Event, every_s: float) -> None:
+        rng = random.Random(self.seed)
+        while not enough.wait(every_s * rng.uniform(0.5, 1.5)):
+            wipes = (self.counts["kills"] + 1) % 3 == 0
+            if wipes:
+                self.settle()
+            self.cluster.kill(node := rng.choice(NODES))
+            self.counts["kills"] += 1
+            if wipes:
+                with self._disks:
+                    shutil.rmtree(self.cluster.node(node).data)
+                    self.counts["disks lost"] += 1
+            time.sleep(rng.uniform(0, every_s / 2))
+            self.cluster.start(node)
+            self.cluster.wait_well(300)
+
+    def hurt(self, server: Bucket, enough: threading.Event, every_s: float) -> None:
+        for fault in cycle(("", *BUCKET_FAULTS)):
+            server.fault = fault
+            if enough.wait(every_s / 8 if fault else every_s):
+                break
+        server.fault = ""
+        self.counts.update({f"bucket {fault}": server.fired[fault] for fault in BUCKET_FAULTS})
+
+    def settle(self) -> None:
+        for node in NODES:
+            wait(lambda node=node: self.cluster.local(node, "/health").get("lfs_missing") == 0, 600, "it has all files")  # type: ignore[misc]
+
+    def download_all(self, node: int) -> None:
+        for file in self.acknowledged:
+            with closing(connection_to(self.cluster.node(node).url, 40)) as connection:
+                connection.request("GET", f"/{NAME}.git/info/lfs/objects/{file.sha256}")
+                if file_digest(answer := connection.getresponse(), "sha256").hexdigest() != file.sha256:  # type: ignore[arg-type]
+                    self.wrong.append(f"node-{node} does not serve {file.sha256}: {answer.status}")
+            self.counts["downloads"] += 1
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(prog="python -m tests.longruns.nemesis.uploads", description=__doc__)
+    parser.add_argument("--uploads", type=int, default=200)
+    parser.add_argument("--mb", type=float, default=50, help="of the largest file")
+    parser.add_argument("--kill-every", type=float, default=8, metavar="SECONDS")
+    parser.add_argument("--seed", type=int, default=1)
+    parser.add_argument("--bucket", action="store_true", help="keep the files in a bucket with faults")
+    options = parser.parse_args()
+    with ExitStack() as stack:
+        if server := stack.enter_context(bucket()) if options.bucket else None:
+            os.environ.update({f"GITQUORUM_{name.upper()}": value for name, value in server.settings.items()})
+        cluster, clients = stack.enter_context(lab()), stack.enter_context(ThreadPoolExecutor(CLIENTS + 2))
+        cluster.create(NAME)
+        run, enough = Run(cluster, options.seed, options.mb), threading.Event()
+        faults = [clients.submit(run.kill, enough, options.kill_every)]
+        faults += [clients.submit(run.hurt, server, enough, options.kill_every)] if server else []
+        try:
+            list(clients.map(run.upload, range(options.uploads)))
+        finally:
+            enough.set()
+        for each in faults:
+            each.result()
+        list(clients.map(run.download_all, NODES))
+        run.settle()
+    wanted = ["kills", "disks lost", *(f"bucket {fault}" for fault in BUCKET_FAULTS if options.bucket)]
+    run.wrong += [f"no {fault}: upload more, or kill more often" for fault in wanted if not run.counts[fault]]
+    sizes = {"acknowledged": len(run.acknowledged), "mb": sum(file.size_bytes for file in run.acknowledged) // 10**6}
+    sys.stdout.write(json.dumps({**sizes, **run.counts, "wrong": run.wrong}, indent=2) + "\n")
+    return bool(run.wrong)
+
+
+if __name__ == "__main__":
+    sys.exit(main())

@@ -1,0 +1,197 @@
+"""The clients' workload: pushes, reads, deletions and creations on a changing set of repositories.
+
+All clients build on the newest value that any of them has seen, so two often replace the same value. Some deliberately push on
+old values. A repository is retired after a fixed number of operations, which keeps each history short enough to check as a
+whole. One active repository is repeatedly deleted and recreated. Another has a single client and is used for much longer, so
+that its history gets old enough to be compressed (K7).
+"""
+
+import asyncio
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from functools import partial
+from pathlib import Path
+from random import Random
+
+from tests.longruns.nemesis.clients import Client, Recorder
+from tests.longruns.nemesis.commits import Commits
+from tests.longruns.nemesis.field import Field
+from tests.longruns.nemesis.git_client import GitClient
+from tests.longruns.nemesis.git_session import GitSession
+from tests.longruns.nemesis.history import ZERO, Kind, Operation, Outcome, Update
+from tests.longruns.nemesis.outposts import Ledger
+
+REFS = ("refs/heads/main", "refs/heads/dev", "refs/tags/t", "refs/exps/ab/trial", "refs/meta/config")
+NAME_PREFIXES = ("r", ".r", "_r")
+STEADY = 3
+OPERATIONS_MAX = 400
+CHURN_OPERATIONS_MAX = 150
+OLD_OPERATIONS_MAX = 4000
+SWEEP_PAUSE_S = (0.5, 2.5)
+LARGE_BYTES = 150_000
+"""Larger than 64 KiB, so that the pack is sent by claim check."""
+OLD_KEPT = 20
+PAUSE_S = (0.02, 0.15)
+"""The pause between two operations of a client. ``pace`` multiplies this and the other pauses."""
+BRANCH_PAUSE_S = (0.1, 0.5)
+BRANCH_TIMEOUT_S = 3.0
+BRANCHES = 3
+REFUSED_PAUSE_S = 0.3
+"""An extra pause after an operation that the cluster could not perform, since a retry would fail just as quickly."""
+
+
+@dataclass
+class Repository:
+    """What the clients know about a repository. ``latest`` may be out of date."""
+
+    name: str
+    churns: bool
+    operations_left: int
+    exists: bool = False
+    latest: dict[str, str] = field(default_factory=dict)
+    old: list[Update] = field(default_factory=list)
+
+    def learn(self, operation: Operation) -> None:
+        """Updates this knowledge from an operation, if its outcome is definite."""
+        if operation.outcome is Outcome.REJECTED and operation.kind is Kind.CREATE:
+            self.exists = True
+        if operation.outcome is not Outcome.COMMITTED or operation.kind is Kind.LOCAL_READ:
+            return
+        match operation.kind:
+            case Kind.READ:
+                self.exists = operation.value is not None
+                self.latest = dict(operation.value or ())
+            case Kind.CREATE | Kind.DELETE:
+                self.exists = operation.kind is Kind.CREATE
+                self.latest = {}
+            case Kind.PUSH:
+                for update in operation.updates:
+                    self.old = [*self.old[-OLD_KEPT:], update]
+                    self.latest[update.ref] = update.new
+                    if update.new == ZERO:
+                        del self.latest[update.ref]
+
+
+class Town:
+    """All repositories of a run."""
+
+    def __init__(self) -> None:
+        self.living: list[Repository] = []
+        self.all: list[Repository] = []
+        for number in range(STEADY + 1):
+            self._found(churns=number == STEADY)
+        self.old = self._new("old", OLD_OPERATIONS_MAX)
+
+    def _found(self, churns: bool) -> None:
+        self.living.append(self._new("churn", CHURN_OPERATIONS_MAX) if churns else self._new("steady", OPERATIONS_MAX))
+
+    def _new(self, owner: str, operations: int) -> Repository:
+        number = len(self.all) + 1
+        name = f"{owner}/{NAME_PREFIXES[number % len(NAME_PREFIXES)]}{number}"
+        self.all.append(Repository(name, owner == "churn", operations))
+        return self.all[-1]
+
+    def visit_old(self) -> Repository:
+        if self.old.operations_left <= 0:
+            self.old = self._new("old", OLD_OPERATIONS_MAX)
+        self.old.operations_left -= 1
+        return self.old
+
+    def visit(self, rng: Random) -> Repository:
+        """Picks an active repository, and retires it if this is its last operation."""
+        repository = rng.choice(self.living)
+        repository.operations_left -= 1
+        if repository.operations_left <= 0:
+            self.living.remove(repository)
+            self._found(repository.churns)
+        return repository
+
+
+class Person:
+    """An HTTP client that chooses random operations. Number 0 has the long-lived repository to itself."""
+
+    def __init__(self, number: int, seed: int, urls: Mapping[int, str], town: Town, recorder: Recorder) -> None:
+        self._rng = Random(f"{seed}/person/{number}")
+        self._visit = partial(town.visit, self._rng) if number else town.visit_old
+        self._urls = urls
+        self._commits = Commits(f"person-{number} of {seed}", self._rng)
+        self.client = Client(f"person-{number}", urls, recorder)
+
+    async def live(self, until: asyncio.Event, pace: float = 1.0) -> None:
+        while not until.is_set():
+            repository = self._visit()
+            done = await self._act(repository)
+            repository.learn(done)
+            refused = done.outcome in (Outcome.UNSENT, Outcome.ABORTED)
+            await asyncio.sleep(pace * self._rng.uniform(*PAUSE_S) + (REFUSED_PAUSE_S if refused else 0.0))
+
+    async def _act(self, repository: Repository) -> Operation:
+        rng, client, node = self._rng, self.client, self._rng.choice(tuple(self._urls))
+        if not repository.exists and rng.random() < 0.8:
+            return await client.create(node, repository.name)
+        draw = rng.random()
+        if repository.churns and draw < 0.10:
+            return await (client.delete if rng.random() < 0.7 else client.create)(node, repository.name)
+        if draw < 0.40:
+            return await client.read(node, repository.name, raw=rng.random() < 0.5)
+        if draw < 0.50:
+            return await client.read(node, repository.name, raw=rng.random() < 0.5, local=True)
+        if draw < 0.55 and repository.old:
+            return await self._push_on_old(repository, node)
+        if draw < 0.60 and repository.latest:
+            ref = rng.choice(sorted(repository.latest))
+            return await client.push(node, repository.name, (Update(ref, repository.latest[ref], ZERO),), b"")
+        chosen = rng.sample(REFS, 2 if draw < 0.68 else 1)
+        return await self._push(repository, node, {ref: repository.latest.get(ref, ZERO) for ref in chosen})
+
+    async def _push(self, repository: Repository, node: int, olds: Mapping[str, str]) -> Operation:
+        size = LARGE_BYTES if self._rng.random() < 0.03 else 60
+        commits = self._commits.on(list(olds.values()), size)
+        updates = tuple(Update(ref, old, commit.oid) for (ref, old), commit in zip(olds.items(), commits, strict=True))
+        return await self.client.push(node, repository.name, updates, commits[-1].pack)
+
+    async def _push_on_old(self, repository: Repository, node: int) -> Operation:
+        """Pushes on an old value, which has most likely been replaced."""
+        update = self._rng.choice(repository.old)
+        return await self._push(repository, node, {update.ref: update.old})
+
+
+class GitUser:
+    """A client that uses stock git."""
+
+    def __init__(self, number: int, seed: int, urls: dict[int, str], town: Town, recorder: Recorder, folder: Path) -> None:
+        self._rng = Random(f"{seed}/git/{number}")
+        self._town = town
+        self._urls = urls
+        self.client = GitClient(f"git-{number}", urls, recorder, folder)
+
+    async def live(self, until: asyncio.Event, pace: float = 1.0) -> None:
+        while not until.is_set():
+            repository = self._town.visit(self._rng)
+            node = self._rng.choice(tuple(self._urls))
+            if self._rng.random() < 0.4:
+                done: Operation | None = await self.client.read(node, repository.name)
+            else:
+                done = await self.client.push(node, repository.name, self._rng.choice(REFS))
+            if done is not None:
+                repository.learn(done)
+            await asyncio.sleep(pace * self._rng.uniform(*PAUSE_S))
+
+
+async def write_branches(place: Field, ledger: Ledger, seed: int, until: asyncio.Event, pace: float = 1.0) -> list[str]:
+    """Pushes to a repository with an outpost, as often in one region as in the other. Returns the answers with status 500."""
+    rng = Random(f"{seed}/{ledger.repository}")
+    async with GitSession(place.authorization, BRANCH_TIMEOUT_S) as session:
+        while not (until.is_set() or asyncio.current_task().cancelling()):  # aiohttp may turn that into a timeout
+            node = rng.choice(rng.choice((place.at_home, place.far)))
+            await ledger.extend(session, place.urls[node], f"refs/heads/b{rng.randrange(BRANCHES)}")
+            await asyncio.sleep(pace * rng.uniform(*BRANCH_PAUSE_S))
+    return session.internal_errors
+
+
+async def sweep(place: Field, town: Town, seed: int, until: asyncio.Event, pace: float = 1.0) -> None:
+    """Sweeps (K3) without ``now``, which keeps all that a ref has reached, so every acknowledged push can be checked later."""
+    rng = Random(f"{seed}/sweep")
+    while not until.is_set():
+        await place.post(rng.choice(place.members), f"/repos/{rng.choice([*town.living, town.old]).name}/sweep", {})
+        await asyncio.sleep(pace * rng.uniform(*SWEEP_PAUSE_S))

@@ -1,0 +1,234 @@
+"""Checks that pages reveal nothing about private repositories, while those receive at least 50 pushes a second.
+
+    .venv/bin/python -m tests.longruns.private_pages [PUSHES]
+
+An account that may read one public repository, and an anonymous visitor, repeatedly request every page from three real nodes.
+They also try the real names of the private repositories and the IDs of their pushes. No response may contain such a name, and
+the response to a correct guess must equal the response to a wrong one. The times of both are printed.
+"""
+
+import argparse
+import gzip
+import re
+import secrets
+import statistics
+import sys
+import time
+from collections import defaultdict
+from collections.abc import Mapping
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
+from dataclasses import dataclass, field, replace
+from html import unescape
+from http.client import HTTPConnection
+from itertools import count
+from threading import Event
+from urllib.parse import unquote, urlencode, urlsplit
+
+from api.web import addresses
+from node.command.client import request
+from node.command.drill.push import ZERO, Fate, commit
+from tests.support.cluster.lab import Lab, lab, machine, wait
+
+PER_S = 55
+"""The pushers never exceed this rate, so it is set above the target of 50."""
+PRIVATE = 6
+PUSHERS = 4 * PRIVATE
+"""Each pusher waits for its response. With this many, the rate holds while a push takes up to 0.4 s."""
+REFUSED_EVERY = 10
+PUBLIC = "town/square"
+OWN = "viewer/own"
+
+OF_THE_SITE = ("/", "/?q=e", "/?page=2", "/town", "/-/cluster", "/-/sign-in", "/-/account", "/-/new", "/-/trash", "/-/none")
+OF_A_REPOSITORY = (
+    *("", "/files/main:", "/files/main:drill.txt", "/files/main:none", "/blob/main/drill.txt", "/raw/main:drill.txt", "/log"),
+    *("/commit/main", "/commit/main.patch", "/compare/main...main", "/refs", "/pushes", "/settings", "/find/main:?q=e"),
+    *("/blame/main:drill.txt", "/archive/main.tar.gz", "/restore"),
+)
+
+
+@dataclass(frozen=True)
+class Got:
+    status: int
+    headers: Mapping[str, str]
+    body: bytes
+    took_s: float
+
+    @property
+    def words(self) -> str:
+        html = re.sub(r"<template.*?</template>", "", self.body.decode())
+        return " ".join(unescape(re.sub(r"<[^>]*>", " ", html)).split())
+
+    @property
+    def stable(self) -> object:
+        """The response without the headers that differ between any two responses."""
+        return self.status, self.body, {k: v for k, v in self.headers.items() if k not in ("date", "x-request-id")}
+
+    def without(self, txn: str) -> "Got":
+        """Masks the transaction ID, for a page that echoes the requested ID."""
+        headers = {name: value for name, value in self.headers.items() if name not in ("etag", "content-length")}
+        return replace(self, headers=headers, body=self.body.replace(txn.encode(), b"ID"))
+
+
+class Browser:
+    """Signs in at node 1 if it is given a token."""
+
+    def __init__(self, cluster: Lab, token: str = "") -> None:
+        self._cluster, self._cookie = cluster, ""
+        if token:
+            self._cookie = self.get(1, "/-/sign-in", {"token": token}).headers["set-cookie"].partition(";")[0]
+
+    def get(self, node: int, path: str, form: Mapping[str, str] | None = None) -> Got:
+        url, began_at = self._cluster.node(node).url, time.monotonic()
+        headers = {"Accept": "text/html", "Accept-Encoding": "gzip", "Cookie": self._cookie, "Origin": url}
+        with closing(HTTPConnection(urlsplit(url).netloc, timeout=60)) as connection:
+            connection.request("POST" if form else "GET", path, urlencode(form) if form else None, headers)
+            answer = connection.getresponse()
+            body, took_s = answer.read(), time.monotonic() - began_at
+        body = gzip.decompress(body) if body.startswith(b"\x1f\x8b") else body
+        return Got(answer.status, {name.lower(): value for name, value in answer.getheaders()}, body, took_s)
+
+
+def account(cluster: Lab, name: str, *, admin: bool = False) -> Browser:
+    _edit(cluster, {name: {"kind": "user", "admin": admin}})
+    made = request(cluster.node(1).url, "POST", "/tokens", body={"for": name, "name": "browser", "may": "all"})
+    assert made.ok, made
+    return Browser(cluster, made.body["token"])
+
+
+def _edit(cluster: Lab, patch: Mapping[str, object]) -> None:
+    answer = request(cluster.node(1).url, "PATCH", "/access", body=patch)
+    assert answer.ok, answer
+
+
+@dataclass
+class Tally:
+    """``mark`` is part of every private name: of owner, repositories, descriptions, branches, files' content."""
+
+    mark: str = field(default_factory=lambda: f"x{secrets.token_hex(6)}")
+    committed: list[str] = field(default_factory=list)
+    refused: list[str] = field(default_factory=list)
+    """The IDs of refused pushes. git does not receive these, so only one is known."""
+    refusals: int = 0
+    pushed_s: float = 0.0
+    answers: int = 0
+    size_bytes: int = 0
+    pairs: int = 0
+    leaks: list[str] = field(default_factory=list)
+    asked: set[object] = field(default_factory=set)
+    times_s: defaultdict[str, list[tuple[float, float]]] = field(default_factory=lambda: defaultdict(list))
+
+    def look(self, browser: Browser, node: int, path: str) -> Got:
+        got = browser.get(node, path)
+        if asked := re.match(rf"/-/push/(.+)\?repo={OWN}&", path):
+            got = got.without(asked[1])
+        self.answers, self.size_bytes = self.answers + 1, self.size_bytes + len(got.body)
+        if found := addresses.find("GET", unquote(path.partition("?")[0])):
+            self.asked.add(found[0])
+        text = f"{got.headers}{got.body.decode(errors='replace')}".lower()
+        if self.mark in text or not {*self.committed, *self.refused}.isdisjoint(re.findall(r"\d{8}-[\w.]+", text)):
+            self.leaks.append(f"{path} tells of a private repository")
+        return got
+
+    def guess(self, browser: Browser, node: int, what: str, right: str, wrong: str) -> None:
+        """Compares the responses to a right and a wrong guess, sent in random order. A busy node may refuse either."""
+        got = {path: self.look(browser, node, path) for path in (right, wrong)[:: secrets.choice((1, -1))]}
+        if 503 not in (got[right].status, got[wrong].status):
+            self.pairs += 1
+            self.times_s[what].append((got[right].took_s, got[wrong].took_s))
+            if got[right].stable != got[wrong].stable:
+                self.leaks.append(f"{right} differs from {wrong}")
+
+
+def watch(cluster: Lab, pushes: int, per_s: float = PER_S) -> Tally:
+    """Pushes until the count is reached and every page has been requested."""
+    tally, viewers = Tally(), {"account": account(cluster, "viewer"), "stranger": Browser(cluster)}
+    admin = account(cluster, "chief", admin=True)
+    _edit(cluster, {"town": {"kind": "group"}, tally.mark: {"kind": "group"}})
+    names = [cluster.create(f"{tally.mark}/{tally.mark}-{number}") for number in range(PRIVATE)]
+    _edit(cluster, {cluster.create(PUBLIC): {"public": True}, **{name: {"about": name} for name in names}})
+    cluster.create(OWN)
+    with closing(cluster.client(1, PUBLIC)) as client:
+        own = client.push("refs/heads/main", ZERO, *commit(ZERO, "for everybody")).txn
+    with closing(cluster.client(1, names[0])) as client:
+        for text in ("taken", "refused"):
+            client.push("refs/heads/main", ZERO, *commit(ZERO, text))
+    tally.refused = re.findall(r'/-/push/([^"]+)', admin.get(1, "/-/cluster").body.decode())[:1]
+    assert "✗ refused" in admin.get(1, f"/-/push/{tally.refused[0]}").words
+    done, began_at = Event(), time.monotonic()
+    with ThreadPoolExecutor(PUSHERS) as pool:
+        pushers = [pool.submit(_push, cluster, n, names[n % PRIVATE], tally, done, per_s) for n in range(PUSHERS)]
+        try:
+            wait(lambda: tally.refusals, 60, "a push is committed, and one refused")
+            for turn in count():
+                for who, browser in viewers.items():
+                    _round(tally, who, browser, turn, names[turn % PRIVATE], own)
+                assert not any(each.done() for each in pushers), [each.exception() for each in pushers if each.done()]
+                if len(tally.committed) >= pushes:
+                    break
+        finally:
+            done.set()
+    tally.pushed_s = time.monotonic() - began_at
+    assert tally.mark in admin.get(1, "/-/cluster").words, "an admin sees the names, so they could have been found"
+    shown = viewers["account"].get(1, f"/{PUBLIC}/files/main:drill.txt").words
+    assert "for everybody" in shown, shown
+    missed = [each.pattern.pattern for each in addresses.ADDRESSES if each.method == "GET" and each not in tally.asked]
+    assert not missed, f"not asked for: {missed}"
+    return tally
+
+
+def _round(tally: Tally, who: str, browser: Browser, turn: int, name: str, own: str) -> None:
+    nodes = (1 + number % 3 for number in count(turn))
+    for path in (*OF_THE_SITE, f"/-/push/{own}", *(f"/{PUBLIC}{page}" for page in OF_A_REPOSITORY)):
+        tally.look(browser, next(nodes), path)
+    absent = name.replace(tally.mark, f"y{tally.mark[:0:-1]}")
+    for page in OF_A_REPOSITORY:
+        tally.guess(browser, next(nodes), f"{who}, a repository", f"/{name}{page}", f"/{absent}{page}")
+    tally.guess(browser, next(nodes), f"{who}, an owner", f"/{tally.mark}", f"/{absent.partition('/')[0]}")
+    for txn in (tally.committed[-1], tally.refused[-1]):
+        node, none = next(nodes), f"{txn[:-4]}zzzz"
+        tally.guess(browser, node, f"{who}, a push", f"/-/push/{txn}", f"/-/push/{none}")
+        tally.guess(
+            browser, node, f"{who}, a base", f"/-/push/{txn}?repo={name}&base=1", f"/-/push/{none}?repo={absent}&base=1"
+        )
+        tally.guess(browser, node, f"{who}, an own base", *(f"/-/push/{each}?repo={OWN}&base=0" for each in (txn, none)))
+
+
+def _push(cluster: Lab, pusher: int, name: str, tally: Tally, done: Event, per_s: float) -> None:
+    """Pushes on a schedule, catching up when late. Some pushes are meant to be refused: the cluster page lists those too."""
+    ref, old, began_at = f"refs/heads/{tally.mark}-{pusher}", ZERO, time.monotonic()
+    with closing(cluster.client(1 + pusher % 3, name, 60)) as client:
+        for number in count():
+            if done.wait(max(0.0, began_at + (number * PUSHERS + pusher) / per_s - time.monotonic())):
+                return
+            new, pack = commit(old, f"{tally.mark} {pusher} {number}")
+            pushed = client.push(ref, old, new, pack)
+            if pushed.fate is Fate.ACKNOWLEDGED:
+                old = new
+                tally.committed.append(pushed.txn)
+            refusing = old != ZERO and (number + pusher) % REFUSED_EVERY == 0
+            if refusing and client.push(ref, ZERO, *commit(ZERO, name)).fate is Fate.REFUSED:
+                tally.refusals += 1
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("pushes", type=int, nargs="?", default=3000)
+    pushes = parser.parse_args().pushes
+    with lab(access="tokens") as cluster:
+        tally = watch(cluster, pushes)
+    rate = len(tally.committed) / tally.pushed_s
+    lines = [
+        f"{len(tally.committed)} pushes, {rate:.1f} a second, and {tally.refusals} refused; {machine()}",
+        f"{tally.answers} answers of {tally.size_bytes} bytes, {tally.pairs} pairs of guesses: {len(tally.leaks)} leaks",
+    ]
+    for what, pairs in tally.times_s.items():
+        right_ms, wrong_ms = (1000 * statistics.median(times) for times in zip(*pairs, strict=True))
+        slower = f"slower in {sum(right > wrong for right, wrong in pairs)} of {len(pairs)}"
+        lines.append(f"{what}: median {right_ms:.1f} ms if it exists, {wrong_ms:.1f} ms if not; {slower}")
+    sys.stdout.writelines(f"{line}\n" for line in (*lines, *tally.leaks[:20]))
+    return int(bool(tally.leaks))
+
+
+if __name__ == "__main__":
+    raise SystemExit(main())

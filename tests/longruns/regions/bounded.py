@@ -1,0 +1,145 @@
+"""Checks that no bounded read in Europe is older than its bound or its reported age, during partitions and clock jumps.
+
+An answer's true age is the time from the acknowledgement of the first push that it lacks to the start of its request.
+"""
+
+import asyncio
+import random
+import time
+from contextlib import suppress
+from dataclasses import dataclass
+from datetime import UTC, datetime
+
+from node.command.client import NodeSilent, request
+from node.command.local.home import NodePlace
+from tests.longruns.nemesis.git_session import FAILURES, GitSession
+from tests.longruns.nemesis.history import ZERO
+from tests.longruns.regions.chain import Chain
+from tests.longruns.regions.deployment import Deployment
+from tests.longruns.regions.result import Result
+from tests.support.cluster.harness import PATIENCE_S, wait
+
+HOUR_S = 3600
+PUSH_PAUSE_S = 0.1
+READ_TIMEOUT_S = 8.0
+"""Longer than the node's own timeout. Together with the rate, it limits the requests in flight."""
+ROUNDING_S = 0.1
+"""The rounding error of ``X-Gitquorum-Age``."""
+
+
+@dataclass(frozen=True, slots=True)
+class Answer:
+    asked_at: float
+    oid: str
+    age_s: float | None
+
+
+def bounded(cluster: Deployment, bound_s: int = 10, cut_s: float = 60.0, rate: int = 100, jump_s: float = 2.0) -> Result:
+    """``jump_s``: how long each clock stays wrong while the link works."""
+    return asyncio.run(_Run(cluster, bound_s, cut_s, rate, jump_s).run())
+
+
+class _Run:
+    def __init__(self, cluster: Deployment, bound_s: int, cut_s: float, rate: int, jump_s: float) -> None:
+        self.cluster, self.bound_s, self.cut_s, self.rate, self.jump_s = cluster, bound_s, cut_s, rate, jump_s
+        self.chain = Chain(cluster.repository("bounded"))
+        cluster.read_replica(self.chain.repository)
+        self.answers: list[Answer] = []
+        self.refused_at: list[float] = []
+        self.jumps: set[tuple[str, int]] = set()
+        self.cut_at = self.restored_at = 0.0
+        self.done = False
+
+    async def run(self) -> Result:
+        async with GitSession(self.cluster.headers, READ_TIMEOUT_S) as session, asyncio.TaskGroup() as group:
+            group.create_task(self._push(session))
+            group.create_task(self._read_at_rate(session, group))
+            await asyncio.to_thread(self._faults)
+            self.done = True
+        result = self._judge()
+        result.bad += session.internal_errors[:5]
+        return result
+
+    async def _push(self, session: GitSession) -> None:
+        while not self.done:
+            await self.chain.push(session, random.choice(self.cluster.at_home).url)
+            await asyncio.sleep(PUSH_PAUSE_S)
+
+    async def _read_at_rate(self, session: GitSession, group: asyncio.TaskGroup) -> None:
+        due_at = time.monotonic()
+        while not self.done:
+            group.create_task(self._read(session))
+            due_at = max(due_at + 1 / self.rate, time.monotonic() - 1.0)
+            await asyncio.sleep(due_at - time.monotonic())
+
+    async def _read(self, session: GitSession) -> None:
+        url, asked_at = self.chain.at(random.choice(self.cluster.far).url), time.monotonic()
+        try:
+            listing = await session.list(url, consistency=f"bounded={self.bound_s}")
+        except FAILURES:
+            self.refused_at.append(asked_at)
+            return
+        age = listing.headers.get("X-Gitquorum-Age")
+        self.answers.append(Answer(asked_at, listing.refs.get(self.chain.ref, ZERO), None if age is None else float(age)))
+
+    def _faults(self) -> None:
+        nodes = self.cluster.nodes
+        for node in nodes:
+            for offset_s in (HOUR_S, -HOUR_S):
+                self._jump([node], offset_s, self.jump_s)
+        self._wait_for_an_answer("before the cut")
+        with self.cluster.cut():
+            self.cut_at = time.monotonic()
+            # Backward first, while the bound has not passed: an age by the wall clock alone would then stay below it.
+            for offset_s in (0, -HOUR_S, 0, HOUR_S):
+                self._jump(nodes, offset_s, min(self.bound_s, self.cut_s) / 4 if offset_s == 0 else self.cut_s / 4)
+            time.sleep(max(0.0, self.cut_at + self.cut_s - time.monotonic()))
+            self.restored_at = time.monotonic()
+        self._wait_for_an_answer("after the cut")
+        time.sleep(self.bound_s)
+
+    def _wait_for_an_answer(self, when: str) -> None:
+        since = time.monotonic()
+        wait(lambda: self.answers and self.answers[-1].asked_at > since, PATIENCE_S, f"a bounded read is answered {when}")
+
+    def _jump(self, nodes: list[NodePlace] | tuple[NodePlace, ...], offset_s: int, hold_s: float) -> None:
+        for node in nodes:
+            self.cluster.set_clock(node, offset_s)
+        try:
+            time.sleep(hold_s)
+            if len(nodes) == 1 and abs(self._shown_offset_s(nodes[0]) - offset_s) < 60:
+                self.jumps.add((nodes[0].id, offset_s))
+        finally:
+            for node in nodes:
+                self.cluster.set_clock(node, 0)
+
+    def _shown_offset_s(self, node: NodePlace) -> float:
+        with suppress(NodeSilent, KeyError):
+            shown = request(node.url, "GET", "/health", headers=self.cluster.headers).body["timestamp"]
+            return (datetime.fromisoformat(shown) - datetime.now(UTC)).total_seconds()
+        return 0.0
+
+    def _judge(self) -> Result:
+        ages = [(self.chain.age_s(each.oid, each.asked_at), each.age_s) for each in self.answers]
+        too_old = sum(true > self.bound_s for true, _ in ages)
+        understated = sum(said is None or true > said + ROUNDING_S for true, said in ages)
+        answered, refused, pushed = (
+            sum(self.cut_at < at < self.restored_at for at in moments)
+            for moments in ([each.asked_at for each in self.answers], self.refused_at, self.chain.acknowledged_at)
+        )
+        result = Result(
+            {
+                "pushes": len(self.chain.oids) - 1,
+                "answers": len(ages),
+                "refusals": len(self.refused_at),
+                "answers during the cut": answered,
+                "refusals during the cut": refused,
+                "oldest answer, s": round(max(true for true, _ in ages), 2),
+                "clock jumps seen": len(self.jumps),
+            }
+        )
+        result.require(not too_old, f"{too_old} answers were older than {self.bound_s} s")
+        result.require(not understated, f"{understated} answers were older than X-Gitquorum-Age said, or lacked it")
+        result.require(refused and pushed, "the cut refused no read, or home took no push meanwhile")
+        result.require(len(self.jumps) == 2 * len(self.cluster.nodes), f"only these clocks jumped: {sorted(self.jumps)}")
+        return result

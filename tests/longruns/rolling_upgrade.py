@@ -1,0 +1,292 @@
+"""``python -m tests.longruns.rolling_upgrade RELEASE``: a rolling upgrade from an older release, while ten clients push.
+
+``RELEASE`` is a checkout of bc91165 or a later release, with its own ``.venv``. That release creates the cluster. Node by node,
+the cluster is upgraded, taken back, and upgraded again; then it is finalized, which may skip a level. Disks are lost and rolled
+back on the way. After every stage, each node must have every acknowledged push, and upgraded nodes must agree on the cluster's
+ID. It needs the older release, so no test runs it.
+"""
+
+import argparse
+import json
+import os
+import shutil
+import sqlite3
+import subprocess
+import sys
+import tempfile
+import threading
+from collections import Counter
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, closing, contextmanager
+from pathlib import Path
+
+from node.command.client import acting_with
+from node.command.credential_store import CredentialStore
+from node.command.drill.push import ZERO, Fate, commit
+from node.command.local import processes
+from node.command.local.home import Home
+from node.common import timeline
+from node.protocol.levels import HIGHEST, LOWEST
+from node.storage.journal.levels import FORMATS
+from tests.support.cluster.harness import free_port_range
+from tests.support.cluster.lab import Lab, wait
+
+NODES = (1, 2, 3)
+CLIENTS = 10
+REPOSITORIES = ("ada/one", "ada/two")
+NEW = sys.executable
+PATIENCE_S = 180
+EXPECTED_ERRORS = ("this node must rejoin", "request failed: this node is rejoining", "request failed: this node is starting")
+
+
+class Load:
+    """Clients that push to the nodes in ``up``, each to a branch of its own."""
+
+    def __init__(self, cluster, pause_s):
+        self.up = NODES
+        self.pushes = []
+        self._cluster, self._pause_s, self._stop = cluster, pause_s, threading.Event()
+
+    @contextmanager
+    def running(self):
+        with ThreadPoolExecutor(CLIENTS) as pool:
+            clients = [pool.submit(self._push, number) for number in range(CLIENTS)]
+            try:
+                yield self
+            finally:
+                self._stop.set()
+                for client in clients:
+                    client.result()
+
+    def _push(self, number):
+        name, tip = REPOSITORIES[number % len(REPOSITORIES)], ZERO
+        while not self._stop.wait(self._pause_s):
+            word, up = os.urandom(8).hex(), self.up
+            if tip == ZERO:
+                ref = f"refs/heads/{word}"
+            with closing(self._cluster.client(up[number % len(up)], name)) as client:
+                pushed = client.push(ref, tip, *commit(tip, word))
+            self.pushes.append((name, pushed))
+            tip = pushed.new if pushed.fate is Fate.ACKNOWLEDGED else ZERO
+
+    def wait_for_progress(self):
+        """Until every node that is up has acknowledged ten more pushes."""
+        start = len(self.pushes)
+
+        def progressed():
+            counts = Counter(each.node for _, each in self.pushes[start:] if each.fate is Fate.ACKNOWLEDGED)
+            return all(counts[f"node-{number}"] >= 10 for number in self.up)
+
+        wait(progressed, PATIENCE_S, "every node takes pushes", 0.2)
+
+
+def gitquorum(python, home, *arguments, code=0):
+    command = [python, "-P", "-m", "node", "-C", home.folder, *map(str, arguments)]
+    environment = {**os.environ, "HOME": str(home.folder.parent)}
+    done = subprocess.run(
+        command, capture_output=True, text=True, stdin=subprocess.DEVNULL, env=environment, timeout=PATIENCE_S, check=False
+    )
+    assert done.returncode == code, done
+    return done.stdout if "--json" in arguments else done.stdout + done.stderr
+
+
+class RollingUpgrade:
+    def __init__(self, cluster, load, old):
+        self.cluster, self.load, self.old = cluster, load, old
+        self.home = cluster.home
+        self.old_level = cluster.local(1, "/health").get("level", LOWEST)
+        self.upgraded, self.cluster_id = set(), ""
+        self.first_incarnations = self.incarnations()
+        self.backups, self.old_disk = (self.home.folder.with_name(name) for name in ("backups", "old-disk"))
+
+    def run(self):
+        stages = (
+            self.empty_disk,
+            self.upgrade,
+            self.go_back,
+            self.upgrade_again,
+            self.finalize,
+            self.old_program,
+            self.rollback,
+        )
+        for stage in stages:
+            start = len(self.load.pushes)
+            stage()
+            self.load.wait_for_progress()
+            self.check()
+            pushes = [each for _, each in self.load.pushes[start:]]
+            reasons = Counter(each.reason[:90] for each in pushes if each.fate is Fate.REFUSED)
+            fates = Counter(each.fate.value for each in pushes)
+            yield {"stage": stage.__name__, **fates, "refusals": reasons.most_common(3), "cluster_id": self.agreed_id()}
+
+    def empty_disk(self):
+        """The new program with an empty disk joins old peers, and leaves the level alone."""
+        with self.restarted(3, NEW) as node:
+            shutil.rmtree(node.data)
+        assert f"does not support level {HIGHEST}" in gitquorum(NEW, self.home, "upgrade", "finalize", code=1)
+
+    def upgrade(self):
+        self.roll(NEW, (2, 1))
+        assert self.levels() == {self.old_level}
+        if self.old_level == LOWEST:
+            assert "upgrade finalize" in self.push_custom_ref().reason
+            assert "upgrade finalize" in gitquorum(NEW, self.home, "repo", "create", "ada/.github", code=2)
+        gitquorum(NEW, self.home, "backup", self.backups)
+        gitquorum(self.old, self.home, "backup", "verify", self.backups)
+
+    def go_back(self):
+        self.roll(self.old, NODES)
+
+    def upgrade_again(self):
+        self.roll(NEW, (1, 2))
+        with self.restarted(3, NEW) as node:
+            shutil.copytree(node.data, self.old_disk, symlinks=True)
+        assert self.incarnations() == self.first_incarnations, "a journal was lost"
+
+    def finalize(self):
+        for _ in range(2):
+            assert json.loads(gitquorum(NEW, self.home, "upgrade", "finalize", "--json"))["state"] == "finalized"
+        assert self.levels() == {HIGHEST}
+        assert self.push_custom_ref().fate is Fate.ACKNOWLEDGED
+        self.cluster.create("ada/.github")
+        gitquorum(NEW, self.home, "backup", self.backups)
+        if self.old_level == LOWEST:
+            assert "`format`" in gitquorum(self.old, self.home, "backup", "verify", self.backups, code=1)
+        gitquorum(NEW, self.home, "backup", "verify", self.backups)
+
+    def old_program(self):
+        """It refuses the journal, and changes no row."""
+        with self.restarted(1, NEW) as node:
+            before = rows(node.data)
+            assert f"has format {max(FORMATS)}" in gitquorum(self.old, self.home, "serve", "--config", node.config, code=1)
+            assert rows(node.data) == before
+        assert self.incarnations() == self.first_incarnations
+
+    def rollback(self):
+        """On a disk from before finalizing, the old program cannot take part, and the new one rejoins."""
+        with self.restarted(3, NEW) as node:
+            shutil.rmtree(node.data)
+            self.old_disk.rename(node.data)
+            self.start(3, self.old)
+            wait(lambda: self.cluster.local(3, "/livez"), PATIENCE_S, "the old program runs", 0.2)
+            self.load.wait_for_progress()
+            assert not self.cluster.local(3, "/health")["write_ready"]
+            assert "too old" in gitquorum(NEW, self.home, "upgrade", "status")
+            assert f"too old for level {HIGHEST}: node-3" in gitquorum(NEW, self.home, "doctor", code=1)
+            self.cluster.kill(3)
+        assert self.levels() == {HIGHEST}
+
+    def roll(self, python, numbers):
+        for number in numbers:
+            with self.restarted(number, python):
+                self.load.wait_for_progress()
+
+    @contextmanager
+    def restarted(self, number, python):
+        """Kills the node in the middle of its pushes, and starts it with that program afterwards."""
+        self.load.up = tuple(each for each in NODES if each != number)
+        self.cluster.kill(number)
+        yield self.cluster.node(number)
+        self.start(number, python)
+        self.cluster.wait_well(PATIENCE_S)
+        assert ("cluster_id" in self.cluster.local(number, "/health")) == (python == NEW)
+        self.upgraded = self.upgraded | {number} if python == NEW else self.upgraded - {number}
+        self.load.up = NODES
+        self.load.wait_for_progress()
+
+    def start(self, number, python):
+        node = self.cluster.node(number)
+        processes.start(node, [python, *processes.node_command(node)[1:]])
+
+    def levels(self):
+        return {self.cluster.local(number, "/health")["level"] for number in NODES}
+
+    def incarnations(self):
+        """Those of the two nodes that keep their disks."""
+        return [self.cluster.local(number, "/health")["incarnation"] for number in (1, 2)]
+
+    def agreed_id(self):
+        """Once all nodes are upgraded, they have one ID, which stays the same."""
+
+        def agree():
+            reports = [self.cluster.local(number, "/health") for number in self.upgraded]
+            assert not any(each["other_clusters"] for each in reports), reports
+            found[:] = {each["cluster_id"] for each in reports}
+            return len(found) == 1 and found[0]
+
+        if self.upgraded != set(NODES):
+            return None
+        found = []
+        wait(agree, PATIENCE_S, "all nodes have one cluster ID", 0.5)
+        assert self.cluster_id in ("", found[0]), f"the ID has changed from {self.cluster_id} to {found[0]}"
+        self.cluster_id = found[0]
+        return self.cluster_id
+
+    def push_custom_ref(self):
+        with closing(self.cluster.client(1, REPOSITORIES[0])) as client:
+            return client.push("refs/bugs/1", ZERO, *commit(ZERO, "a bug"))
+
+    def check(self):
+        pushes = [(name, each) for name, each in list(self.load.pushes) if each.fate is Fate.ACKNOWLEDGED]
+        for number in NODES:
+            wait(lambda at=number: self.cluster.local(at, "/health").get("history_whole"), PATIENCE_S, "history is whole", 0.5)
+            for repository in REPOSITORIES:
+                lost = self.cluster.lost(number, repository, (each for name, each in pushes if name == repository))
+                assert not lost, f"node-{number} lacks {lost} acknowledged pushes to {repository}"
+            for pushed in {each.node: each for _, each in pushes}.values():
+                shown = self.cluster.local(number, f"/transactions/{pushed.txn}")
+                assert shown["outcome"] == "committed", shown
+                assert list(timeline.picture(shown)), "tx show draws it"
+
+
+def rows(data):
+    """Read from a copy, because opening a journal changes its files."""
+    with tempfile.TemporaryDirectory() as folder:
+        copy = shutil.copytree(data / ".journal", Path(folder, "journal"))
+        with closing(sqlite3.connect(copy / "journal.sqlite")) as db:
+            return list(db.iterdump())
+
+
+def logged_errors(cluster):
+    """All but those of a node that is starting or has lost its disk, and so refuses the messages in its queue."""
+    lines = (line for node in cluster.nodes for line in node.log.read_text().splitlines() if line.startswith("{"))
+    errors = (f"{entry['event']}: {entry.get('error', '')}" for entry in map(json.loads, lines) if entry["level"] == "error")
+    return Counter(error for error in errors if not error.startswith(EXPECTED_ERRORS))
+
+
+def main():
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("release", type=Path)
+    parser.add_argument("--broker", default="direct", choices=("direct", "local", "docker"))
+    parser.add_argument("--grown", action="store_true", help="found the cluster with one node, and let it grow (needs 0.3.0)")
+    parser.add_argument("--pause", type=float, default=0.5, help="seconds between the pushes of one client (0.5)")
+    options = parser.parse_args()
+    old, folder = str(options.release.resolve() / ".venv/bin/python"), Path(tempfile.mkdtemp(prefix="gitquorum-upgrade-"))
+    home = Home(folder / "state")
+    sys.stderr.write(f"data, kept if the run fails: {folder}\n")
+    with ExitStack() as stack:
+        stack.callback(gitquorum, NEW, home, "down")
+        founders, port = 1 if options.grown else len(NODES), free_port_range(len(NODES))
+        gitquorum(old, home, "up", "--nodes", founders, "--broker", options.broker, "--base-port", port, "--admin", "ada")
+        if options.grown:
+            gitquorum(old, home, "up", "--nodes", len(NODES))
+            gitquorum(old, home, "node", "list", "--watch")
+        stack.enter_context(acting_with(CredentialStore(home)))
+        cluster = Lab(home, home.load())
+        for name in REPOSITORIES:
+            cluster.create(name)
+        with Load(cluster, options.pause).running() as load:
+            load.wait_for_progress()
+            for result in RollingUpgrade(cluster, load, old).run():
+                sys.stdout.write(json.dumps(result) + "\n")
+                sys.stdout.flush()
+        gitquorum(NEW, home, "verify")
+        errors = logged_errors(cluster)
+    sys.stdout.write(f"no acknowledged push is lost; unexpected errors in the logs: {dict(errors)}\n")
+    if errors:
+        sys.exit(1)
+    shutil.rmtree(folder)
+
+
+if __name__ == "__main__":
+    main()

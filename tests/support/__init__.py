@@ -1,0 +1,1 @@
+"""Fakes, values and harnesses that tests and benchmarks share. This package contains no tests."""

@@ -1,0 +1,1 @@
+"""Real node processes with a real broker."""

@@ -1,0 +1,106 @@
+"""The ordinary server that gitquorum is compared with: ``git http-backend`` behind nginx and fcgiwrap, with git's defaults."""
+
+import os
+import shutil
+import signal
+import subprocess
+from collections.abc import Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass
+from pathlib import Path
+
+from bench.stock_git import git
+from node.command.cluster.selfcheck import git_environment
+from node.command.local.sockets import connects, free_ports
+from tests.support.cluster.lab import wait
+
+PASSWORD = "bench"
+
+NGINX = """
+{user}
+daemon off;
+pid nginx.pid;
+events {{ worker_connections 1024; }}
+http {{
+  access_log off;
+  client_body_temp_path tmp; fastcgi_temp_path tmp; proxy_temp_path tmp; scgi_temp_path tmp; uwsgi_temp_path tmp;
+  map $server_port $realm {{ default off; {password_port} git; }}
+  server {{
+    listen 127.0.0.1:{port};
+    listen 127.0.0.1:{password_port};
+    auth_basic $realm;
+    auth_basic_user_file {root}/passwords;
+    client_max_body_size 0;
+    location / {{
+      fastcgi_pass unix:{root}/socket;
+      fastcgi_read_timeout 900;
+      send_timeout 900;
+      fastcgi_param SCRIPT_FILENAME {programs}/git-http-backend;
+      fastcgi_param GIT_PROJECT_ROOT {root};
+      fastcgi_param GIT_HTTP_EXPORT_ALL 1;
+      fastcgi_param GIT_PROTOCOL $http_git_protocol;
+      fastcgi_param REMOTE_USER bench;
+      fastcgi_param PATH_INFO $uri;
+      fastcgi_param QUERY_STRING $query_string;
+      fastcgi_param REQUEST_METHOD $request_method;
+      fastcgi_param CONTENT_TYPE $content_type;
+      fastcgi_param CONTENT_LENGTH $content_length;
+    }}
+  }}
+}}
+"""
+
+
+@dataclass(frozen=True, slots=True)
+class Backend:
+    root: Path
+    url: str
+    """The URL that needs no credentials."""
+    password_url: str
+    """The URL that requires the user ``bench`` and ``PASSWORD``."""
+
+    def create(self, name: str) -> str:
+        """Returns the URL of the new repository."""
+        git(self.root, self.root, "init", "--quiet", "--bare", "--initial-branch=main", f"{name}.git")
+        return f"{self.url}/{name}.git"
+
+    def create_mirrored(self, name: str) -> str:
+        """Like ``create``, with a hook that pushes to two more repositories in parallel before the client gets its response."""
+        pushes = "".join(f"git push --quiet {self.create(f'{name}-{copy}')} $refs &\n" for copy in ("second", "third"))
+        url, hook = self.create(name), self.root / f"{name}.git/hooks/post-receive"
+        hook.write_text(f'#!/bin/sh\nwhile read old new ref; do refs="$refs +$new:$ref"; done\n{pushes}wait\n')
+        hook.chmod(0o755)
+        return url
+
+
+@contextmanager
+def http_backend(root: Path, workers: int) -> Iterator[Backend]:
+    """Creates ``root`` and runs the server, which handles ``workers`` requests at once."""
+    root.mkdir()
+    port, password_port = free_ports(2)
+    programs = subprocess.run(["git", "--exec-path"], check=True, capture_output=True, text=True).stdout.strip()
+    user = "user root;" if os.geteuid() == 0 else ""
+    (root / "nginx.conf").write_text(
+        NGINX.format(user=user, port=port, password_port=password_port, root=root, programs=programs)
+    )
+    (root / "passwords").write_text(f"bench:{{PLAIN}}{PASSWORD}\n")
+    (root / ".gitconfig").write_text("[uploadpack]\n\tallowFilter = true\n")
+    with (
+        _running(root, "fcgiwrap", "-c", str(workers), "-s", f"unix:{root}/socket"),
+        _running(root, "nginx", "-p", str(root), "-c", "nginx.conf", "-e", "stderr"),
+    ):
+        wait(lambda: (root / "socket").exists() and connects("127.0.0.1", port), 10, "nginx and fcgiwrap listen")
+        yield Backend(root, f"http://127.0.0.1:{port}", f"http://127.0.0.1:{password_port}")
+
+
+@contextmanager
+def _running(home: Path, name: str, *arguments: str) -> Iterator[None]:
+    """Runs a program in its own session, as nodes are run."""
+    binary = shutil.which(name, path=f"{os.environ['PATH']}:/usr/sbin:/usr/local/sbin")
+    if binary is None:
+        raise SystemExit(f"{name} is missing; on Debian or Ubuntu run: sudo apt-get install nginx-light fcgiwrap")
+    with subprocess.Popen([binary, *arguments], env=git_environment(home), start_new_session=True) as process:
+        try:
+            yield
+        finally:
+            os.killpg(process.pid, signal.SIGKILL)

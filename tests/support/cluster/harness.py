@@ -1,0 +1,655 @@
+"""A whole cluster for tests: real node processes and a real broker, run by the command ``gitquorum``, and used with stock git.
+
+Tests start and end everything as a user would (``up``, ``kill``, ``start``, ``broker kill`` …), in a folder and on ports of
+their own. Every wait has a deadline, and its failure names what did not happen. Processes are found by the cluster's folder on
+their command line and known by their id; ``close`` ends every one of them and fails if one is left.
+"""
+
+import fcntl
+import json
+import os
+import random
+import re
+import signal
+import socket
+import subprocess
+import sys
+import time
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass, field
+from functools import cache
+from itertools import count
+from pathlib import Path
+from typing import Any, TypeVar
+
+import psutil
+
+from node.command.client import NodeAnswer, NodeSilent, request
+from node.command.local import docker
+from node.command.local.home import METRICS_ABOVE, SSH_ABOVE
+from tests.support.cluster.given_broker import GivenVhost
+from tests.support.cluster.sources import Source
+from tests.support.log_fields import flaws
+
+DEADLINE_S = 2.0
+"""``Config.prepare_timeout_s``, which the tests do not change."""
+
+ABORT_S = 0.6
+"""The default of ``Config.abort_timeout_s``."""
+
+NODES = (1, 2, 3)
+READY_TIMEOUT_S = 60.0
+PATIENCE_S = 60.0
+"""The timeout for things that only have to happen eventually. Time limits that the product promises are asserted separately."""
+UP_TIMEOUT_S = 300.0
+"""Longer than the timeouts of ``up`` itself, so that ``up`` reports what went wrong."""
+LOCAL = {"X-Gitquorum-Consistency": "local"}
+
+GIT = os.environ.get("GITQUORUM_TEST_GIT", "git")
+"""The client's git. The nodes run the one on the path."""
+
+Got = TypeVar("Got")
+
+_TXN = re.compile(r"\b\d{8}-[0-9a-f]{20}(?:\.\d+)?\b")
+_numbers = count(1)
+
+
+@dataclass(frozen=True)
+class Ran:
+    """The result of a program."""
+
+    code: int
+    out: str
+    err: str
+    seconds: float
+
+    @property
+    def said(self) -> str:
+        return self.out + self.err
+
+    @property
+    def transaction(self) -> str:
+        """The transaction id in its output."""
+        found = _TXN.findall(self.said)
+        assert found, f"no transaction id in: {self.said}"
+        return str(found[-1])
+
+    def json(self) -> Any:
+        return json.loads(self.out)
+
+
+def run(
+    command: list[str], env: Mapping[str, str], cwd: Path, timeout_s: float = 90.0, ok: bool = True, stdin: bytes = b""
+) -> Ran:
+    """Runs a program to completion. If ``ok`` is set, a nonzero exit code fails the test and shows the output."""
+    began = time.monotonic()
+    done = subprocess.run(command, env=dict(env), cwd=cwd, input=stdin, capture_output=True, check=False, timeout=timeout_s)
+    seconds = time.monotonic() - began
+    ran = Ran(done.returncode, done.stdout.decode("utf-8", "replace"), done.stderr.decode("utf-8", "replace"), seconds)
+    assert not ok or ran.code == 0, f"{command} ended with {ran.code} after {seconds:.1f} s:\n{ran.said}"
+    return ran
+
+
+def wait(condition: Callable[[], Got | None], timeout_s: float, what: str, pause_s: float = 0.05) -> Got:
+    """Waits until ``condition`` returns a value, and returns it."""
+    give_up_at = time.monotonic() + timeout_s
+    while not (got := condition()):
+        assert time.monotonic() < give_up_at, f"not within {timeout_s:g} s: {what}"
+        time.sleep(pause_s)
+    return got
+
+
+# ---------------------------------------------------------------- git
+
+
+def git_environment(**more: str) -> dict[str, str]:
+    """An environment without the settings of the user who runs the tests."""
+    return {
+        "PATH": os.environ["PATH"],
+        "HOME": "/nonexistent",
+        "LC_ALL": "C",
+        "GIT_CONFIG_NOSYSTEM": "1",
+        "GIT_CONFIG_GLOBAL": os.devnull,
+        "GIT_TERMINAL_PROMPT": "0",
+        "GIT_AUTHOR_NAME": "Ada",
+        "GIT_AUTHOR_EMAIL": "ada@example.org",
+        "GIT_COMMITTER_NAME": "Ada",
+        "GIT_COMMITTER_EMAIL": "ada@example.org",
+        **more,
+    }
+
+
+def git(*arguments: str, cwd: Path, ok: bool = True, timeout_s: float = 90.0, stdin: bytes = b"", **env: str) -> Ran:
+    """Stock git with an environment of its own."""
+    settings = ("-c", "init.defaultBranch=main", "-c", "core.fsync=none", "-c", "gc.auto=0", "-c", "maintenance.auto=false")
+    return run([GIT, *settings, *arguments], git_environment(**env), cwd, timeout_s, ok, stdin)
+
+
+def refs_of(listing: str) -> dict[str, str]:
+    """``git ls-remote`` and ``git show-ref`` as ref → object name; HEAD and peeled tags left out."""
+    pairs = (line.split() for line in listing.splitlines())
+    return {ref: oid for oid, ref in pairs if ref != "HEAD" and not ref.endswith("^{}")}
+
+
+class Work:
+    """A working copy."""
+
+    def __init__(self, path: Path) -> None:
+        self.path = path
+
+    @classmethod
+    def init(cls, path: Path) -> "Work":
+        git("init", "--quiet", str(path), cwd=path.parent)
+        return cls(path)
+
+    def git(self, *arguments: str, ok: bool = True, **env: str) -> Ran:
+        return git(*arguments, cwd=self.path, ok=ok, timeout_s=90.0, stdin=b"", **env)
+
+    def commit(self, text: str = "", size: int = 200) -> str:
+        """Adds one commit to the current branch, with ``size`` bytes that do not compress."""
+        (self.path / "file").write_text(f"{text} {random.randbytes(size // 2).hex()}\n")
+        self.git("add", "file")
+        self.git("commit", "--quiet", "-m", text or "work")
+        return self.tip()
+
+    def tip(self, name: str = "HEAD") -> str:
+        return self.git("rev-parse", name).out.strip()
+
+    def refs(self) -> dict[str, str]:
+        return refs_of(self.git("show-ref", ok=False).out)
+
+    def pack(self, new: str, old: str) -> bytes:
+        """The objects that ``new`` has and ``old`` lacks, as deltas on those of ``old`` where that is smaller."""
+        command = [GIT, "pack-objects", "--quiet", "--thin", "--revs", "--stdout"]
+        wanted = f"{new}\n^{old}\n".encode()
+        done = subprocess.run(command, cwd=self.path, env=git_environment(), input=wanted, capture_output=True, check=True)
+        return done.stdout
+
+    def hook(self, name: str, script: str) -> None:
+        """A client hook. ``pre-push`` runs after the refs were read and before anything is sent."""
+        path = self.path / ".git" / "hooks" / name
+        path.write_text(f"#!/bin/sh\n{script}\n")
+        path.chmod(0o755)
+
+
+# ---------------------------------------------------------------- the cluster
+
+
+@dataclass
+class Cluster:
+    """A cluster of three nodes in ``folder/.gitquorum``. Methods identify a node by its number: 1, 2 or 3."""
+
+    folder: Path
+    broker: str
+    """``rabbitmq`` or ``direct``."""
+    source: Source | None = None
+    """The source of RabbitMQ."""
+    base_port: int = 0
+    settings: Mapping[str, str] = field(default_factory=dict)
+    """Environment of every command, and so of the nodes."""
+    broken: bool = False
+    """Whether ``heal`` has failed."""
+    _tainted: dict[int, str] = field(default_factory=dict)
+    """Nodes that are not as ``up`` made them, and what was done to them."""
+    _broker_tainted: bool = False
+    _vhost: GivenVhost | None = None
+    _marks: dict[int, int] = field(default_factory=dict)
+
+    # ------------------------------------------------------------ start and end
+
+    def up(self) -> Ran:
+        """Starts the cluster, or what is missing of it. Tries ports until it finds a free range."""
+        if (self.home / "cluster.json").exists():
+            return self.cli("up", *self._wish(), timeout_s=UP_TIMEOUT_S)
+        self.folder.mkdir(parents=True, exist_ok=True)
+        for _ in range(5):
+            self.base_port = free_port_range(len(NODES))
+            ran = self.cli("up", "--base-port", str(self.base_port), *self._wish(), ok=False, timeout_s=UP_TIMEOUT_S)
+            if ran.code == 0 or "is in use by" not in ran.err:
+                break
+            self.cli("down", "--purge")
+        assert ran.code == 0, f"{ran.said}\n{self.logs()}"
+        return ran
+
+    def _wish(self) -> tuple[str, ...]:
+        """Returns the broker options for ``up``. They are explicit, so that it never falls back to another broker."""
+        if self.source is None:
+            return ("--broker", "direct")
+        if self.source.kind == "url":
+            self._vhost = self._vhost or GivenVhost(self.source)
+            return ("--broker", self._vhost.url)
+        return ("--broker", self.source.kind, *(("--image", self.source.image) if self.source.image else ()))
+
+    @property
+    def _container(self) -> docker.Container:
+        return docker.Container(self.home / "broker")
+
+    def close(self) -> None:
+        """Stops everything. Fails if a process is left, or if a log has a secret or a field of an unexpected type."""
+        try:
+            self._end_processes()
+        finally:
+            if self._vhost is not None:
+                self._vhost.close()
+            if self.source and self.source.kind == "docker":
+                left = self._container.exists()
+                self._container.remove()
+                assert not left, f"gitquorum down left the container {self._container.name}"
+        wrong = [flaw for node in NODES for flaw in flaws(self._log(node))]
+        assert not wrong, wrong[:5]
+
+    def _end_processes(self) -> None:
+        for pid in self.processes():
+            _signal(pid, signal.SIGCONT)
+        with suppress(AssertionError, subprocess.TimeoutExpired):
+            self.cli("down", timeout_s=60)
+        left = self.processes()
+        for pid in left:
+            _signal(pid, signal.SIGKILL)
+        assert not left, f"gitquorum down left {left}"
+
+    def heal(self) -> None:
+        """Restores the state after ``up``, whatever a test did."""
+        for node, how in list(self._tainted.items()):
+            if how == "paused":
+                self.resume(node)
+            elif how == "armed":
+                self.kill(node)
+        if self._broker_tainted:
+            self.broker_start()
+        for node in NODES:
+            if self._alarmed(node):  # a node reports an alarm until it is restarted
+                self.kill(node)
+        if self._tainted or not self.ready():
+            self.broken = True
+            self.up()
+            self.wait_ready()  # ``up`` waits for a quorum only
+            self.broken = False
+            self._tainted.clear()
+        self._marks = {node: self._log(node).stat().st_size for node in NODES}
+
+    def _alarmed(self, node: int) -> bool:
+        try:
+            return bool(self.get(node, "/health").body["problem"].startswith("alarm"))
+        except NodeSilent:
+            return False
+
+    def ready(self) -> bool:
+        """Whether every node can reach a write quorum and every peer."""
+        for node in NODES:
+            try:
+                ready = self.get(node, "/readyz?role=write")
+                health = self.get(node, "/health")
+            except NodeSilent:
+                return False
+            if not ready.ok or any(peer["state"] != "alive" for peer in health.body["peers"]):
+                return False
+            if health.body["broker"].get("fallback") and not self._broker_tainted:
+                return False
+        return True
+
+    def wait_ready(self) -> None:
+        """A node that has just started or woken up suspects its peers for a while, and they suspect it."""
+        wait(self.ready, READY_TIMEOUT_S, "every node trusts its peers")
+
+    # ------------------------------------------------------------ the command
+
+    @property
+    def home(self) -> Path:
+        return self.folder / ".gitquorum"
+
+    def cli(self, *arguments: str, ok: bool = True, timeout_s: float = 60.0, env: Mapping[str, str] | None = None) -> Ran:
+        """Runs ``gitquorum …`` on this cluster. ``up`` makes an open one, so that tests need no accounts."""
+        kept = {name: value for name, value in os.environ.items() if not name.startswith("GITQUORUM_")}
+        command = [sys.executable, "-P", "-m", "node", "-C", str(self.home), *arguments]
+        given = {"COLUMNS": "200", "GITQUORUM_ACCESS": "open", "GITQUORUM_PLAINTEXT": "true"}  # a given broker may be elsewhere
+        given["GITQUORUM_JOIN_PACKS"] = "0"  # a repack left by one test would trigger a later test's fault point
+        given["GITQUORUM_TRASH_DAYS"] = "0"  # tests expect a deletion to free the disk
+        return run(command, {**kept, **given, **self.settings, **(env or {})}, self.folder, timeout_s, ok)
+
+    def status(self) -> dict[str, Any]:
+        found: dict[str, Any] = self.cli("status", "--json").json()
+        return found
+
+    def tx_show(self, txn: str, node: int) -> dict[str, Any]:
+        """Runs ``tx show`` against one node."""
+        shown: dict[str, Any] = self.cli("tx", "show", txn, "--node", str(node), "--json").json()
+        return shown
+
+    # ------------------------------------------------------------ failures
+
+    def tainted(self, node: int) -> None:
+        """Records that a test killed the node by other means."""
+        self._tainted[node] = "killed"
+
+    def kill(self, *nodes: int) -> None:
+        """SIGKILL to all of them at the same moment, as by ``gitquorum kill``."""
+        for node in nodes:
+            self._tainted[node] = "killed"
+        pids = [self.pid(node) for node in nodes]
+        for pid in pids:
+            os.kill(pid, signal.SIGKILL)
+        for pid in pids:
+            wait(lambda pid=pid: not _alive(pid), PATIENCE_S, f"pid {pid} ends")  # type: ignore[misc]
+
+    def start(self, *nodes: int) -> None:
+        """Starts killed nodes, several of them in parallel. Returns when they serve."""
+        if len(nodes) == 1:
+            self.cli("start", str(nodes[0]), timeout_s=UP_TIMEOUT_S)
+        else:
+            self.up()
+        for node in nodes:
+            self._tainted.pop(node, None)
+
+    def arm(self, fault: str, *nodes: int) -> None:
+        """Restarts these nodes with an armed fault point (node/common/fault_points.py), and waits until all is well."""
+        self.start_with({"GITQUORUM_FAULT_POINTS": json.dumps([fault])}, *nodes)
+
+    def start_with(self, env: Mapping[str, str], *nodes: int) -> None:
+        """Restarts these nodes with settings for this test only, and waits until all is well."""
+        self.kill(*nodes)
+        self.cli("up", *self._wish(), env=env, timeout_s=UP_TIMEOUT_S)
+        for node in nodes:
+            self._tainted[node] = "armed"
+        self.wait_ready()
+
+    def fired(self, node: int, fault: str) -> int:
+        """How often this fault has fired since the test began."""
+        return self.log(node).count(f"fault {fault} fired")
+
+    def pause(self, node: int) -> None:
+        """Pauses the node with SIGSTOP."""
+        self._tainted[node] = "paused"
+        os.kill(self.pid(node), signal.SIGSTOP)
+
+    def resume(self, node: int) -> None:
+        os.kill(self.pid(node), signal.SIGCONT)
+        self._tainted.pop(node, None)
+
+    def knocking(self, node: int) -> int:
+        """Counts the connections on which this process has sent bytes that the node has not read. Peers do not count."""
+        port, mine = self.base_port + node - 1, {each.laddr.port for each in psutil.Process().net_connections("tcp")}
+        rows = (line.split() for line in Path("/proc/net/tcp").read_text().splitlines()[1:])
+        return sum(
+            local.endswith(f":{port:04X}") and int(remote[-4:], 16) in mine and state == "01" and int(queues[-8:], 16) > 0
+            for _, local, remote, state, queues, *_ in rows
+        )
+
+    def will_be_paused(self, *nodes: int) -> str:
+        """A shell command that pauses them; for hooks."""
+        for node in nodes:
+            self._tainted[node] = "paused"
+        return "kill -STOP " + " ".join(str(self.pid(node)) for node in nodes)
+
+    def will_be_killed(self, *nodes: int) -> str:
+        """A shell command that kills them; for hooks."""
+        for node in nodes:
+            self._tainted[node] = "killed"
+        return "kill -KILL " + " ".join(str(self.pid(node)) for node in nodes)
+
+    def broker_kill(self) -> None:
+        """SIGKILL, as by ``gitquorum broker kill``: to the process, or by ``docker kill``."""
+        self._broker_tainted = True
+        self.cli("broker", "kill")
+
+    def broker_start(self) -> None:
+        self.cli("broker", "start", timeout_s=UP_TIMEOUT_S)
+        self._broker_tainted = False
+
+    def pid(self, node: int) -> int:
+        """The pid of the node's process, which must be running."""
+        config = str(self.home / f"node-{node}" / "node.toml")
+        found = [process for process in _processes() if config in _command(process)]
+        pids = {process.pid for process in found}
+        # A child of the node that has not become a git process yet still has the node's command line. It may have ended since.
+        own = [process.pid for process in found if _parent(process) not in {0, *pids}]
+        assert len(own) == 1, f"node-{node} runs {len(own)} times"
+        return own[0]
+
+    def processes(self) -> list[int]:
+        """The pids of nodes and broker, including helpers."""
+        home = str(self.home)
+        return [
+            process.pid
+            for process in _processes()
+            if any(home in word for word in _command(process)) or _cwd(process).startswith(home)
+        ]
+
+    # ------------------------------------------------------------ HTTP
+
+    def url(self, node: int, name: str = "") -> str:
+        """The URL of a node, or of a repository on it."""
+        base = f"http://127.0.0.1:{self.base_port + node - 1}"
+        return f"{base}/{name}.git" if name else base
+
+    def metrics_url(self, node: int) -> str:
+        return f"http://127.0.0.1:{self.base_port + METRICS_ABOVE + node - 1}"
+
+    def get(self, node: int, path: str, **headers: str) -> NodeAnswer:
+        return request(self.url(node), "GET", path, headers={k.replace("_", "-"): v for k, v in headers.items()}, timeout_s=15)
+
+    def local(self, node: int, path: str) -> NodeAnswer:
+        """The node's own state, without asking others."""
+        return request(self.url(node), "GET", path, headers=LOCAL, timeout_s=15)
+
+    def post(self, node: int, path: str, body: Mapping[str, Any], headers: Mapping[str, str] | None = None) -> NodeAnswer:
+        return request(self.url(node), "POST", path, body=body, headers=headers, timeout_s=15)
+
+    def create(self, node: int = 1, label: str = "r") -> str:
+        """Creates an empty repository; returns its name."""
+        name = f"{label}/{self.broker}-{next(_numbers)}"
+        answer = self.post(node, "/repos", {"repo_id": name})
+        assert answer.status == 201, answer
+        return name
+
+    def clone(self, node: int, name: str, path: Path, *options: str) -> Work:
+        git("clone", "--quiet", *options, self.url(node, name), str(path), cwd=path.parent)
+        return Work(path)
+
+    def ls_remote(self, node: int, name: str) -> dict[str, str]:
+        """The refs that a git client sees."""
+        return refs_of(git("ls-remote", self.url(node, name), cwd=self.folder).out)
+
+    def refs(self, node: int, name: str) -> dict[str, str]:
+        """The refs in the API's answer, from this node's own state."""
+        found: dict[str, str] = {}
+        path: str | None = f"/repos/{name}/refs?limit=1000"
+        while path is not None:
+            answer = self.local(node, path)
+            assert answer.ok, answer
+            found |= {ref["name"]: ref["oid"] for ref in answer.body["refs"]}
+            path = answer.body["next"] and f"/repos/{name}/refs?limit=1000&cursor={answer.body['next']}"
+        return found
+
+    def replicas(self, node: int, name: str) -> dict[int, dict[str, Any]]:
+        """The state of every replica as ``node`` sees it, without asking a majority first; empty before the node knows it."""
+        try:
+            answer = self.local(node, f"/repos/{name}/replicas")
+        except NodeSilent:
+            return {}
+        assert answer.status in (200, 404), answer
+        return {int(each["node_id"][-1]): each for each in answer.body.get("replicas", [])}
+
+    def history(self, node: int, name: str) -> list[dict[str, Any]]:
+        """Every committed change in this node's own journal."""
+        changes: list[dict[str, Any]] = []
+        while True:
+            answer = self.local(node, f"/repos/{name}/history?since={len(changes)}&limit=200")
+            assert answer.ok, answer
+            changes += answer.body["changes"]
+            if answer.body["next"] is None:
+                return changes
+
+    def version(self, node: int, name: str) -> int:
+        return int(self.local(node, f"/repos/{name}").body["version"])
+
+    def agree(self, name: str, *nodes: int, timeout_s: float = PATIENCE_S) -> int:
+        """Waits until these replicas are current, with equal digests and histories; returns the version."""
+        asked = nodes or NODES
+        histories: list[list[tuple[int, str, list[str]]]] = []
+
+        def equal() -> bool:
+            seen = self.replicas(asked[0], name)
+            if {seen[node]["state"] for node in asked if node in seen} != {"current"}:
+                return False
+            if len({seen[node]["digest"] for node in asked}) != 1:
+                return False
+            histories[:] = [
+                [(change["version"], change["digest"], txns_of(change)) for change in self.history(node, name)]
+                for node in asked
+            ]
+            longest = max(histories, key=len)  # a change may be decided between two of these requests
+            assert all(history == longest[: len(history)] for history in histories), histories
+            return all(history == longest for history in histories)
+
+        wait(equal, timeout_s, f"{name} current and equal on {asked}")
+        return len(histories[0])
+
+    def agree_on_absence(self, name: str) -> None:
+        """Waits until every node knows by itself that there is no such repository."""
+        for node in NODES:
+
+            def gone(node: int = node) -> bool:
+                return self.local(node, f"/repos/{name}").status == 404
+
+            wait(gone, PATIENCE_S, f"node-{node} knows that {name} is gone")
+
+    # ------------------------------------------------------------ the disk
+
+    def bare(self, node: int, name: str) -> Path:
+        """Returns the repository's folder, which may lag by a second (F2). Querying its size makes a running node write it."""
+        if self._tainted.get(node) != "paused":
+            with suppress(NodeSilent):
+                self.local(node, f"/repos/{name}")
+        return self.folder_of(node, name)
+
+    def folder_of(self, node: int, name: str) -> Path:
+        """Like ``bare``, but without contacting the node."""
+        return self.home / f"node-{node}" / "data" / f"{name}.git"
+
+    def disk_refs(self, node: int, name: str) -> dict[str, str]:
+        """The refs that stock git finds in the bare repository."""
+        return refs_of(git("show-ref", cwd=self.bare(node, name), ok=False).out)
+
+    def leftovers(self, node: int, *, stage: bool = True) -> set[str]:
+        """Files that should be gone when the node is idle: quarantines, trash, temporary files, downloads. The stage of an
+        applied change is kept for a minute on purpose (node/storage/git/packs/stage.py)."""
+        data = self.home / f"node-{node}" / "data"
+        places = {".quarantine", ".trash", *([".stage"] if stage else [])}
+        found = set()
+        for folder, folders, files in os.walk(data):  # not rglob: the node is working, and a folder may vanish meanwhile
+            here = Path(folder).relative_to(data)
+            unfinished = [name for name in (*folders, *files) if name.startswith("tmp_") or name.endswith((".lock", ".part"))]
+            in_place = bool(here.parts) and here.parts[0] in places
+            found |= {str(here / name) for name in (*unfinished, *(files if in_place else ()))}
+        return found - {".lock"}
+
+    @contextmanager
+    def leaving_nothing(self, *, stage: bool = True, timeout_s: float = 20.0) -> Iterator[None]:
+        """Checks that the block leaves no file on any node, except in the repositories. The timeout is well below the minute
+        after which the stage drops a pack by itself."""
+        before = {node: self.leftovers(node, stage=stage) for node in NODES}
+        yield
+        for node in NODES:
+
+            def gone(node: int = node) -> bool:
+                return not self.leftovers(node, stage=stage) - before[node]
+
+            wait(gone, timeout_s, f"node-{node} keeps {self.leftovers(node, stage=stage) - before[node]}")
+
+    def _log(self, node: int) -> Path:
+        return self.home / f"node-{node}" / "log"
+
+    def log(self, node: int) -> str:
+        """The node's log since the test began."""
+        with open(self._log(node), "rb") as file:
+            file.seek(self._marks.get(node, 0))
+            return file.read().decode("utf-8", "replace")
+
+    def logs(self, lines_max: int = 40) -> str:
+        """The last log lines of all processes, for a failure."""
+        parts = [f"---- node-{node} ----\n" + tail(self._log(node), lines_max) for node in NODES]
+        if self.source and self.source.kind == "docker":
+            command = ["docker", "logs", "--tail", "15", self._container.name]
+            parts.append("---- broker ----\n" + run(command, os.environ, self.folder, 20, ok=False).said)
+        elif self.broker == "rabbitmq":
+            parts.append("---- broker ----\n" + tail(self.home / "broker" / "log" / "broker.log", 15))
+        return "\n".join(parts)
+
+
+def txns_of(change: Mapping[str, Any]) -> list[str]:
+    """The transactions in one entry of a history."""
+    return [each["transaction_id"] for each in change["requests"]]
+
+
+def tail(path: Path, lines_max: int) -> str:
+    with suppress(FileNotFoundError):
+        return "\n".join(path.read_text(errors="replace").splitlines()[-lines_max:])
+    return "(no log)"
+
+
+def free_port_range(count_: int) -> int:
+    """The first of ``count_`` consecutive free ports, below the range from which the kernel picks.
+
+    Nodes get ports in even thousands. So their metrics ports, a thousand higher, are no other test's nodes. A port is free for
+    seconds before its node listens, and whenever that is killed. So this process keeps a lock on each port that it gives."""
+    chance = random.SystemRandom()
+    while True:
+        first = chance.randrange(12_000, 30_000, 2 * METRICS_ABOVE) + chance.randrange(METRICS_ABOVE - SSH_ABOVE - count_)
+        with suppress(OSError):
+            for port in (first + above + number for above in (0, SSH_ABOVE, METRICS_ABOVE) for number in range(count_)):
+                with socket.socket() as probe:
+                    probe.bind(("127.0.0.1", port))
+            for above in (0, SSH_ABOVE):
+                fcntl.lockf(_port_locks(), fcntl.LOCK_EX | fcntl.LOCK_NB, count_, first + above)
+            return first
+
+
+@cache
+def _port_locks() -> int:
+    """A file in which each byte stands for a port."""
+    return os.open(f"/tmp/gitquorum-test-ports-{os.getuid()}", os.O_RDWR | os.O_CREAT, 0o600)
+
+
+@contextmanager
+def timed() -> Iterator[Callable[[], float]]:
+    """Yields a function that returns the seconds since the block began."""
+    began = time.monotonic()
+    yield lambda: time.monotonic() - began
+
+
+def _processes() -> Iterator[psutil.Process]:
+    return psutil.process_iter()
+
+
+def _command(process: psutil.Process) -> list[str]:
+    with suppress(psutil.Error):
+        if process.status() != psutil.STATUS_ZOMBIE:
+            return process.cmdline()
+    return []
+
+
+def _parent(process: psutil.Process) -> int:
+    with suppress(psutil.Error):
+        return process.ppid()
+    return 0
+
+
+def _cwd(process: psutil.Process) -> str:
+    with suppress(psutil.Error):
+        return process.cwd()
+    return ""
+
+
+def _alive(pid: int) -> bool:
+    try:
+        process = psutil.Process(pid)
+        return process.status() != psutil.STATUS_ZOMBIE or process.num_threads() > 1
+    except psutil.NoSuchProcess:
+        return False
+
+
+def _signal(pid: int, number: signal.Signals) -> None:
+    with suppress(ProcessLookupError):
+        os.kill(pid, number)

@@ -1,0 +1,182 @@
+"""A three-node cluster for benchmarks. It kills nodes and the broker by process ID, and pushes without running git.
+
+Everything is in a temporary folder and on free loopback ports; leaving the context ends every process. The figures of
+``docs/performance.md`` are printed by the other modules of this folder, each by ``.venv/bin/python -m bench.NAME [--json]``.
+"""
+
+import json
+import os
+import signal
+import statistics
+import sys
+import tempfile
+import time
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import contextmanager, suppress
+from pathlib import Path
+from typing import Any, Literal
+
+from node.command.client import LOCAL, NodeSilent, acting_with, request
+from node.command.credential_store import CredentialStore
+from node.command.drill.doubts import NodeHistory
+from node.command.drill.push import Client, Fate, Pushed
+from node.command.drill.targets import Target
+from node.command.local import brokers, docker, processes
+from node.command.local.down import down
+from node.command.local.home import Cluster, Home, NodePlace
+from node.command.local.up import UpOptions, up, why_not_ready
+from node.command.output import Output
+from tests.support.cluster.harness import free_port_range
+
+DEADLINE_S = 2.0
+"""The default of ``Config.prepare_timeout_s``, which the benchmarks do not change."""
+
+PUSH_TIMEOUT_S = 10.0
+
+
+class Lab:
+    """Three nodes, numbered from 1."""
+
+    def __init__(self, home: Home, cluster: Cluster) -> None:
+        self.home = home
+        self.cluster = cluster
+        self.nodes = cluster.nodes
+
+    def node(self, number: int) -> NodePlace:
+        return self.nodes[number - 1]
+
+    def create(self, name: str) -> str:
+        answer = request(self.node(1).url, "POST", "/repos", body={"repo_id": name})
+        assert answer.status == 201, answer
+        return name
+
+    def client(self, number: int, repository: str, timeout_s: float = PUSH_TIMEOUT_S) -> Client:
+        return Client(self.node(number).id, self.node(number).url, repository, timeout_s)
+
+    def target(self, number: int) -> Target:
+        return Target(self.node(number).id, self.node(number).url)
+
+    def lost(self, number: int, repository: str, pushed: Iterable[Pushed]) -> int:
+        """How many acknowledged pushes this node's own history does not hold, once it has answered a strong read.
+
+        A push is acknowledged when a quorum holds it, so this node may be a moment behind; after a strong read it may not."""
+        answer = request(self.node(number).url, "GET", f"/repos/{repository}")
+        assert answer.ok, answer
+        history = NodeHistory(self.target(number), repository)
+        assert history.read(), f"node-{number} does not tell its history"
+        return len({each.new for each in pushed if each.fate is Fate.ACKNOWLEDGED} - history.oids)
+
+    def local(self, number: int, path: str) -> dict[str, Any]:
+        """Returns the response to a local read on this node, or an empty dict if the request fails."""
+        with suppress(NodeSilent):
+            answer = request(self.node(number).url, "GET", path, headers=LOCAL, timeout_s=5)
+            return answer.body if answer.ok else {}
+        return {}
+
+    def kill(self, number: int) -> float:
+        """Sends SIGKILL, and returns the time at which it was sent."""
+        process = processes.running(self.node(number))
+        assert process is not None
+        at = time.monotonic()
+        process.kill()
+        processes.wait_gone([process], 10)
+        return at
+
+    def start(self, number: int, fault: str = "") -> float:
+        """Starts the node, with a fault point if one is given. Returns the start time without waiting for readiness."""
+        before = os.environ.pop("GITQUORUM_FAULT_POINTS", None)
+        try:
+            if fault:
+                os.environ["GITQUORUM_FAULT_POINTS"] = json.dumps([fault])
+            at = time.monotonic()
+            processes.start(self.node(number))
+        finally:
+            os.environ.pop("GITQUORUM_FAULT_POINTS", None)
+            if before is not None:
+                os.environ["GITQUORUM_FAULT_POINTS"] = before
+        return at
+
+    def signal(self, number: int, what: signal.Signals) -> float:
+        process = processes.running(self.node(number))
+        assert process is not None
+        at = time.monotonic()
+        process.send_signal(what)
+        return at
+
+    def fired(self, number: int) -> int:
+        """Returns the number of fired faults in this node's log."""
+        return self.node(number).log.read_text(errors="replace").count(" fired\n")
+
+    def alive(self, number: int) -> bool:
+        return processes.running(self.node(number)) is not None
+
+    def wait_well(self, timeout_s: float = 60.0) -> None:
+        """Waits until every node has a write quorum and can reach every peer."""
+        wait(self._well, timeout_s, "the cluster is well", 0.2)
+
+    def _well(self) -> bool:
+        for number, node in enumerate(self.nodes, start=1):
+            health = self.local(number, "/health")
+            peers = health.get("peers", [])
+            if why_not_ready(node) or len(peers) != len(self.nodes) - 1 or any(peer["state"] != "alive" for peer in peers):
+                return False
+            if health["broker"].get("fallback"):
+                return False
+        return True
+
+    @property
+    def broker(self) -> brokers.ClusterBroker:
+        return brokers.broker_of(self.home, self.cluster)
+
+
+@contextmanager
+def lab(
+    broker: str = "direct", nodes: int = 3, image: str = docker.IMAGE, access: Literal["tokens", "open"] = "open"
+) -> Iterator[Lab]:
+    """Yields a new cluster, and removes it afterwards. ``image`` is RabbitMQ's, if the broker runs in Docker. With ``tokens``,
+    requests inside the block are made as an operator."""
+    with tempfile.TemporaryDirectory(prefix="gitquorum-lab-") as folder:
+        home, output = Home(Path(folder) / "state"), Output(as_json=True)
+        try:
+            with acting_with(CredentialStore(home)):
+                up(home, UpOptions(nodes, free_port_range(nodes), broker, image, access=access), output)
+                made = Lab(home, home.load())
+                made.wait_well()
+                yield made
+        finally:
+            for node in home.load().nodes if home.exists else ():
+                if (process := processes.running(node)) is not None:
+                    process.send_signal(signal.SIGCONT)
+            down(home, output, purge=True)
+
+
+def wait(condition: Callable[[], object], timeout_s: float, what: str, pause_s: float = 0.05) -> float:
+    """Waits until ``condition`` holds, and returns that time. Raises ``AssertionError`` on a timeout."""
+    give_up_at = time.monotonic() + timeout_s
+    while not condition():
+        assert time.monotonic() < give_up_at, f"not within {timeout_s:g} s: {what}"
+        time.sleep(pause_s)
+    return time.monotonic()
+
+
+def spread(values: Sequence[float]) -> dict[str, float]:
+    """Returns the minimum, median, 99th percentile (nearest rank) and maximum."""
+    ordered = sorted(values)
+    rank = max(0, -(-99 * len(ordered) // 100) - 1)
+    named = {"min": ordered[0], "p50": statistics.median(ordered), "p99": ordered[rank], "max": ordered[-1]}
+    return {name: round(value, 3) for name, value in named.items()}
+
+
+def peak_mib(pid: int) -> int:
+    """The most resident memory that the process has had."""
+    return int(Path(f"/proc/{pid}/status").read_text().partition("VmHWM:")[2].split()[0]) // 1024
+
+
+def machine() -> dict[str, object]:
+    """Returns the machine's properties that affect the figures."""
+    return {"cores": os.cpu_count(), "load_average": [round(load, 2) for load in os.getloadavg()]}
+
+
+def tell(result: dict[str, object], as_json: bool, sentence: str) -> None:
+    sys.stdout.write(json.dumps(result, indent=2) + "\n" if as_json else sentence + "\n")
+    sys.stdout.flush()

@@ -1,0 +1,90 @@
+"""A fake node for tests of the access commands: a small HTTP server that applies the product's own rules for edits.
+
+It treats every client as a cluster admin, but ``/whoami`` reports each token's real owner.
+"""
+
+import json
+from collections.abc import Mapping
+from datetime import timedelta
+from itertools import count
+from typing import Any
+from urllib.parse import parse_qs, urlsplit
+
+import msgspec
+
+from node.access.edit import edited
+from node.access.records import RecordRefused, encode, tag_of, tokens_of
+from node.access.rules import roles_of
+from node.access.snapshot import Snapshot
+from node.access.tokens import Token, added, sha256_of
+from node.protocol.model.ids import RepoId
+from node.protocol.model.names import NameRefused
+from tests.support.fakes.canned_server import Answer, Asked, Server
+from tests.support.values.access import NOW, access
+
+
+class AccessNode(Server):
+    """Starts with the access ``records``. ``repositories`` are the names of the repositories that exist."""
+
+    def __init__(self, records: Mapping[str, Mapping[str, Any]] | None = None, *repositories: str) -> None:
+        super().__init__(otherwise=self._answer)
+        self.snapshot: Snapshot = access(records or {})
+        self.repositories = list(repositories)
+        self._numbers = count(1)
+
+    def record(self, name: str) -> dict[str, Any]:
+        found: dict[str, Any] = msgspec.to_builtins(self.snapshot.records[name])
+        return found
+
+    def _answer(self, asked: Asked) -> Answer:
+        parts = urlsplit(asked.path)
+        wish = json.loads(asked.body) if asked.body else {}
+        secret = asked.headers.get("Authorization", "").removeprefix("Bearer ")
+        if secret and not secret.startswith("gqo_") and sha256_of(secret) not in self.snapshot.tokens:
+            return 401, {"detail": "This token is unknown or was revoked."}, {}
+        try:
+            match asked.method, parts.path:
+                case "GET", "/whoami":
+                    return 200, self._who(secret), {}
+                case "GET", "/access":
+                    return 200, self._page(parse_qs(parts.query)), {}
+                case "PATCH", "/access":
+                    return 200, {"changed": self._edit(wish)}, {}
+                case "POST", "/tokens":
+                    return self._token(wish)
+                case "GET", "/repos":
+                    return 200, {"repositories": [{"repo_id": name} for name in self.repositories]}, {}
+                case "GET", path if path.endswith("/access"):
+                    roles = roles_of(self.snapshot, RepoId(path[len("/repos/") : -len("/access")]), NOW)
+                    return 200, {"access": [{"who": who, "may": str(may), "because": why} for who, may, why in roles]}, {}
+        except (RecordRefused, NameRefused) as error:
+            return 422, {"detail": f"{error}."}, {}
+        return 404, {"detail": "No such path."}, {}
+
+    def _who(self, secret: str) -> dict[str, Any]:
+        held = self.snapshot.tokens.get(sha256_of(secret))
+        name = f"{held.holder}/{held.name}" if held else "operator/node-1" if secret else "anonymous"
+        return {"access": "tokens", "name": name, "account": held.holder if held else "", "cluster_admin": bool(secret)}
+
+    def _page(self, query: Mapping[str, list[str]]) -> dict[str, Any]:
+        """Returns a page of only two records, so that every client has to paginate."""
+        names = sorted(name for name in self.snapshot.records if name > query.get("cursor", [""])[0])
+        return {"records": {name: self.record(name) for name in names[:2]}, "next": names[1] if len(names) > 2 else None}
+
+    def _edit(self, patch: dict[str, Any]) -> bool:
+        changed = edited(self.snapshot, patch)
+        self.snapshot = self.snapshot.updated(
+            {tag_of(name): encode(record) if record is not None else None for name, record in changed.items()}
+        )
+        return bool(changed)
+
+    def _token(self, wish: dict[str, Any]) -> Answer:
+        holder, name = wish["for"], wish["name"]
+        old = tokens_of(self.snapshot.records.get(holder)).get(name)
+        if old is not None and not wish["rotate"]:
+            return 409, {"detail": "There is one already."}, {}
+        secret = f"gqt_{next(self._numbers)}"
+        ends = NOW.date() + timedelta(days=wish["days"]) if wish["days"] else None
+        token = Token(sha256_of(secret), wish["may"], ends, by="ada/first" if "/" in holder else "")
+        self._edit({holder: {"tokens": msgspec.to_builtins(added(name, token, old, NOW))}})
+        return 201, {"token": secret, "name": f"{holder}/{name}", "may": token.may, "ends": ends and str(ends)}, {}

@@ -1,0 +1,51 @@
+"""A cluster of fake nodes for the tests of the command: real processes, real ports, no broker."""
+
+import io
+import sys
+from collections.abc import Iterator
+from contextlib import ExitStack
+from pathlib import Path
+
+import pytest
+
+from node.command.local import processes
+from node.command.local.home import Home, NodePlace
+from node.command.output import Output
+from tests.support.cluster.harness import free_port_range
+
+FAKE = Path(__file__).with_name("fake_node.py")
+
+
+class Recorder(Output):
+    """Records progress messages and warnings."""
+
+    def __init__(self, as_json: bool = False) -> None:
+        super().__init__(as_json)
+        self.said: list[str] = []
+        self._err.file = io.StringIO()
+
+    def progress(self, line: str) -> None:
+        self.said.append(line)
+
+    def warning(self, line: str) -> None:
+        self.said.append(line)
+
+
+def fake_command(node: NodePlace) -> list[str]:
+    return [sys.executable, str(FAKE), "serve", "--config", str(node.config)]
+
+
+def base_port(count: int = 3) -> int:
+    """Returns the first of ``count`` adjacent free ports, below the kernel's ephemeral range."""
+    return free_port_range(count)
+
+
+def fake_home(folder: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Home]:
+    """A folder whose nodes are fakes; every process it started is killed at the end."""
+    monkeypatch.setattr(processes, "node_command", fake_command)
+    home = Home(folder / "state")
+    yield home
+    if home.exists:
+        with ExitStack() as stack:
+            for node in home.load().nodes:
+                stack.callback(processes.kill, node)

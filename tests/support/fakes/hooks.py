@@ -1,0 +1,180 @@
+"""Webhook receivers for tests, one in memory and one on a real port, and fakes of the other ports that hooks use."""
+
+import asyncio
+import json
+import socket
+import threading
+from collections.abc import Callable, Collection, Mapping, Sequence
+from dataclasses import dataclass
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from typing import Any, Self
+
+from node.access.edit import HookAbsent, new_hook
+from node.access.hooks import Format, Hook, hook_name
+from node.access.rules import Credential
+from node.access.snapshot import Snapshot
+from node.ports.hooks import HookState, NewHook, Reception
+from node.protocol.consensus.outcome import Outcome, OutcomeKind
+from node.protocol.messages import HookMark
+from node.protocol.model.ids import TxnId
+
+KEY = b"k" * 32
+HANGS = 0
+"""A pseudo-status for a receiver that does not answer in time."""
+
+
+@dataclass(frozen=True)
+class Posted:
+    """One request to a receiver."""
+
+    url: str
+    headers: Mapping[str, str]
+    body: bytes
+    node: str = ""
+    at: float = 0.0
+
+    @property
+    def data(self) -> dict[str, Any]:
+        found: dict[str, Any] = json.loads(self.body)["data"]
+        return found
+
+
+class FakeReceiver:
+    """Stands in for all receivers of a simulated cluster. ``status`` chooses the response to each request."""
+
+    def __init__(self) -> None:
+        self.status: Callable[[Posted], int] = lambda posted: 200
+        self.retry_after_s = 0.0
+        self.tried: list[Posted] = []
+        self.taken: list[Posted] = []
+        self.open = self.open_most = 0
+
+    @property
+    def events(self) -> list[dict[str, Any]]:
+        return [posted.data for posted in self.taken]
+
+
+class FakeReceivers:
+    """Implements ``ports.Receivers`` for one node."""
+
+    def __init__(self, receiver: FakeReceiver, node: str) -> None:
+        self._receiver = receiver
+        self._node = node
+
+    async def post(self, url: str, headers: Mapping[str, str], body: bytes) -> Reception:
+        receiver, posted = self._receiver, Posted(url, headers, body, self._node, asyncio.get_running_loop().time())
+        receiver.tried.append(posted)
+        if (status := receiver.status(posted)) == 200:
+            receiver.taken.append(posted)
+        receiver.open += 1
+        receiver.open_most = max(receiver.open_most, receiver.open)
+        try:
+            await asyncio.sleep(10 if status == HANGS else 0.01)
+        finally:
+            receiver.open -= 1
+        return Reception(status, f"the receiver answered {status}", receiver.retry_after_s)
+
+    async def close(self) -> None:
+        """Does nothing, because there are no connections."""
+
+
+class MemoryMarks:
+    """Implements ``ports.MarkFile`` in memory."""
+
+    def __init__(self) -> None:
+        self.marks: dict[tuple[str, str], HookMark] = {}
+
+    async def load(self, hooks: Collection[str]) -> Sequence[HookMark]:
+        self.marks = {key: mark for key, mark in self.marks.items() if mark.hook in hooks}
+        return list(self.marks.values())
+
+    async def save(self, marks: Sequence[HookMark]) -> None:
+        self.marks |= {(mark.hook, mark.repository): mark for mark in marks}
+
+
+class FakeHooks:
+    """Implements ``ports.Hooks`` for tests of the REST API. It always has exactly one hook, ``ci``."""
+
+    _CI = Hook("https://ci.example.org/events", ("alice/*",), "alice", 0)
+    _DONE = Outcome(OutcomeKind.COMMITTED, TxnId("tx-1"), 2)
+
+    async def add(self, by: Credential, name: str, url: str, repos: Sequence[str], format_: Format | None = None) -> NewHook:
+        return NewHook("whsec_c2VjcmV0", new_hook(Snapshot(), hook_name(name), url, repos, "alice", 0), self._DONE)
+
+    async def states(self, by: Credential) -> Sequence[HookState]:
+        return [HookState("ci", self._CI)]
+
+    async def test(self, by: Credential, name: str) -> Reception:
+        await self.remove(by, name)
+        return Reception(200, "the receiver answered 200")
+
+    async def remove(self, by: Credential, name: str) -> Outcome:
+        if hook_name(name) != "hook:ci":
+            raise HookAbsent(name)
+        return self._DONE
+
+
+class HttpReceiver:
+    """A receiver on a loopback port. ``answer`` returns (status, headers) for a request, and may block."""
+
+    def __init__(self, answer: Callable[[Posted], tuple[int, Mapping[str, str]]] = lambda posted: (200, {})) -> None:
+        self.answer = answer
+        self.posted: list[Posted] = []
+        self.connections = 0
+        self._server: ThreadingHTTPServer | None = None
+        self._holder = _bound(0)
+        """Reserves the port while the receiver is stopped."""
+        self.port: int = self._holder.getsockname()[1]
+        self.url = f"http://127.0.0.1:{self.port}"
+
+    def __enter__(self) -> Self:
+        self.come()
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.leave()
+        self._holder.close()
+
+    def come(self) -> None:
+        receiver = self
+
+        class Handler(BaseHTTPRequestHandler):
+            def handle(self) -> None:
+                receiver.connections += 1
+                try:
+                    super().handle()
+                except ConnectionError:
+                    self.close_connection = True  # the node has given up, or was killed
+
+            def do_POST(self) -> None:
+                body = self.rfile.read(length := int(self.headers["Content-Length"]))
+                if len(body) == length:
+                    receiver.posted.append(posted := Posted(self.path, dict(self.headers), body))
+                    status, headers = receiver.answer(posted)
+                    self.send_response(status)
+                    for name, value in headers.items():
+                        self.send_header(name, value)
+                    self.end_headers()
+
+            def log_message(self, *_: object, **__: object) -> None:
+                """Suppresses the request log."""
+
+        server = self._server = ThreadingHTTPServer(("127.0.0.1", self.port), Handler, bind_and_activate=False)
+        server.socket.close()
+        server.socket = _bound(self.port)
+        server.socket.listen(64)
+        threading.Thread(target=server.serve_forever, args=(0.05,), daemon=True).start()
+
+    def leave(self) -> None:
+        """Stops listening, so that connections are refused."""
+        if self._server is not None:
+            self._server.shutdown()
+            self._server.server_close()
+            self._server = None
+
+
+def _bound(port: int) -> socket.socket:
+    made = socket.socket()
+    made.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEPORT, 1)
+    made.bind(("127.0.0.1", port))
+    return made

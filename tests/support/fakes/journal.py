@@ -1,0 +1,430 @@
+"""Implements ``ports.Journal`` in memory. The simulator crashes it, and the real journal is compared with it as a model.
+
+It is written to be simple, not fast: values are computed with ``Register.applied``, and packs in use from their definition each
+time. It outlives its node: after a simulated crash, pass the same object to the next node. ``crash`` drops what the real
+journal may lose, namely notes and commits for which no caller has waited.
+"""
+
+import asyncio
+from collections import Counter
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass, replace
+from functools import partial
+from itertools import takewhile
+
+from node.ports.errors import DamagedPart, DiskRefused, HistorySkipped, JournalDamaged, StorageError
+from node.ports.journal import Changed, Committed, Held, Identity, Loaded, TransactionRecord
+from node.protocol.consensus.acceptor import AcceptorRecord, CommitOp, Op, PromiseOp, SnapshotOp, WriteVerdict
+from node.protocol.consensus.outcome import OutcomeKind
+from node.protocol.consensus.set_aside import SetAside, harder
+from node.protocol.messages import HistoryEntry, InlinePack, Moved, Summary
+from node.protocol.model.certificate import Certificate
+from node.protocol.model.change import PackRef
+from node.protocol.model.ids import Ballot, NodeId, Position, RepoId, TxnId
+from node.protocol.model.lfs import NO_FILES, NO_LOCKS
+from node.protocol.model.quorum import VoterSet
+from node.protocol.model.refs import EMPTY
+from node.protocol.model.register import NO_PACKS, Register
+from node.service.write.quotas import stored_bytes
+from node.storage.journal.deferred import Deferred, Notes
+from node.storage.journal.group_commit import LINGER_S, RETRY_S
+from node.storage.journal.writes import check_step
+from tests.support.fakes.anti_entropy import MemoryFollowed, MemoryTree
+from tests.support.fakes.epochs import MemoryEpochs
+from tests.support.fakes.integrity import MemoryIntegrity
+from tests.support.fakes.levels import MemoryLevels
+from tests.support.fakes.rows import Row
+
+TRANSACTIONS_MAX = 100_000
+WAITING_MAX = 10_000
+
+
+@dataclass(eq=False)
+class _Write:
+    work: Callable[[], tuple[WriteVerdict, AcceptorRecord]]
+    future: "asyncio.Future[tuple[WriteVerdict, AcceptorRecord]]"
+    repository: RepoId
+    later: bool
+
+
+class MemoryJournal:
+    """Only ``crash`` loses anything. If ``failure`` is set, every write raises it."""
+
+    def __init__(
+        self, node: NodeId, cluster: str = "gitquorum", *, transactions_max: int = TRANSACTIONS_MAX, journal: str = ""
+    ) -> None:
+        """``journal`` is its uuid, which distinguishes two journals of one node."""
+        self._identity = Identity(node, cluster, journal or f"journal-of-{node}", 1)
+        self.levels = MemoryLevels(self._turn)
+        self.epochs = MemoryEpochs(self._identity.journal, self._records, self._turn, self._forget)
+        self.failure: StorageError | None = None
+        self.gone = ""
+        self.commits = 0
+        """The number of writes that changed something."""
+        self.damaged: dict[tuple[RepoId | None, DamagedPart, int], JournalDamaged] = {}
+        """``damages`` returns what a test puts in here."""
+        self._integrity = MemoryIntegrity(self)
+        self.followed, self.tree = MemoryFollowed(self), MemoryTree(self)
+        self._transactions_max = transactions_max
+        self._rows: dict[RepoId, Row] = {}
+        self.files_removed = Counter[str]()
+        self._sequence = 0
+        self._packs: dict[str, InlinePack] = {}
+        self._transactions: dict[TxnId, TransactionRecord] = {}
+        self._deferred = Deferred(WAITING_MAX)
+        self._queue: list[_Write] = []
+        self.write_s = 0.0
+        """How long a write takes."""
+        self.linger_s = LINGER_S
+
+    @property
+    def sequence(self) -> int:
+        return self._sequence
+
+    @property
+    def failed(self) -> str:
+        return "" if self.failure is None or isinstance(self.failure, DiskRefused) else str(self.failure)
+
+    def fail(self, reason: str) -> None:
+        self.failure = self.failure or StorageError(reason)
+
+    async def look(self) -> None:
+        return None
+
+    @property
+    def identity(self) -> Identity:
+        return replace(self._identity, incarnation=self.epochs.epoch.incarnation)
+
+    def crash(self) -> None:
+        """Simulates a kill. Notes not yet included in a write are lost, and the start count increases."""
+        self.epochs.next_start()
+        self.levels.current = self.levels.current.restarted()
+        self._queue.clear()
+        self._deferred.take()
+        self._deferred.written()
+
+    def copy(self) -> "MemoryJournal":
+        """Returns a copy, like a snapshot or clone of the disk."""
+        other = MemoryJournal(
+            self._identity.node,
+            self._identity.cluster,
+            transactions_max=self._transactions_max,
+            journal=self._identity.journal,
+        )
+        other._rows = {name: replace(row, history=dict(row.history)) for name, row in self._rows.items()}
+        other._sequence = self._sequence
+        other._packs, other._transactions = dict(self._packs), dict(self._transactions)
+        other.damaged = dict(self.damaged)
+        self.epochs.copy_to(other.epochs)
+        other.levels.current = self.levels.current.restarted()
+        return other
+
+    def write(
+        self,
+        op: Op,
+        *,
+        at_ms: int,
+        certificate: Certificate | None = None,
+        packs: Sequence[InlinePack] = (),
+        later: bool = False,
+    ) -> "asyncio.Future[tuple[WriteVerdict, AcceptorRecord]]":
+        write = _Write(partial(self._write, op, at_ms, certificate, packs), asyncio.Future(), op.repository, later)
+        self._queue.append(write)
+        asyncio.get_running_loop().call_later(self.linger_s if later else self.write_s, self._work_off, write)
+        return write.future
+
+    def _work_off(self, last: _Write | None = None) -> None:
+        """Performs the writes up to ``last``, or all. A deferred commit that the disk refuses stays first in the queue (J2)."""
+        if last is not None and last not in self._queue:
+            return
+        count = len(self._queue) if last is None else self._queue.index(last) + 1
+        writes, self._queue = self._queue[:count], self._queue[count:]
+        if self.failure is not None and not self.failed:
+            self._queue[:0] = staying = [write for write in writes if write.later]
+            writes = [write for write in writes if not write.later]
+            if last in staying:
+                asyncio.get_running_loop().call_later(RETRY_S, self._work_off, last)
+        for write in writes:
+            try:
+                if self.failure is not None:
+                    raise self.failure
+                result = write.work()
+            except Exception as error:
+                if not write.future.done():
+                    write.future.set_exception(error)
+            else:
+                if not write.future.done():
+                    write.future.set_result(result)
+
+    def _read_history(self, repository: RepoId | None = None) -> None:
+        """Performs pending deferred commits first, so that the read sees them (J3)."""
+        if any(write.later and repository in (None, write.repository) for write in self._queue):
+            self._work_off()
+
+    def _write(
+        self, op: Op, at_ms: int, certificate: Certificate | None, packs: Sequence[InlinePack]
+    ) -> tuple[WriteVerdict, AcceptorRecord]:
+        row = self._rows.get(op.repository) or Row()
+        after, verdict = op.on(row.record)
+        if isinstance(op, CommitOp | SnapshotOp) and verdict is WriteVerdict.REPEATED:
+            verdict = self._known(row, op.change.position, certificate)
+        if verdict is not WriteVerdict.DONE:
+            self._written(counts=bool(len(self._deferred)))
+            return verdict, row.record
+        check_step(row.record, after)
+        self.epochs.count()
+        if isinstance(op, CommitOp | SnapshotOp):
+            self._commit(row, op, HistoryEntry(op.change, certificate, at_ms))
+        row.record = after
+        self._rows[op.repository] = row
+        if not isinstance(op, PromiseOp):
+            self._packs.update({pack.sha256: pack for pack in packs})
+        self._written()
+        return verdict, after
+
+    async def depart(self, repository: RepoId, moved: Moved) -> bool:
+        await self.flush()
+        row = self._rows.get(repository) or Row()
+        if row.register and row.register.voters.number > moved.voters.number:
+            return False
+        self.epochs.count()
+        self._sequence += 1
+        record = AcceptorRecord(max(row.record.promised, Ballot(moved.voters.first_round, NodeId(""), 0)))
+        self.files_removed.update(name[:2] for name in (row.register.files if row.register else ()))
+        self._rows[repository] = Row(record, Register(repository, moved.voters), sequence=self._sequence, departure=moved)
+        self._written()
+        return True
+
+    async def set_aside(self, repository: RepoId, aside: SetAside) -> None:
+        await self._turn()
+        row = self._rows.setdefault(repository, Row())
+        row.aside = harder(row.aside, aside)
+        self._written()
+
+    async def mark_rejoining(self, reason: str, at_ms: int) -> None:
+        await self.epochs.mark_rejoining(reason, at_ms)
+
+    async def add_certificate(self, certificate: Certificate) -> None:
+        self._deferred.note_certificate(certificate)
+
+    async def mark_synced(self, repository: RepoId, version: int) -> None:
+        self._deferred.note_synced(repository, version)
+
+    def keep_transaction(self, record: TransactionRecord) -> None:
+        self._deferred.note_transaction(record)
+
+    async def flush(self) -> None:
+        """Writes the notes."""
+        await self._turn()
+        self._written(counts=bool(len(self._deferred)))
+
+    @property
+    def integrity(self) -> MemoryIntegrity:
+        return self._integrity
+
+    @property
+    def damages(self) -> Sequence[JournalDamaged]:
+        return tuple(self.damaged.values())
+
+    def repaired(self, damage: JournalDamaged) -> None:
+        self.damaged.pop((damage.repository, damage.part, damage.version), None)
+
+    async def load(self, repository: RepoId, members: VoterSet) -> Loaded:
+        await asyncio.sleep(0)
+        if any(write.later and write.repository == repository for write in self._queue):
+            await self.flush()
+        row = self._rows.get(repository) or Row()
+        register = row.register or Register(repository, members)
+        version = register.position.version
+        synced = max(row.synced, min(self._deferred.synced(repository), version))
+        return Loaded(row.record, register, row.aside, synced, row.departure)
+
+    async def unsynced(self) -> Sequence[tuple[RepoId, int]]:
+        self._read_history()
+        rows = sorted(self._rows.items())
+        return [(name, row.synced) for name, row in rows if row.record.committed.version > row.synced]
+
+    async def in_doubt(self) -> Sequence[RepoId]:
+        self._read_history()
+        return [name for name, row in sorted(self._rows.items()) if row.record.in_doubt is not None]
+
+    async def history(self, repository: RepoId, since: int, limit: int) -> tuple[HistoryEntry, ...]:
+        self._read_history(repository)
+        row = self._rows.get(repository) or Row()
+        if since + 1 in row.skipped and since + 1 not in row.history:
+            raise HistorySkipped(repository, since + 1)
+        versions = takewhile(row.history.__contains__, range(since + 1, since + 1 + limit))
+        return tuple(row.history[version] for version in versions)
+
+    async def skipped(self, repository: RepoId) -> range:
+        return (self._rows.get(repository) or Row()).skipped
+
+    async def with_skipped(self, after: str, limit: int) -> Sequence[RepoId]:
+        return [name for name, row in sorted(self._rows.items()) if row.skipped and name > after][:limit]
+
+    async def fill_history(self, repository: RepoId, entries: Sequence[HistoryEntry]) -> None:
+        await self._turn()
+        row, first = self._rows.get(repository) or Row(), entries[0].change.position.version
+        if first in row.skipped and row.history[row.skipped.stop].change.base == entries[-1].change.position:
+            row.history = {entry.change.position.version: entry for entry in entries} | row.history
+            row.skipped = range(row.skipped.start, first) or range(0)
+        self._written()
+
+    async def find(self, txn: TxnId) -> tuple[RepoId, HistoryEntry] | None:
+        self._read_history()
+        entries = ((name, entry) for name, row in self._rows.items() for entry in row.history.values())
+        return next(((name, entry) for name, entry in entries if txn in entry.change.txns), None)
+
+    async def find_key(self, repository: RepoId, key: str) -> HistoryEntry | None:
+        self._read_history(repository)
+        history = (entry for _, entry in sorted((self._rows.get(repository) or Row()).history.items()))
+        return next((entry for entry in history if any(r.key == key for r in entry.change.requests)), None)
+
+    async def repositories(self, after: str, limit: int) -> Sequence[Register]:
+        self._read_history()
+        registers = [row.register for _, row in sorted(self._rows.items()) if row.register and row.register.exists]
+        page = [register for register in registers if register.repository > after][:limit]
+        return [replace(register, refs=EMPTY, packs=NO_PACKS, files=NO_FILES, locks=NO_LOCKS) for register in page]
+
+    async def sizes(self, repositories: Sequence[RepoId]) -> dict[RepoId, int]:
+        self._read_history()
+        rows = {key: self._rows.get(key) for key in repositories}
+        return {key: stored_bytes(row.register) if row and row.register else 0 for key, row in rows.items()}
+
+    async def latest(self, before: int | None, limit: int) -> Sequence[Changed]:
+        self._read_history()
+        found = [
+            Changed(row.sequence, key, row.register.name, row.history[row.record.committed.version].committed_at_ms)
+            for key, row in self._rows.items()
+            if row.register and row.register.exists and (before is None or row.sequence < before)
+        ]
+        return sorted(found, reverse=True)[:limit]
+
+    async def recent(self, limit: int) -> Sequence[Committed]:
+        """Orders changes by time, because only a repository's last change has a sequence number here."""
+        self._read_history()
+        found = [
+            Committed(key, row.register.name or key, entry.change.position.version, entry.committed_at_ms)
+            for key, row in self._rows.items()
+            for entry in row.history.values()
+            if row.register
+        ]
+        return sorted(found, key=lambda each: (each.at_ms, each.version), reverse=True)[:limit]
+
+    async def summaries(self, since: int, limit: int) -> tuple[int, Sequence[Summary]]:
+        self._read_history()
+        newer = sorted((row.sequence, name, row.record.committed) for name, row in self._rows.items() if row.sequence > since)
+        page = [each for each in newer if each[2].version][:limit]
+        return page[-1][0] if page else self._sequence, [Summary(name, position) for _, name, position in page]
+
+    async def changed(self, since: int, limit: int) -> tuple[int, Sequence[Held]]:
+        self._read_history()
+        page = sorted((row.sequence, name) for name, row in self._rows.items() if row.sequence > since)[:limit]
+        return page[-1][0] if page else self._sequence, [self._held(name) for _, name in page]
+
+    async def held(self, after: str, limit: int) -> Sequence[Held]:
+        self._read_history()
+        return [self._held(name) for name in sorted(self._rows) if name > after][:limit]
+
+    def _held(self, name: RepoId) -> Held:
+        row = self._rows[name]
+        return Held(
+            name, row.record.committed, row.register and row.register.voters, bool(row.register and row.register.exists)
+        )
+
+    async def inline_pack(self, pack: PackRef) -> InlinePack | None:
+        return self._packs.get(pack.sha256)
+
+    async def packs_in_use(self) -> set[str]:
+        return {sha256 for row in self._rows.values() for sha256, version in _uses(row) if version > row.synced}
+
+    async def transaction(self, txn: TxnId) -> TransactionRecord | None:
+        return self._deferred.transaction(txn) or self._transactions.get(txn)
+
+    async def close(self) -> None:
+        await self.flush()
+        self.epochs.next_start()
+
+    def _forget(self, repository: RepoId) -> None:
+        self._rows.pop(repository, None)
+
+    def _records(self) -> Iterator[tuple[RepoId, AcceptorRecord, VoterSet | None, bool]]:
+        self._read_history()
+        for name, row in sorted(self._rows.items()):
+            record = row.record.at(row.departure.committed) if row.departure else row.record
+            yield name, record, row.register.voters if row.register else None, bool(row.aside)
+
+    async def _turn(self) -> None:
+        """Yields to other tasks, as a real write would. Waits for slow writes in progress instead of completing them early."""
+        await asyncio.sleep(0)
+        while self.write_s and (slow := [write.future for write in self._queue if not write.later and not write.future.done()]):
+            await asyncio.wait(slow)
+        self._work_off()
+        if self.failure is not None:
+            raise self.failure
+
+    def _known(self, row: Row, position: Position, certificate: Certificate | None) -> WriteVerdict:
+        if position.version in row.history and row.history[position.version].change.position != position:
+            return WriteVerdict.DIVERGENT
+        if certificate is not None:
+            self._keep_certificate(certificate)
+        return WriteVerdict.REPEATED
+
+    def _commit(self, row: Row, op: CommitOp | SnapshotOp, entry: HistoryEntry) -> None:
+        change, certificate, since = op.change, entry.certificate, row.record.committed.version
+        if certificate and (certificate.repository, certificate.position) != (change.repository, change.position):
+            raise StorageError("a certificate of another change came with a commit; nothing was written")
+        before = row.register or Register(change.repository, change.voters or VoterSet((self._identity.node,)))
+        row.register = op.register if isinstance(op, SnapshotOp) else before.applied(change)
+        self.files_removed.update(name[:2] for name, each in before.files.items() if row.register.files.get(name) != each)
+        row.history[change.position.version], row.departure = entry, None
+        row.uses |= {(each.pack.sha256, each.version) for each in row.register.packs.values() if each.version > since}
+        if since < change.base.version:
+            row.skipped = range(row.skipped.start or since + 1, change.position.version)
+        self._sequence += 1
+        row.sequence = self._sequence
+
+    def _written(self, *, counts: bool = True) -> None:
+        """Completes one transaction, which includes the pending notes."""
+        self.commits += counts
+        self._keep(self._deferred.take())
+        self._deferred.written()
+        kept = {sha256 for row in self._rows.values() for sha256, version in _uses(row) if version > row.synced}
+        self._packs = {sha256: pack for sha256, pack in self._packs.items() if sha256 in kept}
+
+    def _keep(self, notes: Notes) -> None:
+        for repository, version in notes.synced.items():
+            if row := self._rows.get(repository):
+                row.synced = max(row.synced, min(version, row.record.committed.version))
+                row.uses = frozenset(use for use in row.uses if use[1] > row.synced)
+        for certificate in notes.certificates.values():
+            self._keep_certificate(certificate)
+        self._transactions.update(notes.transactions)
+        self._trim()
+
+    def _keep_certificate(self, certificate: Certificate) -> None:
+        row, position = self._rows.get(certificate.repository), certificate.position
+        if row is None or (entry := row.history.get(position.version)) is None:
+            return
+        if entry.certificate is None and entry.change.position == position:
+            row.history[position.version] = replace(entry, certificate=certificate)
+
+    def _trim(self) -> None:
+        surplus = len(self._transactions) - self._transactions_max
+        if surplus > 0:
+            by_age = sorted(self._transactions.values(), key=lambda r: (not _settled(r), r.submitted_at_ms))
+            for record in by_age[:surplus]:
+                del self._transactions[record.txn]
+
+    def __repr__(self) -> str:
+        return f"<MemoryJournal {self.identity.node} sequence {self._sequence}>"
+
+
+def _uses(row: Row) -> frozenset[tuple[str, int]]:
+    """The packs in use: those of the accepted change, and of committed ones that are not synced yet."""
+    change = row.record.accepted.change if row.record.accepted else None
+    return row.uses | {(pack.sha256, change.position.version) for pack in change.packs} if change else row.uses
+
+
+def _settled(record: TransactionRecord) -> bool:
+    return record.outcome is not None and record.outcome is not OutcomeKind.UNKNOWN

@@ -1,0 +1,48 @@
+"""A client of ``/api/v3`` for nodes in this process, and a check of answers against GitHub's own schemas."""
+
+from base64 import b64encode
+
+from tests.support.asgi import ask
+from tests.support.in_process.runtime import A
+
+WEB = "acme/web"
+NATIVE = f"/repos/{WEB}/commits"
+
+
+class Api:
+    def __init__(self, site, node=A, token=""):
+        self.app = site.apps[node]
+        self.headers = {"Authorization": f"token {token}"} if token else {}
+
+    async def __call__(self, method, path, body=None, status=None, **headers):
+        """A relative path is below ``WEB``. Without ``status``, the request must succeed."""
+        target = path if path.startswith("/") else f"/api/v3/repos/{WEB}/{path}"
+        headers = self.headers | {name.replace("_", "-"): value for name, value in headers.items()}
+        answer = await ask(
+            self.app, method, target, headers=headers, **{"body" if isinstance(body, bytes) else "json_body": body}
+        )
+        assert answer.status == status if status else answer.status < 300, (method, path, answer.status, answer.body[:500])
+        return answer
+
+    async def get(self, path):
+        return (await self("GET", path)).json
+
+    async def create(self, kind, **body):
+        return (await self("POST", f"git/{kind}", body, 201)).json.get("sha")
+
+
+def file(text="x", **more):
+    """The body of a PUT."""
+    return {"message": "Work", "content": b64encode(text.encode()).decode(), **more}
+
+
+def files(contents, **more):
+    """The body of a native commit."""
+    return {"message": "Work", "files": [{"path": path, "content": content} for path, content in contents.items()], **more}
+
+
+def validate(model, answer):
+    from githubkit_schemas.latest import models  # slow to import
+
+    for each in answer if isinstance(answer, list) else [answer]:
+        getattr(models, model).model_validate(each)

@@ -1,0 +1,1 @@
+"""Real nodes in the test's own process."""

@@ -1,0 +1,106 @@
+"""Four nodes with three copies in one process, each behind a real HTTP server, so that requests can be forwarded."""
+
+import asyncio
+from contextlib import AsyncExitStack, asynccontextmanager
+from functools import partial
+
+from api.app import create_app
+from api.forwarding.upstream import Upstream
+from api.git.smart_http import SmartHttp
+from api.request_log import RequestLog
+from api.server.server import listen, serve
+from api.ssh.call import SshContext
+from api.web.app import Web
+from node.protocol.model.names import RepositoryName
+from tests.support.in_process.runtime import A, B, C, Cluster, until
+from tests.support.in_process.site import OPERATOR, Site
+
+NODES = (A, B, C, "node-4")
+
+
+class ForwardingSite(Site):
+    def __init__(self, cluster, folder):
+        self.ssh_contexts = {}
+        self.servers = {}
+        self.forwarded = []
+        """The receiver of each forwarded request."""
+        self.faults = {}
+        """By node, middleware for the requests that are forwarded to it: ``fault(app, scope, receive, send)``."""
+        self.cuts = {node: asyncio.Event() for node in cluster.nodes}
+        """Setting one drops that node's connections and closes its port."""
+        self.stops = {node: asyncio.Event() for node in cluster.nodes}
+        """Setting one drains that node's server, as SIGTERM does."""
+        super().__init__(cluster, folder)
+
+    def _app(self, node):
+        service, config = self.cluster[node].service, self.cluster.config(node)
+        git, upstream = SmartHttp(service, config), Upstream(service.routing, lambda _: None)
+        ssh = self.ssh_contexts[node] = SshContext(service, config, RequestLog(), git.budget, git.rate_limiter, upstream)
+        web = Web(service, config, self.workers[node])
+        app = create_app(
+            service,
+            config,
+            smart_http=git,
+            web=web,
+            request_log=ssh.request_log,
+            upstream=upstream,
+            ssh=ssh,
+            rest_workers=self.workers[node],
+            integrity=self.cluster[node].runtime.integrity,
+        )
+
+        async def watched(scope, receive, send):
+            if scope.get("path", "").startswith("/replicate/forward/"):
+                self.forwarded.append(node)
+                if fault := self.faults.get(node):
+                    return await fault(app, scope, receive, send)
+            return await app(scope, receive, send)
+
+        return watched
+
+    def drain(self, node):
+        runtime = self.cluster[node].runtime
+        runtime.status.stopping = runtime.service.routing.stopping = True
+
+    def url(self, node):
+        return self.cluster.config(node).urls[node]
+
+    async def places(self, name):
+        """Returns the node without a copy, and the voters in the order in which it tries them."""
+        location, *_ = await self.service.where(await self.service.access.resolve(RepositoryName.parse(name), OPERATOR))
+        outsider = min(set(self.cluster.nodes) - set(location.voters.nodes))
+        return outsider, self.service.routing._locator.ranked(location.repository, location.voters.nodes)
+
+    async def push(self, name, by=OPERATOR):
+        self.service = self.cluster[(await self.places(name))[1][0]].service
+        return await super().push(name, by)
+
+
+@asynccontextmanager
+async def forwarding_site(folder, nodes=NODES, **settings):
+    async with AsyncExitStack() as stack:
+        sockets = {node: stack.enter_context(listen("127.0.0.1", 0)) for node in nodes}
+        cluster = Cluster(nodes, disks=folder / "nodes", **{"access": "tokens", "replicas": 3, "trash_days": 7, **settings})
+        cluster.members = tuple(
+            each.model_copy(update={"url": f"http://127.0.0.1:{sockets[each.id].getsockname()[1]}"}) for each in cluster.members
+        )
+        await stack.enter_async_context(cluster)
+        await until(lambda: all(cluster[node].service.access.snapshot.lists.complete for node in nodes), every_s=0.02)
+        site = ForwardingSite(cluster, folder)
+        for node in nodes:
+            stack.push_async_callback(site.workers[node].close)
+            serving = serve(
+                site.apps[node],
+                cluster.config(node),
+                sockets=[sockets[node]],
+                cut=site.cuts[node],
+                stop=site.stops[node],
+                on_draining=partial(site.drain, node),
+            )
+            site.servers[node] = asyncio.create_task(serving)
+        try:
+            yield site
+        finally:
+            for cut in site.cuts.values():
+                cut.set()
+            await asyncio.gather(*site.servers.values())

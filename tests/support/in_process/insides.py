@@ -1,0 +1,160 @@
+"""Accessors for the private parts of a running node. No other test code should know how to reach them.
+
+Most tests use only what a client or peer can use, but some must inspect or damage an internal part. When parts move, only this
+file changes. A test of one part may use that part's own private names.
+"""
+
+import asyncio
+import sqlite3
+from collections.abc import Callable, Iterable, MutableMapping, Sized
+from typing import Any, TypeVar
+
+from node.maintenance.housekeeping.garbage_collection import GarbageCollector
+from node.maintenance.housekeeping.obsolete_packs import ObsoletePackRemoval
+from node.maintenance.housekeeping.pack_scheduler import PackScheduler
+from node.maintenance.housekeeping.repack import RepackJob
+from node.maintenance.repair.repairer import Repair
+from node.peers.breaker import Breakers
+from node.peers.peers import Peers
+from node.protocol.model.ids import RepoId, TxnId
+from node.replica.context import Context
+from node.replica.host import ReplicaHost
+from node.replica.registry import Registry
+from node.runtime import Runtime
+from node.storage.git.receive.index_pack import IndexPack
+from node.storage.git.store import DiskObjects
+from node.storage.journal.group_commit import GroupCommit
+from node.storage.journal.journal import SqliteJournal
+from tests.support.fakes.journal import MemoryJournal
+
+T = TypeVar("T")
+
+# ---------------------------------------------------------------- a node
+
+
+def context(runtime: Runtime) -> Context:
+    return runtime._context
+
+
+def registry(runtime: Runtime) -> Registry:
+    return runtime._registry
+
+
+def packing(runtime: Runtime) -> PackScheduler:
+    return runtime._packing
+
+
+def packing_parts(runtime: Runtime) -> tuple[RepackJob, ObsoletePackRemoval]:
+    assert runtime._packing._removal is not None
+    return runtime._packing._repack_job, runtime._packing._removal
+
+
+def sweeping(runtime: Runtime) -> GarbageCollector:
+    return runtime._packing._collector
+
+
+def loaded(runtime: Runtime) -> Sized:
+    """The replicas that are in memory."""
+    return runtime._registry._replicas
+
+
+def peers(runtime: Runtime) -> Peers:
+    return runtime._context.peers
+
+
+def breakers(runtime: Runtime) -> Breakers:
+    return runtime._context.peers._breakers
+
+
+def late_answers(runtime: Runtime) -> Sized:
+    """Returns the majority queries that no caller is waiting for any more."""
+    return runtime._context.majority._late
+
+
+def followed(runtime: Runtime) -> Iterable[Any]:
+    """What the node has seen of each peer's journal."""
+    return runtime._lag_detector._seen.values()
+
+
+def transfers(runtime: Runtime) -> Sized:
+    """Large packs that peers are downloading from this node."""
+    return runtime.serving._distributor._transfers
+
+
+def repair(runtime: Runtime) -> Repair:
+    return runtime.integrity._repair
+
+
+def unanswered(replica: ReplicaHost) -> int:
+    """Returns how many clients and peers are waiting for an answer from this replica."""
+    return len(replica._answers) + replica._messaging.owed
+
+
+# ---------------------------------------------------------------- its journal
+
+
+def rows(journal: MemoryJournal) -> MutableMapping[RepoId, Any]:
+    return journal._rows
+
+
+def transactions(journal: MemoryJournal) -> MutableMapping[TxnId, Any]:
+    return journal._transactions
+
+
+def writer(journal: SqliteJournal) -> GroupCommit:
+    return journal._writer
+
+
+def within(journal: SqliteJournal, work: Callable[[sqlite3.Connection], T]) -> "asyncio.Future[T]":
+    """Does ``work`` in one of the journal's own transactions."""
+    return journal._writer.submit(work)
+
+
+def alone(journal: SqliteJournal, statement: str) -> "asyncio.Future[list[Any]]":
+    """Runs a statement that SQLite allows outside of transactions only."""
+    return journal._alone(lambda db: db.execute(statement).fetchall())
+
+
+def connection(journal: SqliteJournal) -> sqlite3.Connection:
+    """Returns the writer's connection, for changing SQLite's settings."""
+    return journal._writer._connection
+
+
+def copy_back_next(journal: SqliteJournal) -> None:
+    """Forces a checkpoint of the write-ahead log after the next transaction."""
+    journal._wal_guard._due = 0
+
+
+async def damage(journal: SqliteJournal, sql: str, *parameters: object) -> None:
+    """Changes rows behind the journal's back."""
+    await within(journal, lambda db: db.execute(sql, parameters))
+
+
+async def look(journal: SqliteJournal, question: Callable[[sqlite3.Connection], T]) -> T:
+    """Runs a query on one of the journal's read-only connections."""
+    return await journal._reads.run(question)
+
+
+# ---------------------------------------------------------------- its repositories
+
+
+def warm_processes(store: DiskObjects) -> MutableMapping[IndexPack, asyncio.TimerHandle]:
+    """Returns the prestarted index-pack processes that wait for a small pack."""
+    return store._shared.validator._warm
+
+
+def held_packs(store: DiskObjects) -> set[str]:
+    """Packs in the stage that a change needs, or needed a moment ago."""
+    return set(store._stage._holders) | set(store._stage._condemned)
+
+
+def remembered_repositories(store: DiskObjects) -> dict[str, int]:
+    """The size of each dictionary that is kept by repository."""
+    repositories = store._repositories
+    parts = (repositories, repositories.locations, repositories.writes, repositories.indexes)
+    return {name: len(value) for part in parts for name, value in vars(part).items() if isinstance(value, dict)}
+
+
+def forget_small_packs(store: DiskObjects) -> None:
+    """Evicts the small packs from memory, so that they exist only in the journal."""
+    store._stage.small._held.clear()

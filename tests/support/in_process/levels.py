@@ -1,0 +1,17 @@
+"""In-process clusters at level 1."""
+
+from contextlib import asynccontextmanager
+
+from node.protocol.levels import INITIAL, UNAWARE
+from tests.support.in_process.runtime import C, Cluster
+
+
+@asynccontextmanager
+async def at_level_1(*, upgraded=True, **settings):
+    """Node C reports no levels when the cluster is founded. If ``upgraded``, it supports the highest level afterwards."""
+    cluster = Cluster(**settings)
+    cluster[C].journal.levels.current = UNAWARE
+    async with cluster:
+        if upgraded:
+            cluster[C].journal.levels.current = INITIAL
+        yield cluster

@@ -1,0 +1,113 @@
+"""Names in an in-process cluster, and races for one name: ``python -m tests.support.in_process.names --rounds 1000``."""
+
+import argparse
+import asyncio
+import random
+import sys
+from collections import Counter
+
+from structlog.testing import capture_logs
+
+from node.access.rules import Credential, Right
+from node.catalog.repository_edits import NameTaken
+from node.ports.service import Command, Consistency
+from node.protocol.consensus.outcome import OutcomeKind
+from node.protocol.model.names import RepositoryName
+from tests.support.in_process.runtime import MAIN, A, Cluster, number, oid, simulated, stream
+
+OPERATOR = Credential(operator=A)
+parse = RepositoryName.parse
+
+
+class Client:
+    """Resolves and changes names through one node, as every API does."""
+
+    def __init__(self, cluster, node=A, by=OPERATOR):
+        self.service, self.by = cluster[node].service, by
+
+    @property
+    def lists(self):
+        return self.service.access.snapshot.lists
+
+    async def resolve(self, name):
+        return await self.service.access.resolve(parse(name), self.by)
+
+    async def create(self, name, key=None):
+        return await self.service.create(parse(name), by=self.by, head=None, key=key)
+
+    async def rename(self, name, new, **options):
+        return await self.service.names.rename(await self.resolve(name), parse(new), by=self.by, **options)
+
+    async def delete(self, name, key=None, **options):
+        return await self.service.delete(await self.resolve(name), by=self.by, key=key, **options)
+
+    async def undelete(self, repository, new=None):
+        return await self.service.names.undelete(repository, new and parse(new), by=self.by)
+
+    async def push(self, name, new, old=0):
+        commands = [Command(MAIN, oid(old), oid(new))]
+        return await self.service.push(await self.resolve(name), commands, stream(b""), by=self.by)
+
+    async def main(self, name):
+        found = await self.resolve(name)
+        await self.service.access.require(self.by, Right.FETCH, found)
+        refs = (await self.service.read(found, Consistency.LINEARIZABLE)).refs
+        return number(refs[MAIN].oid) if refs else 0
+
+
+def committed(outcome):
+    assert outcome.kind is OutcomeKind.COMMITTED, outcome
+    return outcome
+
+
+async def race(rounds, seed):
+    """Two nodes create, rename or undelete to one name at once, with random delays. Returns who beat whom how often."""
+    chance, wins = random.Random(seed), Counter()
+    async with Cluster(trash_days=7) as cluster:
+        cluster.network.rule = lambda *_: chance.uniform(0.0002, 0.003)
+        for n in range(rounds):
+            ways, name = chance.choices(("create", "rename", "undelete"), (2, 2, 1), k=2), f"acme/prize-{n}"
+            rivals = [
+                (Client(cluster, node), way, f"{node}/r{n}")
+                for node, way in zip(chance.sample(cluster.nodes, 2), ways, strict=True)
+            ]
+            for client, way, own in rivals:
+                if way != "create":
+                    committed(await client.create(own))
+                if way == "undelete":
+                    committed(await client.delete(own))
+            await asyncio.sleep(0.2)
+            won = await asyncio.gather(*(_contend(*rival, name, chance.uniform(0, 0.004)) for rival in rivals))
+            assert sorted(won) == [False, True], (seed, n, ways, won)
+            (_, way, own), (loser, other, kept) = rivals if won[0] else rivals[::-1]
+            for node in cluster.nodes:
+                assert (await Client(cluster, node).resolve(name)).key == (name if way == "create" else own)
+                assert await Client(cluster, node).main(name) == 0
+            assert loser.lists.name_of(kept) == kept
+            wins[f"{way} beat {other}"] += 1
+    return wins
+
+
+async def _contend(client, way, own, name, delay_s):
+    await asyncio.sleep(delay_s)
+    try:
+        outcome = await (client.create(name) if way == "create" else getattr(client, way)(own, name))
+    except NameTaken:
+        return False
+    assert outcome.kind in (OutcomeKind.COMMITTED, OutcomeKind.REJECTED), outcome
+    return outcome.kind is OutcomeKind.COMMITTED
+
+
+@simulated
+async def main():
+    parser = argparse.ArgumentParser(description=race.__doc__)
+    parser.add_argument("--rounds", type=int, default=1000)
+    rounds, wins = parser.parse_args().rounds, Counter()
+    for first in range(0, rounds, 10):  # the fake disk reads all packs for each record
+        with capture_logs():
+            wins += await race(min(10, rounds - first), seed=first)
+    sys.stdout.write(f"{wins.total()} races, each with one winner: {dict(sorted(wins.items()))}\n")
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,38 @@
+"""A node with access control on loopback, for commands that run as its operator."""
+
+import asyncio
+from contextlib import contextmanager
+
+from node.access import operators
+from node.command.client import acting_with, request
+from tests.support.in_process.git_server import serve
+from tests.support.in_process.runtime import A
+
+
+class Operated:
+    """A client of the node, which also serves as the commands' credential store."""
+
+    def __init__(self, server):
+        self.server, self.git, self.url = server, server.git, f"http://127.0.0.1:{server.port}"
+
+    def secret(self, url=""):
+        async def sign():  # the node's clock is that of its loop
+            cluster = self.server.service.cluster
+            return operators.secret("gitquorum", A, cluster[A].clock.wall_ms() // 1000, cluster.signers[A].sign)
+
+        return asyncio.run_coroutine_threadsafe(sign(), self.server.loop).result(60)
+
+    def do(self, method, path, body=None):
+        answer = request(self.url, method, path, body=body)
+        assert answer.ok, answer
+        return answer.body
+
+    def remote(self, name, token=""):
+        return self.server.url(name).replace("://", f"://x:{token or self.secret()}@")
+
+
+@contextmanager
+def operated(folder, **settings):
+    folder.mkdir(exist_ok=True)
+    with serve(folder, access="tokens", **settings) as server, acting_with(node := Operated(server)):
+        yield node

@@ -1,0 +1,23 @@
+"""The ``gitquorum`` command as an operator runs it, against a ``ForwardingSite``."""
+
+from unittest.mock import patch
+
+from node.access import operators
+from node.command.credential_store import CredentialStore
+from tests.support.in_process.terminal import Terminal
+
+
+class OperatorTerminal(Terminal):
+    """Commands sign with a node's key, and may contact any node. ``rest`` and ``remote`` use ``token``."""
+
+    def __init__(self, site, node, token, capsys):
+        super().__init__(site.url(node), token, site.folder, capsys)
+        self._cluster, self._node = site.cluster, node
+
+    async def run(self, line, *, token=None, code=0):
+        if token:
+            return await super().run(line, token=token, code=code)
+        cluster, me = self._cluster, self._node
+        secret = operators.secret(cluster.config(me).cluster, me, cluster[me].clock.wall_ms() // 1000, cluster.signers[me].sign)
+        with patch.object(CredentialStore, "secret", return_value=secret):
+            return await super().run(line, code=code)

@@ -1,0 +1,43 @@
+"""Three nodes at home and two in another region, in one process, with a link between them that a test can cut."""
+
+from node.ports.nodes import PlacementUpdate
+from node.protocol.consensus.outcome import OutcomeKind
+from tests.support.fakes.fakes import LATENCY_S
+from tests.support.in_process.insides import context
+from tests.support.in_process.moves import Placed
+from tests.support.in_process.runtime import NAME, A
+
+
+class Regions(Placed):
+    """``first``, ``second`` and ``leaver`` vote in ``us``. In ``eu``, ``replica`` has a read replica and ``neighbor`` none."""
+
+    def __init__(self, far=2, round_trip_s=0.08, **settings):
+        super().__init__(3, **settings)
+        self._count, self.round_trip_s = far, round_trip_s
+        self.far = []
+        self.linked = True
+
+    async def __aenter__(self):
+        await super().__aenter__()
+        self.network.rule = self._delay_s
+        await self.place(home="us")
+        for _ in range(self._count):
+            self.far.append(await self.add_node(region="eu"))
+        await self.rebalanced()
+        self.replica, self.neighbor, *_ = *sorted(self.far, key=lambda node: node not in self.read_replicas()), None
+        return self
+
+    def _delay_s(self, sender, to, message):
+        if (sender in self.far) == (to in self.far):
+            return LATENCY_S
+        return self.round_trip_s / 2 if self.linked else None
+
+    def read_replicas(self, name=NAME):
+        return context(self[A].runtime).catalog.read_replicas(name.key)
+
+    async def place(self, **update):
+        await self[A].service.nodes.set_placement("operator", PlacementUpdate(**update))
+
+    async def advance(self, new, name=NAME):
+        """Pushes at home, moving the branch from ``new - 1`` to ``new``."""
+        assert (await self.push(self.first, new, new - 1, name=name)).kind is OutcomeKind.COMMITTED

@@ -1,0 +1,387 @@
+"""A cluster of ``Runtime``s on one event loop, on simulated time: journals in memory, objects in memory, a network that obeys.
+With ``disks`` the objects are real git's, and so is the time, but for stalls of the process.
+
+Time stands still while anything can run and jumps when everything waits, so a test of minutes takes milliseconds and always
+runs the same way. ``@simulated`` turns an ``async def`` test into one that runs so.
+"""
+
+import asyncio
+import contextlib
+import copy
+import functools
+import inspect
+import selectors
+from collections.abc import AsyncIterator, Callable, Coroutine
+from pathlib import Path
+from typing import Any
+
+from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
+
+from node.access.rules import Credential
+from node.catalog.nodes import NodeRecord
+from node.config import Config, Member
+from node.crypto.keys import Keyring, public_text
+from node.crypto.tls import ServerCertificate
+from node.membership.recall import recall
+from node.peers.epochs import SeenEpochs
+from node.ports.errors import StorageError
+from node.ports.hooks import HookEdges
+from node.ports.nodes import NodeUpdate
+from node.ports.service import Command, Consistency
+from node.protocol.consensus.outcome import Outcome
+from node.protocol.model.ids import ZERO_OID, NodeId, Oid, RefName, TxnId
+from node.protocol.model.names import RepositoryName
+from node.protocol.model.register import Register
+from node.replica.host import ReplicaHost
+from node.runtime import Runtime
+from node.storage.git.process import GitLimits
+from node.storage.git.store import DiskObjects
+from node.storage.lfs.bucket import S3Bucket
+from tests.support.fakes.fakes import FakeObjects, FakePeers, FakeTransport, LoopClock, Network, SeededEntropy
+from tests.support.fakes.hooks import KEY, FakeReceiver, FakeReceivers, MemoryMarks
+from tests.support.fakes.journal import MemoryJournal
+from tests.support.in_process.insides import registry
+from tests.support.in_process.stalls import ignore_stalls
+
+A, B, C = NodeId("node-1"), NodeId("node-2"), NodeId("node-3")
+NAME = RepositoryName("alice", "project")
+MAIN = RefName("refs/heads/main")
+
+SIMULATED_S_MAX = 36_000.0
+
+
+class _Jumping(selectors.DefaultSelector):
+    """Waits for nothing: time jumps instead."""
+
+    jumped_s = 0.0
+
+    def select(self, timeout: float | None = None) -> list[tuple[selectors.SelectorKey, int]]:
+        ready = super().select(0)
+        if not ready:
+            if timeout is None:
+                raise RuntimeError("nothing will ever happen again: a task waits for what nobody does")
+            self.jumped_s += timeout
+            if self.jumped_s > SIMULATED_S_MAX:
+                raise RuntimeError("ten simulated hours have gone by")
+        return ready
+
+
+class SimulatedLoop(asyncio.SelectorEventLoop):
+    """An event loop whose time jumps."""
+
+    def __init__(self) -> None:
+        self._jumping = _Jumping()
+        super().__init__(self._jumping)
+        self.problems: list[dict[str, Any]] = []
+        self.set_exception_handler(lambda loop, context: self.problems.append(context))
+
+    def time(self) -> float:
+        return 1000.0 + self._jumping.jumped_s
+
+    def jump(self, seconds: float) -> None:
+        """Time goes by and nothing runs, as if the process had been stopped."""
+        self._jumping.jumped_s += seconds
+
+
+def simulated(test: Callable[..., Coroutine[Any, Any, None]]) -> Callable[..., None]:
+    """Run an async test on simulated time; an exception that nobody looked at fails it."""
+
+    @functools.wraps(test)
+    def run(*args: Any, **kwargs: Any) -> None:
+        with asyncio.Runner(loop_factory=SimulatedLoop) as runner:
+            runner.run(test(*args, **kwargs))
+            loop = runner.get_loop()
+            assert isinstance(loop, SimulatedLoop)
+            problems = list(loop.problems)
+        assert not problems, problems
+
+    # pytest-asyncio must not take it for a coroutine function.
+    del run.__wrapped__  # type: ignore[attr-defined]
+    run.__signature__ = inspect.signature(test)  # type: ignore[attr-defined]
+    return run
+
+
+class MemoryStamp:
+    stamp = None
+
+    async def load(self):
+        return self.stamp
+
+    async def save(self, stamp):
+        self.stamp = stamp
+
+
+class MemoryFolder:
+    """``ports.NodeFolder``."""
+
+    writable, founding, nodes = True, None, None
+
+    async def load(self):
+        return self.founding, self.nodes
+
+    async def save_founding(self, record):
+        self.founding = record
+
+    async def save_nodes(self, nodes):
+        self.nodes = nodes
+
+
+class Box:
+    """One machine: a disk that outlives the processes on it, and the process that runs now."""
+
+    def __init__(self, cluster: "Cluster", node: NodeId) -> None:
+        self.node = node
+        self.clock = LoopClock()
+        self.journal = MemoryJournal(node)
+        self.store: Any = DiskObjects(cluster.disks / node, GitLimits(free_bytes_min=0)) if cluster.disks else FakeObjects()
+        self.marks = MemoryMarks()
+        self.stamp = MemoryStamp()
+        self.data, self.key = MemoryFolder(), MemoryFolder()
+        self._disks = 1
+        self._runtime: Runtime | None = None
+        self._cluster = cluster
+
+    @property
+    def up(self) -> bool:
+        return self._runtime is not None
+
+    @property
+    def runtime(self) -> Runtime:
+        assert self._runtime is not None, f"{self.node} is down"
+        return self._runtime
+
+    @property
+    def service(self) -> Any:
+        return self.runtime.service
+
+    @property
+    def next_txn(self) -> TxnId:
+        """The transaction that its next write will be."""
+        return self._entropy.next_txn
+
+    async def start(self) -> None:
+        cluster = self._cluster
+        cluster.network.down.discard(self.node)
+        self._entropy = SeededEntropy(f"{self.node} {cluster.epochs}")
+        epochs = SeenEpochs(self.journal.epochs)
+        config = cluster.config(self.node)
+        nodes, identity = await recall(config, self.journal.epochs, self.data, self.key, self.clock.wall_ms())
+        signer, direct = cluster.signers[self.node], FakePeers(cluster.network, self.node, epochs)
+        if nodes.listed:
+            signer.set_keys(nodes.public_keys, nodes.retired_keys)
+        nodes.subscribe(lambda: signer.set_keys(nodes.public_keys, nodes.retired_keys))
+        runtime = self._runtime = Runtime(
+            config,
+            clock=self.clock,
+            entropy=self._entropy,
+            signer=signer,
+            nodes=nodes,
+            journal=self.journal,
+            store=self.store,
+            transport=FakeTransport(cluster.network, self.node, epochs),
+            fallback=cluster.fallback and FakeTransport(cluster.fallback, self.node, epochs),
+            direct=direct,
+            identity=identity,
+            show_voucher=direct.show_voucher,
+            grace_s=cluster.grace_s,
+            epochs=epochs,
+            hooks=HookEdges(lambda: (KEY,), FakeReceivers(cluster.receiver, self.node), self.marks),
+            access_stamp=self.stamp,
+            certificate=ServerCertificate.of(config),
+            bucket=S3Bucket(config) if config.lfs_store else None,
+        )
+        cluster.epochs += 1
+        cluster.network.attach(self.node, runtime.serving.on_question, runtime.serving.on_download, epochs)
+        place = cluster.network.places[self.node]
+        place.senders, place.voucher = nodes, runtime.serving.on_voucher
+        await runtime.start()
+
+    def release(self) -> Runtime:
+        """The process, for a test that ends it by itself; the cluster does not any more."""
+        runtime, self._runtime = self.runtime, None
+        return runtime
+
+    async def crash(self) -> None:
+        """SIGKILL: nothing more is written or sent, notes are gone, memory is gone."""
+        runtime = self.release()
+        self._cluster.network.down.add(self.node)
+        self.journal.failure = StorageError("killed")
+        for replica in runtime._registry._replicas.values():
+            replica._applier._gave_up = True  # a node that is stopped places what waits
+        with contextlib.suppress(StorageError):
+            await runtime.stop()
+        self.journal.crash()
+        self.journal.failure = None
+        self.store.crash()
+
+    def wipe(self) -> None:
+        """The disk is lost; the next start finds an empty one."""
+        self._disks += 1
+        self.data = MemoryFolder()
+        self.journal = MemoryJournal(self.node, journal=f"journal-of-{self.node}-disk-{self._disks}")
+        self.store = FakeObjects()
+        self.marks = MemoryMarks()
+
+    def copy_disk(self) -> tuple[MemoryJournal, FakeObjects]:
+        """Of a node that is down: what a snapshot or a clone holds."""
+        return self.journal.copy(), copy.deepcopy(self.store)
+
+    async def replica(self, name: RepositoryName = NAME) -> ReplicaHost:
+        return await registry(self.runtime).get(name.key)
+
+
+class Cluster:
+    """Three nodes (or more), and what a test does to them."""
+
+    def __init__(self, nodes: tuple[NodeId, ...] = (A, B, C), *, disks: Path | None = None, **settings: Any) -> None:
+        self.nodes = nodes
+        self.disks = disks
+        self.network = Network()
+        self.fallback: Network | None = None
+        """The HTTP fallback of the nodes that start from now on."""
+        self.receiver = FakeReceiver()
+        self.epochs = 0
+        self.grace_s = 0.0
+        keys = {node: Ed25519PrivateKey.generate() for node in nodes}
+        public = {node: (public_text(key),) for node, key in keys.items()}
+        self.signers = {node: Keyring(node, key, public) for node, key in keys.items()}
+        self.members = tuple(
+            Member(id=node, url=f"http://127.0.0.1:{port}", public_keys=public[node]) for port, node in enumerate(nodes, 3001)
+        )
+        self._settings = {"prepare_timeout_s": 10.0, **settings} if disks else settings  # a voter's thread may stall
+        self.added: dict[NodeId, Member] = {}
+        self.boxes = {node: Box(self, node) for node in nodes}
+
+    def config(self, node: NodeId) -> Config:
+        nowhere = Path("/nowhere")
+        settings = {"access": "open", **self._settings}
+        members = self.members
+        if node in self.added:
+            members, settings["existing_cluster"] = (*members, *self.added.values()), True
+        return Config(node_id=node, members=members, data_dir=nowhere, private_key=nowhere, **settings)
+
+    def __getitem__(self, node: NodeId) -> Box:
+        return self.boxes[node]
+
+    async def __aenter__(self) -> "Cluster":
+        if self.disks:
+            ignore_stalls()
+        for box in self.boxes.values():
+            await box.start()
+        if self.disks:
+            await until(lambda: all(box.service.state().write_ready for box in self.boxes.values()))
+        else:
+            await asyncio.sleep(1.0)
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        for box in self.boxes.values():
+            if box.up:
+                await box.runtime.stop()
+
+    # ------------------------------------------------------------ what operators do
+
+    async def new_machine(self, **placement: Any) -> tuple[NodeId, NodeRecord]:
+        """Starts a node that is not listed yet."""
+        count, key = len(self.boxes) + 1, Ed25519PrivateKey.generate()
+        node, record = NodeId(f"node-{count}"), NodeRecord(f"http://127.0.0.1:{3000 + count}", (public_text(key),), **placement)
+        self.added[node] = Member(id=node, url=record.url, public_keys=record.public_keys)
+        self.signers[node] = Keyring(node, key, {each.id: each.public_keys for each in self.config(node).members})
+        self.nodes, self.boxes[node] = (*self.nodes, node), Box(self, node)
+        await self[node].start()
+        return node, record
+
+    async def add_node(self, through: NodeId = A, **placement: Any) -> NodeId:
+        """Returns when the new node is active. ``placement``: its zone and weight."""
+        node, record = await self.new_machine(**placement)
+        await self[through].service.nodes.add("operator", node, record)
+        await until(lambda: all(self[each].runtime.nodes.state(node) == "active" for each in (through, node)), 60, 0.05)
+        return node
+
+    async def drain(self, node: NodeId, through: NodeId = A) -> None:
+        await self[through].service.nodes.update("operator", node, NodeUpdate(draining=True))
+
+    async def rebalanced(self, through: NodeId = A, timeout_s: float = 300.0) -> None:
+        async with asyncio.timeout(timeout_s):
+            while not (await self[through].service.nodes.survey()).settled:  # noqa: ASYNC110
+                await asyncio.sleep(1.0)
+
+    # ------------------------------------------------------------ what clients do
+
+    async def create(self, node: NodeId = A, name: RepositoryName = NAME, key: str | None = None) -> Outcome:
+        outcome: Outcome = await self[node].service.create(name, by=Credential(), head=None, key=key)
+        return outcome
+
+    async def delete(self, node: NodeId = A, name: RepositoryName = NAME, key: str | None = None) -> Outcome:
+        outcome: Outcome = await self[node].service.delete(name, by=Credential(), key=key)
+        return outcome
+
+    async def push(
+        self,
+        node: NodeId,
+        new: int,
+        old: int = 0,
+        *,
+        ref: RefName = MAIN,
+        content: bytes = b"",
+        name: RepositoryName = NAME,
+        progress: Callable[[str], None] = lambda line: None,
+    ) -> Outcome:
+        """Move ``ref`` from object number ``old`` (0: it is new) to number ``new`` (0: it goes)."""
+        commands = [Command(ref, oid(old), oid(new))]
+        outcome: Outcome = await self[node].service.push(name, commands, stream(content), by=Credential(), progress=progress)
+        return outcome
+
+    async def read(
+        self,
+        node: NodeId,
+        name: RepositoryName = NAME,
+        consistency: Consistency = Consistency.LINEARIZABLE,
+        at_least: int = 0,
+    ) -> Register:
+        register: Register = await self[node].service.read(name, consistency, at_least)
+        return register
+
+    async def main(self, node: NodeId, consistency: Consistency = Consistency.LINEARIZABLE, at_least: int = 0) -> int:
+        """The object number that a read of ``MAIN`` shows."""
+        register = await self.read(node, NAME, consistency, at_least)
+        return number(register.refs[MAIN].oid) if MAIN in register.refs else 0
+
+    async def positions(self, name: RepositoryName = NAME) -> set[str]:
+        """The distinct places in history at which the nodes that are up stand, and what is on their disks."""
+        found = set()
+        for box in self.boxes.values():
+            if box.up:
+                replica = await box.replica(name)
+                disk = box.store.repositories.get(str(name))
+                refs = sorted(disk.refs.items()) if disk else None
+                found.add(f"{replica.register.position} applied {replica.applied} {refs}")
+        return found
+
+    async def settle(self, seconds: float = 10.0) -> None:
+        await asyncio.sleep(seconds)
+
+
+def oid(value: int) -> Oid:
+    return Oid(f"{value:040x}") if value else ZERO_OID
+
+
+def number(value: Oid) -> int:
+    return int(value, 16)
+
+
+async def until(claim: Callable[[], bool], timeout_s: float = 30.0, every_s: float = 0.0005) -> None:
+    """Wait until something is so."""
+    async with asyncio.timeout(timeout_s):
+        while not claim():  # noqa: ASYNC110  (there is nobody who could tell)
+            await asyncio.sleep(every_s)
+
+
+async def stream(content: bytes) -> AsyncIterator[bytes]:
+    """As a connection brings it."""
+    for at in range(0, len(content), 64 * 1024):
+        yield content[at : at + 64 * 1024]
+
+
+async def chunks_of(stream: AsyncIterator[bytes]) -> bytes:
+    return b"".join([chunk async for chunk in stream])

@@ -1,0 +1,154 @@
+"""The web UI of real nodes in one process, with real git and real workers, and simulated browsers."""
+
+import re
+from collections.abc import AsyncIterator, Mapping
+from contextlib import AsyncExitStack, asynccontextmanager
+from html import unescape
+from pathlib import Path
+from typing import Any
+from urllib.parse import urlencode
+
+from api.app import create_app
+from api.git.smart_http import SmartHttp
+from api.web.app import Web
+from node.access.rules import Credential
+from node.ports.service import Command, Consistency, TokenRequest
+from node.protocol.consensus.outcome import Outcome, OutcomeKind
+from node.protocol.model.ids import ZERO_OID, NodeId, Oid
+from node.protocol.model.names import RepositoryName
+from node.workers.pool import Workers
+from tests.support.asgi import Answer, ask
+from tests.support.in_process.git_node import git
+from tests.support.in_process.runtime import A, Cluster, stream
+
+OPERATOR = Credential(operator=A)
+HOST = "127.0.0.1:3001"
+BROWSER = {"Host": HOST, "Accept": "text/html,*/*;q=0.8"}
+
+Files = Mapping[str | bytes, str | bytes | None]
+"""File contents by path. ``None`` removes the file."""
+
+
+class Visitor:
+    """A browser's requests to one node, with its cookie."""
+
+    def __init__(self, app: Any, cookie: str = "", token: str = "") -> None:
+        self.app, self.cookie, self.token = app, cookie, token
+
+    async def get(self, path: str, **headers: str) -> Answer:
+        return await ask(self.app, "GET", path, headers=self._headers(headers))
+
+    async def post(self, path: str, fields: Mapping[str, str], origin: str | None = f"http://{HOST}") -> Answer:
+        headers = {"Content-Type": "application/x-www-form-urlencoded", **({"Origin": origin} if origin else {})}
+        answer = await ask(self.app, "POST", path, urlencode(fields).encode(), self._headers(headers))
+        if "set-cookie" in answer.headers:
+            self.cookie = answer.headers["set-cookie"].partition(";")[0].partition("=")[2].strip('"')
+        return answer
+
+    async def reads(self, path: str, status: int = 200) -> str:
+        """Fetches a page and returns the text of its ``main`` element."""
+        answer = await self.get(path)
+        assert answer.status == status, (path, answer.status, words(answer))
+        return words(answer)
+
+    def _headers(self, more: Mapping[str, str]) -> dict[str, str]:
+        cookie = {"Cookie": f"gitquorum={self.cookie}"} if self.cookie else {}
+        return {**BROWSER, **cookie, **{name.replace("_", "-"): value for name, value in more.items()}}
+
+
+def words(answer: Answer) -> str:
+    main = answer.body.decode(errors="replace").partition("<main")[2].partition(">")[2].partition("</main>")[0]
+    main = re.sub(r"<template.*?</template>", "", main)
+    return " ".join(unescape(re.sub(r"<[^>]*>", "", re.sub(r"</t[dh]>", " ", main))).split())
+
+
+class Site:
+    def __init__(self, cluster: Cluster, folder: Path) -> None:
+        self.cluster, self.folder = cluster, folder
+        self.service = cluster[A].service
+        self.workers = {node: Workers(cluster[node].store.git_environment, nice=0) for node in cluster.nodes}
+        self.apps = {node: self._app(node) for node in cluster.nodes}
+
+    def _app(self, node: NodeId) -> Any:
+        service, config = self.cluster[node].service, self.cluster.config(node)
+        workers = self.workers[node]
+        return create_app(
+            service, config, smart_http=SmartHttp(service, config), web=Web(service, config, workers), rest_workers=workers
+        )
+
+    def stranger(self, node: NodeId = A) -> Visitor:
+        return Visitor(self.apps[node])
+
+    async def edit(self, patch: Mapping[str, object]) -> None:
+        """Edits access records as an operator."""
+        outcome = await self.service.edit_access(OPERATOR, patch)
+        assert outcome is None or outcome.kind is OutcomeKind.COMMITTED, outcome
+        await self.service.access.ask()
+
+    async def account(self, name: str, *, admin: bool = False, may: str = "all", token: str = "browser") -> Visitor:
+        """Creates an account, and returns a visitor who is signed in to it."""
+        await self.edit({name: {"kind": "user", "admin": admin}})
+        made = await self.service.create_token(OPERATOR, TokenRequest(name, token, may, None, False))
+        visitor = Visitor(self.apps[A], token=made.secret)
+        assert (await visitor.post("/-/sign-in", {"token": made.secret})).status == 303
+        return visitor
+
+    async def create(self, name: str, files: Files | None = None, **record: object) -> str:
+        """Creates a repository, whose owner must exist. Returns the first commit if there are files."""
+        outcome = await self.service.create(RepositoryName.parse(name), by=OPERATOR, head=None, key=None)
+        assert outcome.kind is OutcomeKind.COMMITTED, outcome
+        if record:
+            await self.edit({name.lower(): record})
+        return await self.commit(name, files) if files else ""
+
+    def client(self, name: str) -> Path:
+        """The bare repository from which ``name`` is pushed."""
+        if not (path := self.folder / "clients" / name).exists():
+            git("init", "--quiet", "--bare", str(path))
+        return path
+
+    async def commit(
+        self, name: str, files: Files, message: str = "Work", branch: str = "main", *, onto: str = "", more: bytes = b""
+    ) -> str:
+        """Creates and pushes one commit. ``more`` holds additional lines for ``git fast-import``."""
+        client, ref = self.client(name), f"refs/heads/{branch}"
+        parent = onto or git("for-each-ref", "--format=%(objectname)", ref, cwd=client).decode().strip()
+        script = b"commit %b\ncommitter Ada <ada@example.org> 1700000000 +0000\n%b" % (ref.encode(), _data(message))
+        script += f"from {parent}\n".encode() if parent else b""
+        for path, content in files.items():
+            quoted = b'"%b"' % b"".join(b"\\%03o" % byte for byte in _bytes(path))
+            script += b"D %b\n" % quoted if content is None else b"M 644 inline %b\n%b" % (quoted, _data(content))
+        git("fast-import", "--quiet", "--force", cwd=client, stdin=script + more)
+        await self.push(name)
+        return git("rev-parse", ref, cwd=client).decode().strip()
+
+    async def push(self, name: str, by: Credential = OPERATOR) -> Outcome:
+        """Pushes every ref of the client that differs from the server's."""
+        client, repository = self.client(name), RepositoryName.parse(name)
+        old = {ref: found.oid for ref, found in (await self.service.read(repository, Consistency.LOCAL)).refs.items()}
+        lines = git("for-each-ref", "--format=%(refname) %(objectname)", cwd=client).decode().splitlines()
+        new = {ref: Oid(oid) for ref, oid in map(str.split, lines) if old.get(ref) != oid}
+        wanted = "".join([*(f"{oid}\n" for oid in new.values()), *(f"^{oid}\n" for oid in old.values())])
+        pack = git("pack-objects", "--quiet", "--revs", "--stdout", cwd=client, stdin=wanted.encode())
+        commands = [Command(ref, old.get(ref, ZERO_OID), oid) for ref, oid in new.items()]
+        outcome: Outcome = await self.service.push(repository, commands, stream(pack), by=by)
+        assert outcome.kind is OutcomeKind.COMMITTED, outcome
+        return outcome
+
+
+def _bytes(text: str | bytes) -> bytes:
+    return text.encode() if isinstance(text, str) else text
+
+
+def _data(content: str | bytes) -> bytes:
+    return b"data %d\n%b\n" % (len(_bytes(content)), _bytes(content))
+
+
+@asynccontextmanager
+async def site(folder: Path, nodes: tuple[NodeId, ...] = (A,), **settings: Any) -> AsyncIterator[Site]:
+    """Yields a site that requires tokens, unless the settings say otherwise."""
+    async with Cluster(nodes, disks=folder / "nodes", **{"access": "tokens", **settings}) as cluster, AsyncExitStack() as stack:
+        made = Site(cluster, folder)
+        for workers in made.workers.values():
+            stack.push_async_callback(workers.close)
+        yield made

@@ -1,0 +1,33 @@
+"""The JSON type of each field of the log. Elasticsearch refuses a line whose field had another type before.
+
+The logs of every test cluster are checked when it stops. A field that is not listed here is a string or a list of strings.
+"""
+
+import json
+import re
+from collections.abc import Iterator
+from pathlib import Path
+
+NUMBERS = """again_in_s behind_s bytes bytes_before bytes_per_s connections count incarnation members ms pause_s repositories
+requests seconds status times together together_max tries unsynced version"""
+
+TYPES = dict.fromkeys(NUMBERS.split(), "number") | dict.fromkeys(("rejoins", "set_aside", "up"), "truth") | {"swept": "object"}
+
+_SECRET = re.compile(r"gq[a-z]_[\w.-]{20}|whsec_\w|eyJ[\w-]{10,}\.eyJ|://[^/\s:@]+:[^/\s@*…]+@")
+"""A token, a webhook's secret, a JWT, a password in a URL."""
+
+_NAMES = {bool: "truth", int: "number", float: "number", str: "text", dict: "object", list: "list"}
+
+
+def flaws(log: Path) -> Iterator[str]:
+    for text in log.read_text(errors="replace").splitlines() if log.is_file() else ():
+        if _SECRET.search(text):
+            yield f"a secret: {text}"
+        try:
+            line = json.loads(text)
+        except ValueError:
+            continue  # a dying process's output, or half a line on a full disk
+        for name, value in line.items() if isinstance(line, dict) else ():
+            found = {_NAMES[type(each)] for each in (value if isinstance(value, list) else [value]) if each is not None}
+            if found - {wanted := TYPES.get(name, "text")}:
+                yield f"{name} is no {wanted} (tests/support/log_fields.py): {text}"

@@ -1,0 +1,73 @@
+"""Shorthands for building access records: accounts, groups and tokens.
+
+    access({"ada": user(admin=True), "acme": group(bob="write"), "acme/web": {"public": True}})
+
+``user("ada")`` has three tokens, whose secrets are ``ada-read``, ``ada-write`` and ``ada-all``.
+"""
+
+import json
+from collections.abc import Mapping
+from datetime import UTC, datetime
+from typing import Any
+
+from node.access.records import Name, tag_of
+from node.access.rules import CLUSTER, Credential, Decision, Right, Ruling, Who, decide
+from node.access.snapshot import Snapshot
+from node.access.tokens import sha256_of
+from node.ports.errors import AccessRefused
+from node.protocol.model.ids import NodeId
+from node.service.access.authorizer import EVERYBODY
+
+NOW = datetime(2027, 6, 1, tzinfo=UTC)
+
+
+def access(records: Mapping[str, Mapping[str, Any]]) -> Snapshot:
+    return Snapshot().updated({tag_of(name): json.dumps(record).encode() for name, record in records.items()})
+
+
+def user(name: str, **fields: Any) -> dict[str, Any]:
+    return {"kind": "user", "tokens": tokens(name, "read", "write", "all"), **fields}
+
+
+def group(**members: str) -> dict[str, Any]:
+    return {"kind": "group", "members": members}
+
+
+def tokens(holder: str, *may: str) -> dict[str, Any]:
+    return {each: {"sha256": sha256_of(f"{holder}-{each}"), "may": each} for each in may}
+
+
+def shows(secret: str) -> Credential:
+    return Credential.of(secret)
+
+
+class FakeAccess:
+    """Implements ``ports.AccessControl`` from given records, or is open without any. ``gqo_…`` is an operator's secret."""
+
+    def __init__(self, snapshot: Snapshot | None = None, *, open_: bool | None = None) -> None:
+        self.open = snapshot is None if open_ is None else open_
+        self.snapshot = snapshot or Snapshot()
+        self.known = True
+        self.now = NOW
+
+    async def credential(self, secret: str) -> Credential:
+        if secret.startswith("gqo_"):
+            return Credential(operator=NodeId("node-1"))
+        return Credential.of(secret) if secret else Credential()
+
+    async def resolve(self, name, by):
+        return self.snapshot.lists.resolve(name)
+
+    async def ask(self) -> bool:
+        return self.known
+
+    async def decide(self, credential: Credential, right: Right, on: Name = CLUSTER) -> Decision:
+        if self.open:
+            return Decision(Ruling.ALLOWED, EVERYBODY)
+        return decide(self.snapshot, credential, self.now, right, on)
+
+    async def require(self, credential: Credential, right: Right, on: Name = CLUSTER) -> Who:
+        decision = await self.decide(credential, right, on)
+        if decision.answer is not Ruling.ALLOWED:
+            raise AccessRefused(decision)
+        return decision.who

@@ -1,0 +1,180 @@
+"""Messages, keys and codecs that the broker's tests share."""
+
+from collections.abc import Mapping
+from types import SimpleNamespace
+from typing import Any
+
+from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
+
+from broker.codec import Codec
+from node.crypto.keys import Keyring, public_text
+from node.peers.epochs import SeenEpochs
+from node.ports.transport import TaggedMessage
+from node.protocol.consensus.acceptor import Accepted
+from node.protocol.consensus.outcome import Outcome, OutcomeKind
+from node.protocol.location_queries import Latest, LatestPage, Locate, Location, Locations
+from node.protocol.messages import (
+    Abort,
+    AcceptorPage,
+    AcceptorRecords,
+    CheckCopy,
+    Claim,
+    Commit,
+    CopyState,
+    Delegate,
+    Delegated,
+    Download,
+    DownloadFile,
+    Enrol,
+    Enrolment,
+    HeldRecord,
+    History,
+    HistoryEntry,
+    HistoryPage,
+    HookMark,
+    HookMarkPage,
+    HookMarks,
+    InlinePack,
+    MakeCopy,
+    Message,
+    Ping,
+    Pong,
+    Prepare,
+    Promise,
+    Query,
+    Refused,
+    SnapshotPage,
+    SnapshotWanted,
+    Stage,
+    Staged,
+    StageFile,
+    Status,
+    Summaries,
+    Summary,
+    SummaryPage,
+    Transaction,
+    TransactionReport,
+    TreeHashes,
+    TreePage,
+    UploadPage,
+    Uploads,
+    Vote,
+    VoteKind,
+)
+from node.protocol.model.certificate import Certificate, SignedVote
+from node.protocol.model.change import Change, ChangeKind, PackRef, RefUpdate, Request
+from node.protocol.model.ids import ORIGIN, ZERO_OID, Ballot, Digest, NodeId, Oid, RefName, RepoId, TxnId
+from node.protocol.model.lfs import LargeFile
+from node.protocol.model.quorum import VoterSet
+from node.protocol.outpost_reports import OutpostReport
+from node.protocol.recovery.epochs import JournalEpoch, MemberRecord, MemberState
+from node.protocol.recovery.hash_tree import Leaf, Subtree
+
+REPO = RepoId("alice/project")
+
+
+def keyrings(*names: str) -> dict[NodeId, Keyring]:
+    """Returns a keyring for each node, with its own private key and all public keys."""
+    keys = {NodeId(name): Ed25519PrivateKey.generate() for name in names}
+    public = {node: [public_text(key)] for node, key in keys.items()}
+    return {node: Keyring(node, key, public) for node, key in keys.items()}
+
+
+def codec(
+    node: NodeId, rings: Mapping[NodeId, Keyring], cluster: str = "test", epoch: JournalEpoch | None = None, **options: Any
+) -> Codec:
+    """Returns the codec of a node whose journal is at ``epoch``, and which has not yet seen any peer."""
+    epochs: Any = SimpleNamespace(
+        epoch=epoch or JournalEpoch(1, f"journal of {node}", 1, f"{node}", 1),
+        incarnations=(),
+        seen={},
+        member_record=MemberRecord(MemberState.NEW),
+    )
+    return Codec(cluster, node, rings[node], SeenEpochs(epochs), **options)
+
+
+def tag_all(*messages: Message) -> list[TaggedMessage]:
+    """Tags the messages with the IDs "1", "2" and so on."""
+    return [TaggedMessage(str(number), message) for number, message in enumerate(messages, 1)]
+
+
+def prepare(sender: str = "node-1", txn: str = "tx-1", pack_bytes: int = 0) -> Prepare:
+    node = NodeId(sender)
+    update = RefUpdate(RefName("refs/heads/main"), ZERO_OID, Oid("1" * 40))
+    change = Change(REPO, ORIGIN, ChangeKind.UPDATE, (Request(TxnId(txn), "Ünïcode \n user", node, 1, (update,)),))
+    packs = (InlinePack(Digest("a" * 64), b"\x00\xff" * (pack_bytes // 2), b"index"),) if pack_bytes else ()
+    return Prepare(REPO, VOTERS.digest, Ballot(3, node, 1), change, 2, 2.0, packs, (node,))
+
+
+def claim(sender: str = "node-1", round_: int = 1) -> Claim:
+    return Claim(REPO, VOTERS.digest, Ballot(round_, NodeId(sender), 0), 2.0)
+
+
+def refused(round_: int = 9) -> Refused:
+    return Refused(REPO, Ballot(1, NODE, 0), Ballot(round_, NodeId("node-2"), 0), "taken")
+
+
+NODE = NodeId("node-1")
+VOTERS = VoterSet.of([NODE, NodeId("node-2"), NodeId("node-3")])
+BALLOT = Ballot(3, NODE, 1)
+PACK = PackRef("pack-" + "2" * 40, Digest("b" * 64), 1000, Digest("c" * 64), 2000)
+PREPARE = prepare(pack_bytes=100)
+CHANGE = PREPARE.change
+SIGNED = SignedVote(NODE, 1, b"\x01" * 64)
+CERTIFICATE = Certificate(REPO, VOTERS.digest, 2, CHANGE.position, BALLOT, (SIGNED,), SIGNED)
+CREATION = Change(
+    REPO, ORIGIN, ChangeKind.CREATE, (Request(TxnId("tx-0"), "anonymous", NODE, 1),), name="Alice/Project", voters=VOTERS
+)
+
+EPOCH = JournalEpoch(1, "journal", 3, "boot id", 40)
+
+EVERY_KIND: tuple[Message, ...] = (
+    claim(),
+    PREPARE,
+    Abort(REPO, VOTERS.digest, BALLOT, ORIGIN, 2, 2.0),
+    Commit(REPO, VOTERS.digest, CHANGE.position, CERTIFICATE),
+    Promise(REPO, VOTERS.digest, BALLOT, 1, Accepted(BALLOT, ORIGIN, CREATION), ORIGIN, True, PREPARE.packs),
+    refused(),
+    Vote(REPO, VOTERS.digest, BALLOT, 2, VoteKind.YES, CHANGE.position, ORIGIN, 1, signature=b"\x02" * 64),
+    Stage(REPO, (PACK,), (NODE,)),
+    Ping(EPOCH, EPOCH),
+    Ping(EPOCH, EPOCH, since=0),
+    Query(REPO),
+    Locate((REPO,), fresh=True),
+    Locations((Location(REPO, VOTERS, CHANGE.position, True, "Alice/Project", RefName("refs/heads/main"), 0),)),
+    Latest(None, 64),
+    LatestPage(((7, REPO, "Alice/Project", 5),)),
+    History(REPO, 0),
+    MakeCopy(REPO, CHANGE.position, (NODE,), 48_000, False),
+    CheckCopy(REPO, CHANGE.position),
+    CopyState(VOTERS, CHANGE.position, ""),
+    Delegate(REPO, ORIGIN, CHANGE.kind, CHANGE.requests[0], PREPARE.packs),
+    Delegated(Outcome(OutcomeKind.COMMITTED, TxnId("tx-1"), 2, 3, (), CHANGE.position, CHANGE, CERTIFICATE)),
+    Summaries(0),
+    TreeHashes(("", "0a")),
+    Transaction(TxnId("tx-1")),
+    Download(REPO, PACK, True, 10),
+    StageFile(REPO, LargeFile(PACK.sha256, 48_000_000), TxnId("20261127-7c1e")),
+    DownloadFile(LargeFile(PACK.sha256, 48_000_000), 0, "20261127-7c1e"),
+    Uploads("9d"),
+    UploadPage(("20261127-7c1e",)),
+    Enrol(2, "a-life"),
+    AcceptorRecords(2, "a-life", "alice/a"),
+    HookMarks("a-run", 7),
+    SnapshotWanted(REPO, 3, 900, 1),
+    SnapshotPage(900, refs=((RefName("refs/heads/main"), Oid("a" * 40), None),), more=True),
+    HookMarkPage("a-run", 8, (HookMark("hook:ci@5", REPO, 3, 4),), False, "ab", (("hook:ci@5", "the receiver answered 502"),)),
+    Staged(REPO, False, "no room"),
+    Pong("journal", 1, 2, True, EPOCH, None, MemberRecord(MemberState.MEMBER, ("journal",))),
+    Pong("journal", 1, 2, True, EPOCH, changes=SummaryPage("journal", 2, ())),
+    Pong("journal", 1, 2, True, EPOCH, outposts=(OutpostReport(REPO, 2, 5, 1, "home is not reachable"),)),
+    Status(REPO, VOTERS.digest, 1, ORIGIN, BALLOT, ORIGIN, True, 0),
+    HistoryPage(REPO, (HistoryEntry(CREATION, CERTIFICATE, 5), HistoryEntry(CHANGE, None, 6)), CHANGE.position, 0),
+    SummaryPage("journal", 7, (Summary(REPO, CHANGE.position),)),
+    TreePage((Subtree("", hashes=("1:ab",) * 16), Subtree("0a", (Leaf(REPO, CHANGE.position),)))),
+    TransactionReport(TxnId("tx-1"), '{"a": 1}'),
+    Enrolment(True, 2),
+    Enrolment(True, 2, EPOCH),
+    AcceptorPage(True, (HeldRecord(REPO, VOTERS, BALLOT, Accepted(BALLOT, ORIGIN, CREATION), ORIGIN),), False, 1, ((NODE, 2),)),
+    AcceptorPage(True, (HeldRecord(REPO, VOTERS, BALLOT, None, ORIGIN, True),), False, 1, (), EPOCH, ((NODE, EPOCH),)),
+)

@@ -1,0 +1,41 @@
+"""Helpers for large files: names, pointers, uploads that bypass the API, and the settings for the real git-lfs."""
+
+from hashlib import sha256
+from typing import Any
+
+from node.access.rules import Credential
+from node.protocol.consensus.outcome import Outcome
+from node.protocol.model.ids import Digest, NodeId
+from node.protocol.model.lfs import LargeFile
+from node.protocol.model.names import RepositoryName
+from tests.support.in_process.runtime import NAME, Cluster, chunks_of, stream
+
+FILTER = {
+    "GIT_CONFIG_COUNT": "2",
+    "GIT_CONFIG_KEY_0": "filter.lfs.process",
+    "GIT_CONFIG_VALUE_0": "git-lfs filter-process",
+    "GIT_CONFIG_KEY_1": "filter.lfs.required",
+    "GIT_CONFIG_VALUE_1": "true",
+}
+"""What ``git lfs install`` sets, as git's environment."""
+
+
+def file_of(content: bytes) -> LargeFile:
+    return LargeFile(Digest(sha256(content).hexdigest()), len(content))
+
+
+def pointer(content: bytes) -> bytes:
+    return f"version https://git-lfs.github.com/spec/v1\noid sha256:{file_of(content).sha256}\nsize {len(content)}\n".encode()
+
+
+async def upload(cluster: Cluster, node: NodeId, content: bytes, name: RepositoryName = NAME, pieces: Any = None) -> Outcome:
+    register = await cluster.read(node, name)
+    outcome: Outcome = await cluster[node].service.files.upload(
+        register, file_of(content), pieces or stream(content), by=Credential()
+    )
+    return outcome
+
+
+async def download(cluster: Cluster, node: NodeId, content: bytes, name: RepositoryName = NAME, offset: int = 0) -> bytes:
+    listed = (await cluster.read(node, name)).files[file_of(content).sha256]
+    return await chunks_of(cluster[node].service.files.download(listed.file, offset))

@@ -1,0 +1,76 @@
+"""Compares the web UI's diffs with ``git diff``, on random pairs of commits.
+
+    python -m tests.unit.workers.pairs FOLDER.git [--count 1000] [--seed 1]
+
+Parses the rendered HTML: each line, its sign and its line numbers must match git's, in the same order.
+"""
+
+import argparse
+import random
+import re
+import sys
+from collections import Counter
+from html import unescape
+from pathlib import Path
+
+from node.workers.git import Git, TooMuch
+from node.workers.html import diffs
+from node.workers.html.formatting import text_of, visible
+from node.workers.html.rendering import render
+from node.workers.jobs import Job
+from tests.support.in_process.git_node import git
+
+Line = tuple[str, int, int, str]
+
+_ROW = re.compile(r'<(ins|del|span) data-o="(\d*)" data-n="(\d*)">([^\n]*)\n</\1>')
+_SIGNS = {"ins": "+", "del": "-", "span": " "}
+
+
+def of_the_page(folder: Path, old: str, new: str, spaces: bool, file: int = 0) -> list[Line]:
+    """Returns the diff lines that the page shows. If it only lists file names, reads the page of each file."""
+    job = Job("commit", str(folder), "a/b", (0, 0), new, new, ignore_spaces=spaces, file=file)
+    diff = diffs.between(Git(str(folder)), job, old, new)
+    if not diff.rows:
+        return [line for each in diff.files for line in of_the_page(folder, old, new, spaces, each.number)]
+    rows = _ROW.findall(render("diff.html", job, diff=diff, new=new).decode().replace("<mark>", "").replace("</mark>", ""))
+    return [(_SIGNS[tag], int(before or 0), int(after or 0), unescape(text)) for tag, before, after, text in rows]
+
+
+def of_git(folder: Path, old: str, new: str, spaces: bool) -> list[Line]:
+    """Returns the lines of ``git diff``, counting those of each hunk as ``patch`` does."""
+    lines, found = iter(text_of(git("diff", "-M", *(["-w"] if spaces else []), old, new, cwd=folder)).split("\n")), []
+    for head in lines:
+        if hunk := re.match(r"@@ -(\d+)(?:,(\d+))? \+(\d+)(?:,(\d+))? @@", head):
+            before, after = int(hunk[1]), int(hunk[3])
+            end = before + int(hunk[2] or 1), after + int(hunk[4] or 1)
+            while (before, after) != end:
+                sign, text = (line := next(lines))[0], visible(line[1:].removesuffix("\r"))
+                if sign != "\\":
+                    found.append((sign, before * (sign != "+"), after * (sign != "-"), text))
+                    before, after = before + (sign != "+"), after + (sign != "-")
+    return found
+
+
+def compare(folder: Path, count: int, seed: int) -> Counter[str]:
+    """Compares ``count`` random pairs of commits. Most are close together, like those that people view."""
+    chance, commits, seen = random.Random(seed), git("rev-list", "--all", cwd=folder).decode().split(), Counter[str]()
+    for _ in range(count):
+        at = chance.randrange(len(commits))
+        old, new, spaces = commits[(at + int(chance.paretovariate(0.8))) % len(commits)], commits[at], chance.random() < 0.2
+        try:
+            shown = of_the_page(folder, old, new, spaces)
+        except TooMuch:
+            seen["too much for a page"] += 1
+            continue
+        assert shown == of_git(folder, old, new, spaces), f"{old} {new}, ignoring spaces: {spaces}"
+        seen.update(equal=1, lines=len(shown))
+    return seen
+
+
+if __name__ == "__main__":
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("folder", type=Path)
+    parser.add_argument("--count", type=int, default=1000)
+    parser.add_argument("--seed", type=int, default=1)
+    options = parser.parse_args()
+    sys.stdout.write(f"{dict(compare(options.folder.absolute(), options.count, options.seed))}\n")

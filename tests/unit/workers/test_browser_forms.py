@@ -1,0 +1,16 @@
+"""Charset labels and image addresses are ones that a browser can use."""
+
+from node.workers.charsets import charset_of, decode
+from node.workers.html.links import Links
+from node.workers.html.markup.targets import Targets
+
+
+def test_thai_text_has_the_label_of_the_encoding_standard():
+    text = "ภาษาไทยเป็นภาษาราชการของประเทศไทย"
+    raw = text.encode("cp874")
+    assert (charset_of(raw), decode(raw)) == ("windows-874", text)
+
+
+def test_an_image_may_come_from_another_branch_as_on_github():
+    targets = Targets(None, "", Links("acme/web"), ".")
+    assert targets.address("../../raw/assets/logo.png", "raw") == "/acme/web/raw/assets/logo.png"

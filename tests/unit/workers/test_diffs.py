@@ -1,0 +1,48 @@
+"""The web UI's diffs match git's, even for files that look like diffs, change type or have unusual names."""
+
+import random
+from pathlib import Path
+
+import pytest
+
+from node.workers.html import diffs
+from tests.support.in_process.git_node import git
+from tests.unit.workers.pairs import compare
+
+NAMES = [b"a", b"b c", b'"\\303\\244"', b'"t\\tab\\n"', b"d/e", b"d/f", b'"\\377"', b"diff --git a"]
+LINES = [
+    b"diff --git a/x b/x",
+    b"@@ -1 +1 @@",
+    b"index " + b"1" * 40 + b".." + b"2" * 40,
+    b"",
+    b" ",
+    b"a b",
+    b"a  b\r",
+    b"<&>",
+    "äöüß".encode() + b"\xff",
+    b"\\ x",
+]
+
+
+@pytest.fixture
+def folder(tmp_path: Path) -> Path:
+    chance, script = random.Random(1), []
+    for _ in range(60):
+        script.append(b"commit refs/heads/main\ncommitter A <a@b> 1 +0000\ndata 0\n")
+        for name in chance.sample(NAMES, 3):
+            text = b"\n".join(chance.choices(LINES, k=chance.randrange(1, 30))) + chance.choice((b"\n", b"x", b"\n", b"\0"))
+            mode = chance.choice((b"644", b"644", b"755", b"120000", b""))
+            script.append(b"M %b inline %b\ndata %d\n%b\n" % (mode, name, len(text), text) if mode else b"D %b\n" % name)
+    git("init", "--quiet", "--bare", str(tmp_path))
+    git("fast-import", "--quiet", cwd=tmp_path, stdin=b"".join(script))
+    return tmp_path
+
+
+def test_each_line_has_gits_sign_and_numbers(folder: Path) -> None:
+    seen = compare(folder, 100, seed=1)
+    assert (seen["equal"], seen["lines"] > 2000) == (100, True)
+
+
+def test_single_file_pages_match_git_too(folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(diffs, "LINES_MAX", 0)
+    assert compare(folder, 20, seed=2)["equal"] == 20

@@ -1,0 +1,116 @@
+"""The worker processes that render pages: their number, their lifetime and the page cache."""
+
+import asyncio
+import os
+import signal
+from collections.abc import AsyncIterator
+from contextlib import suppress
+from pathlib import Path
+
+import psutil
+import pytest
+from msgspec.structs import replace
+
+from node.ports.errors import Busy
+from node.workers import pool as module
+from node.workers.jobs import Job
+from node.workers.pool import Workers
+from tests.support.in_process.runtime import until
+
+
+@pytest.fixture
+def job(tmp_path: Path) -> Job:
+    return Job("refs", str(tmp_path), "a/b", (0, 0), "main", "")
+
+
+@pytest.fixture
+async def workers(tmp_path: Path) -> AsyncIterator[Workers]:
+    """Yields workers with a fake git that records each call, prints nothing, and blocks while the file ``hold`` exists."""
+    (tmp_path / "git").write_text(f"#!/bin/sh\necho $$ >>{tmp_path}/calls\nwhile [ -e {tmp_path}/hold ]; do sleep 0.05; done\n")
+    (tmp_path / "git").chmod(0o755)
+    made = Workers({"PATH": f"{tmp_path}:/usr/bin:/bin"}, nice=1)
+    yield made
+    await made.close()
+    assert not running()
+
+
+def running() -> list[psutil.Process]:
+    return [
+        child
+        for child in psutil.Process().children()
+        if child.status() != "zombie" and "node.workers.worker" in child.cmdline()
+    ]
+
+
+def calls(folder: Path) -> list[int]:
+    return list(map(int, (folder / "calls").read_text().split())) if (folder / "calls").exists() else []
+
+
+async def test_a_process_starts_when_needed_and_ends_when_idle(
+    workers: Workers, job: Job, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(module, "IDLE_S", 0.5)
+    assert not running()
+    assert (await workers.make(job, None)).status == 200
+    (process,) = running()
+    assert process.nice() == min(19, os.nice(0) + 1)
+    assert process.rlimit(psutil.RLIMIT_DATA) == (512 * 1024**2,) * 2
+    await until(lambda: not running(), every_s=0.05)
+
+
+async def test_the_page_cache_is_bounded(workers: Workers, job: Job, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(module, "KEPT_BYTES_MAX", 3 * module.ENTRY_BYTES)
+    await asyncio.gather(*(workers.make(job, None) for _ in range(5)))
+    assert len(calls(tmp_path)) == 2
+    for version in (1, 0, 2, 0, 1):
+        await workers.make(replace(job, version=version), None)
+    assert len(calls(tmp_path)) == 2 * 4, "1 made room for 2, and 0 was used in between"
+
+
+async def test_anonymous_visitors_use_only_one_of_the_two_processes(workers: Workers, job: Job, tmp_path: Path) -> None:
+    (tmp_path / "hold").touch()
+    crowd = asyncio.gather(*(workers.make(replace(job, version=number), None) for number in range(28)), return_exceptions=True)
+    await until(lambda: len(calls(tmp_path)) == 1, every_s=0.05)
+    signed_in = asyncio.ensure_future(workers.make(replace(job, page=2), "ada"))
+    await until(lambda: len(calls(tmp_path)) == 2, every_s=0.05)
+    assert len(running()) == 2
+    (tmp_path / "hold").unlink()
+    assert (await signed_in).status == 200
+    assert sum(isinstance(each, Busy) for each in await crowd) >= 11
+
+
+async def test_twenty_one_concurrent_readers_are_all_served(workers: Workers, job: Job, tmp_path: Path) -> None:
+    (tmp_path / "hold").touch()
+    crowd = asyncio.gather(*(workers.make(replace(job, version=number), f"reader-{number}") for number in range(21)))
+    await until(lambda: workers.limiter.load.waiting == 19 or crowd.done(), every_s=0.01)
+    (tmp_path / "hold").unlink()
+    assert {made.status for made in await crowd} == {200}
+
+
+async def test_a_process_that_hangs_is_ended_with_its_git(
+    workers: Workers, job: Job, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    await workers.make(job, None)
+    (tmp_path / "hold").touch()
+    with monkeypatch.context() as patched:
+        patched.setattr(module, "MAKE_S", 1.0)
+        assert (await workers.make(replace(job, page=2), None)).status == 422
+    pid = calls(tmp_path)[-1]
+    await until(
+        lambda: not running() and not (psutil.pid_exists(pid) and psutil.Process(pid).status() != "zombie"), every_s=0.05
+    )
+    (tmp_path / "hold").unlink()
+    assert (await workers.make(replace(job, page=3), None)).status == 200
+
+
+async def test_a_process_that_was_killed_is_replaced(workers: Workers, job: Job) -> None:
+    await workers.make(job, None)
+    running()[0].send_signal(signal.SIGKILL)
+    with suppress(Busy):  # if the node has not noticed yet
+        await workers.make(replace(job, page=2), None)
+    assert (await workers.make(replace(job, page=2), None)).status == 200
+
+
+async def test_a_bug_in_a_worker_is_raised_in_the_node(workers: Workers, job: Job) -> None:
+    with pytest.raises(RuntimeError, match="KeyError: 'nothing'"):
+        await workers.make(replace(job, kind="nothing"), None)
