@@ -1,0 +1,26 @@
+"""Polling with a deadline, for conditions that no event announces."""
+
+import asyncio
+import time
+from collections.abc import Callable
+from typing import TypeVar
+
+Value = TypeVar("Value")
+
+
+async def until(condition: Callable[[], object], timeout_s: float = 30.0, every_s: float = 0.0005) -> None:
+    """Waits on the event loop's clock until ``condition`` holds. Raises ``TimeoutError`` at the deadline."""
+    async with asyncio.timeout(timeout_s):
+        while not condition():  # noqa: ASYNC110
+            await asyncio.sleep(every_s)
+
+
+def wait(
+    condition: Callable[[], Value | None], timeout_s: float = 60.0, what: str = "the condition holds", pause_s: float = 0.05
+) -> Value:
+    """Blocks until ``condition`` returns a true value, and returns that value. Fails the test at the deadline."""
+    give_up_at = time.monotonic() + timeout_s
+    while not (value := condition()):
+        assert time.monotonic() < give_up_at, f"not within {timeout_s:g} s: {what}"
+        time.sleep(pause_s)
+    return value
