@@ -279,7 +279,7 @@ def up(
         str | None,
         typer.Option(metavar="RATE", help="Limit between the regions, in each direction, such as 100Mbit. Default: unlimited."),
     ] = None,
-    selfcheck: Annotated[bool, typer.Option("--selfcheck", help="Then run the command selfcheck.")] = False,
+    selfcheck: Annotated[bool, typer.Option("--selfcheck", help="Run gitquorum selfcheck afterwards.")] = False,
     image: Image = None,
     access: Access = "tokens",
     as_json: Json = False,
@@ -351,7 +351,7 @@ def logs(
     tx: Annotated[str, typer.Option(metavar="ID", help="Only the lines of this transaction, or of this request id.")] = "",
     node: Annotated[list[str] | None, typer.Option(help="Only this node: node-2, or 2. May be repeated.")] = None,
     lines: Annotated[int | None, typer.Option("--lines", "-n", min=0, help="Number of lines to show. Default: 100.")] = None,
-    as_json: Annotated[bool, typer.Option("--json", help="Print one JSON object a line.")] = False,
+    as_json: Annotated[bool, typer.Option("--json", help="Print one JSON object per line.")] = False,
 ) -> None:
     """Show the logs of the nodes on this machine, merged by time."""
     from node.command.local.logs import Wanted, show

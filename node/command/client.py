@@ -182,12 +182,12 @@ def get(base_url: str, path: str, timeout_s: float = TIMEOUT_S, *, local: bool =
     return request(base_url, "GET", path, headers=LOCAL if local else None, timeout_s=timeout_s)
 
 
-def at_once(ask: Callable[[Item], Result], items: Sequence[Item]) -> list[Result]:
-    """Calls ``ask`` for all items in parallel. Answers are in the order of ``items``."""
+def at_once(call: Callable[[Item], Result], items: Sequence[Item]) -> list[Result]:
+    """Calls ``call`` for all items in parallel. Answers are in the order of ``items``."""
     if not items:
         return []
     with ThreadPoolExecutor(max_workers=min(16, len(items))) as pool:
-        return list(pool.map(ask, items))
+        return list(pool.map(call, items))
 
 
 def first_alive(urls: Iterable[str], timeout_s: float = 2.0, *, local: bool = True) -> str:

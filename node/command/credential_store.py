@@ -1,4 +1,4 @@
-"""What to send to which address, so that a node can identify the caller.
+"""Chooses the credential to send to each address, so that a node can identify the caller.
 
 - **An operator's secret**, if this user can read a node's private key. It goes only to the nodes of that cluster, each at its
   own address: ``--node http://elsewhere`` must not collect it.
@@ -22,7 +22,7 @@ from node.common.text.files import read_toml
 
 TOKEN_VARIABLE = "GITQUORUM_TOKEN"
 RENEWED_AFTER_S = 240.0
-"""An operator's secret is valid for ten minutes. The rest is for clocks that differ."""
+"""An operator's secret is valid for ten minutes. The remaining time allows for clock skew."""
 GIT_TIMEOUT_S = 10.0
 
 Address = tuple[str, str]
@@ -30,13 +30,13 @@ Address = tuple[str, str]
 
 
 class CredentialStore:
-    """Of the user who runs this command, with the cluster in ``home``, if there is one. Threads may share it."""
+    """Finds the credentials of the user who runs this command, including those in ``home``. It is thread-safe."""
 
     def __init__(self, home: Home) -> None:
         self._home = home
         self._lock = threading.Lock()
         self._signed: dict[str, tuple[float, str]] = {}
-        """By the node that it is for."""
+        """The signing time and the operator's secret for each node."""
         self._own: dict[str, str] = {}
         self._peers: dict[str, str | None] = {}
 
@@ -45,7 +45,7 @@ class CredentialStore:
         self._peers[url] = entry
 
     def secret(self, url: str) -> str:
-        """For a request to the node at ``url``; empty if there is none, or if the cluster needs none."""
+        """Returns the secret for the node at ``url``. It is empty if there is none, or if the cluster needs none."""
         if url in self._peers:
             return self.own(entry) if (entry := self._peers[url]) else ""
         cluster = self._cluster()
@@ -57,14 +57,14 @@ class CredentialStore:
         return "" if _is_open(cluster) else self.operator(node.id) or self.own(url)
 
     def page_word(self, url: str) -> str:
-        """What signs an operator in to the page at ``url``. Empty if ``secret`` would not be an operator's."""
+        """Returns the code that signs an operator in to the web UI at ``url``, or an empty string for other users."""
         from node.access import operators
 
         signed = self.secret(url) in [secret for _, secret in self._signed.values() if secret]
         return self._sign(operators.PAGE) if signed else ""
 
     def own(self, url: str) -> str:
-        """This user's own token, even where the command can act as operator: for questions about "me"."""
+        """Returns this user's own token, even if the command can act as operator. It is for requests about the user."""
         if given := clean_token(os.environ.get(TOKEN_VARIABLE, ""), TOKEN_VARIABLE):
             return given
         with self._lock:
@@ -74,7 +74,7 @@ class CredentialStore:
             return self._own[url]
 
     def operator(self, to: str = "") -> str:
-        """A secret signed with the first node's key that can be read; empty if there is none. Only the node ``to`` takes it."""
+        """Returns a secret that only the node ``to`` accepts, signed with the first readable node key. Empty without a key."""
         with self._lock:
             made_at, secret = self._signed.get(to, (float("-inf"), ""))
             if time.monotonic() - made_at > RENEWED_AFTER_S:
@@ -102,7 +102,7 @@ class CredentialStore:
         return ""
 
     def _node_at(self, cluster: Cluster, url: str) -> NodePlace | None:
-        """The list of nodes shows those of a local cluster's other regions under the addresses of its link."""
+        """Finds the node at ``url``. In a local cluster, nodes of other regions are also listed under the link's addresses."""
         linked = cluster.regions if cluster.regions and processes.running(LinkPlace.within(self._home.folder)) else ()
         for node in cluster.nodes:
             if _address(url) in map(_address, (node.url, *(regions.url_from(cluster, each, node) for each in linked))):
@@ -116,7 +116,7 @@ class CredentialStore:
             return None
 
     def _from_git(self, url: str) -> str:
-        """What git would send. It may ask its helpers, but not the user."""
+        """Returns the password that git would send. Git may query its helpers, but does not prompt the user."""
         settings = git_credentials.settings(self._home) if self._cluster() else []
         quiet = {"GIT_TERMINAL_PROMPT": "0", "GIT_ASKPASS": "", "GCM_INTERACTIVE": "never"}
         protocol, host = _address(url)

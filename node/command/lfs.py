@@ -16,7 +16,7 @@ SILENCE_S = 60.0
 PRUNE_S = 600.0
 PAUSES_S = (1.0, 4.0, 0.0)
 """The pause after each upload attempt."""
-TELL_S = 5.0
+PROGRESS_S = 5.0
 
 _JSON = {"Content-Type": "application/vnd.git-lfs+json"}
 
@@ -45,7 +45,7 @@ def prune(url: str, output: Output, *, delete: bool) -> list[dict[str, Any]]:
     what = f"{counted(len(files), 'file')}, {sum(file['size_bytes'] for file in files) / 1e6:,.1f} MB"
     if files and not delete and not output.as_json:
         output.result(files, table(("file", "bytes", "upload"), [tuple(file.values()) for file in files]))
-    told = f"deleted {what}" if delete else f"no repository has {what}; delete them with: gitquorum lfs prune --yes"
+    told = f"deleted {what}" if delete else f"no repository refers to {what}; delete them with: gitquorum lfs prune --yes"
     output.result(files, told if files else "the bucket has no unreferenced file older than a day")
     return files
 
@@ -54,11 +54,11 @@ def upload_all(
     url: str, name: str, files: Mapping[str, Path], output: Output, reached: Callable[[int], None] = lambda version: None
 ) -> None:
     """Uploads ``files`` (by SHA-256), calling ``reached`` with each new version. Raises ``CommandError``, ``NodeSilent``."""
-    told_at = time.monotonic()
+    reported_at = time.monotonic()
     for done, (sha256, path) in enumerate(files.items()):
-        if time.monotonic() - told_at > TELL_S:
+        if time.monotonic() - reported_at > PROGRESS_S:
             output.progress(f"{name}: {done:,} of {len(files):,} large files uploaded")
-            told_at = time.monotonic()
+            reported_at = time.monotonic()
         for pause_s in PAUSES_S:
             try:
                 answer, version = _put(url, f"/{name}.git/info/lfs/objects/{sha256}", path)

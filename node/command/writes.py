@@ -1,4 +1,4 @@
-"""A write by REST. It has one of three outcomes, and the exit code names it:
+"""Sends a write through the REST API. The exit code reports which of three outcomes it had:
 
 0   committed
 4   aborted: certainly not done, so try again
@@ -14,9 +14,9 @@ from node.command.output import CommandError, Exit
 
 
 def write(
-    url: str, method: str, path: str, body: dict[str, Any] | None = None, *, look: str, timeout_s: float = TIMEOUT_S
+    url: str, method: str, path: str, body: dict[str, Any] | None = None, *, check_with: str, timeout_s: float = TIMEOUT_S
 ) -> NodeAnswer:
-    """Sends a write. If there is no answer, the error suggests the command ``look`` to check the outcome.
+    """Sends a write. If there is no answer, the error suggests the command ``check_with`` to check the outcome.
 
     The idempotency key makes the request harmless if a proxy repeats it.
     """
@@ -25,7 +25,7 @@ def write(
     except NodeSilent as error:
         if not error.sent:
             raise CommandError(str(error), Exit.UNAVAILABLE) from error
-        raise CommandError(f"outcome unknown: {error}; check with: {look}", Exit.UNKNOWN) from error
+        raise CommandError(f"outcome unknown: {error}; check with: {check_with}", Exit.UNKNOWN) from error
 
 
 def settled(answer: NodeAnswer, failed: str) -> dict[str, Any]:
@@ -33,7 +33,7 @@ def settled(answer: NodeAnswer, failed: str) -> dict[str, Any]:
     body: dict[str, Any] = answer.body if isinstance(answer.body, dict) else {}
     if answer.status == 202:
         command = command_for(answer.location or str(body.get("transaction_id")))
-        raise CommandError(f"outcome unknown, it is being settled; ask: {command}", Exit.UNKNOWN)
+        raise CommandError(f"outcome unknown, it is being settled; check with: {command}", Exit.UNKNOWN)
     if body.get("type") == "/problems/no-answer":
         raise CommandError(f"outcome unknown: {answer.reason}", Exit.UNKNOWN)
     if not answer.ok:

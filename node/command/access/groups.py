@@ -6,17 +6,17 @@ A member's role applies to the repositories that the group owns.
 from collections.abc import Callable
 from typing import Any
 
-from node.command.access.records import change, check_kind, owner_name, records, taken_over
+from node.command.access.records import change, check_kind, owned_by, owner_name, records
 from node.command.output import CommandError, Exit, Output, table
 
-LOOK = "gitquorum group list"
+LIST_COMMAND = "gitquorum group list"
 
 
 def add(url: str, name: str, output: Output) -> dict[str, Any]:
     group = owner_name(name)
-    if not change(url, {group: {"kind": "group"}}, f"{group} was not added", look=LOOK):
-        raise CommandError(f"{group} exists already; see: {LOOK}")
-    older = taken_over(url, group)
+    if not change(url, {group: {"kind": "group"}}, f"{group} was not added", check_with=LIST_COMMAND):
+        raise CommandError(f"{group} exists already; see: {LIST_COMMAND}")
+    older = owned_by(url, group)
     lines = [f"{group} is now a group; add members with: gitquorum group set {group} NAME write"]
     if older:
         lines.append(f"these repositories are {group}'s now: {', '.join(older)}")
@@ -41,9 +41,9 @@ def set_member(url: str, name: str, member: str, role: str, output: Output) -> d
     """Sets a member's role to read, write or admin. ``none`` removes the account, and warns if it was not a member."""
     group, account = owner_name(name), owner_name(member)
     wanted = None if role == "none" else role
-    changed = change(url, {group: {"members": {account: wanted}}}, f"{group} is unchanged", look=LOOK)
+    changed = change(url, {group: {"members": {account: wanted}}}, f"{group} is unchanged", check_with=LIST_COMMAND)
     if wanted is None and not changed:
-        output.warning(f"{account} was not a member of {group}; check the spelling with: {LOOK}")
+        output.warning(f"{account} was not a member of {group}; check the spelling with: {LIST_COMMAND}")
     output.result({"group": group, "account": account, "role": wanted, "changed": changed})
     return {"changed": changed}
 
@@ -52,11 +52,11 @@ def remove(url: str, name: str, output: Output, confirm: Callable[[str], bool]) 
     """Removes a group permanently. Its name cannot be reused, so that old grants do not pass to others."""
     group = owner_name(name)
     check_kind(url, group, "group")
-    left = taken_over(url, group)
+    left = owned_by(url, group)
     if not confirm(f"Remove the group {group}? The name cannot be reused."):
         raise CommandError(f"{group} was not removed")
-    if not change(url, {group: None}, f"{group} was not removed", look=LOOK):
-        raise CommandError(f"there is no group {group}; see: {LOOK}", Exit.NOT_FOUND)
+    if not change(url, {group: None}, f"{group} was not removed", check_with=LIST_COMMAND):
+        raise CommandError(f"there is no group {group}; see: {LIST_COMMAND}", Exit.NOT_FOUND)
     lines = [f"removed {group}"]
     if left:
         lines.append(f"these repositories belong to the cluster's admins now: {', '.join(left)}")

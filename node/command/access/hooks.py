@@ -9,7 +9,7 @@ from node.command.output import CommandError, Exit, Output, table
 from node.command.writes import settled, write
 from node.protocol.model.names import NameRefused
 
-LOOK = "gitquorum hook list"
+LIST_COMMAND = "gitquorum hook list"
 TEST_S = 20.0
 """Longer than a node waits for a receiver."""
 
@@ -19,7 +19,7 @@ def add(url: str, name: str, receiver: str, repos: Sequence[str], output: Output
     if format_ != "gitquorum":  # older nodes refuse the field
         wish["format"] = format_
     try:
-        made = settled(write(url, "POST", "/hooks", wish, look=LOOK), f"the hook {name} was not added")
+        made = settled(write(url, "POST", "/hooks", wish, check_with=LIST_COMMAND), f"the hook {name} was not added")
     except CommandError as error:
         if error.code is not Exit.UNKNOWN:
             raise
@@ -58,7 +58,7 @@ def test(url: str, name: str, output: Output) -> dict[str, Any]:
 
 
 def remove(url: str, name: str, output: Output) -> None:
-    settled(write(url, "DELETE", f"/hooks/{_checked(name)}", look=LOOK), f"the hook {name} was not removed")
+    settled(write(url, "DELETE", f"/hooks/{_checked(name)}", check_with=LIST_COMMAND), f"the hook {name} was not removed")
     output.result({"name": name, "removed": True}, f"removed {name}")
 
 

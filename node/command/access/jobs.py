@@ -45,7 +45,7 @@ def remove(url: str, name: str, job: str, output: Output) -> dict[str, Any]:
 def _set(url: str, name: str, job: str, wanted: dict[str, Any] | None, output: Output) -> dict[str, Any]:
     repository = repository_key(name)
     failed = f"the access of the job {job} to {name} is unchanged"
-    changed = change(url, {repository: {"jobs": {job: wanted}}}, failed, look=f"gitquorum repo job {name}")
+    changed = change(url, {repository: {"jobs": {job: wanted}}}, failed, check_with=f"gitquorum repo job {name}")
     output.result({"repo_id": repository, "job": job, "changed": changed})
     return {"changed": changed}
 

@@ -50,7 +50,7 @@ def add(
     ends = days and (datetime.now(UTC).date() + timedelta(days=days)).isoformat()
     refs = list(map(full_pattern, refs))
     patch = {holder.name: {"keys": {name: {"key": key, "may": may, "ends": ends, "refs": refs or None}}}}
-    change(url, patch, f"{holder.name} has no new key", look=f"gitquorum key list{holder.option}")
+    change(url, patch, f"{holder.name} has no new key", check_with=f"gitquorum key list{holder.option}")
     result: dict[str, Any] = {
         "key": name,
         "holder": holder.name,
@@ -78,9 +78,9 @@ def show_list(url: str, holder: Holder, output: Output) -> list[dict[str, Any]]:
 
 
 def remove(url: str, holder: Holder, name: str, output: Output) -> dict[str, Any]:
-    look = f"gitquorum key list{holder.option}"
-    if not change(url, {holder.name: {"keys": {name: None}}}, f"{holder.name}'s key {name} still works", look=look):
-        raise CommandError(f"{holder.name} has no key {name}; see: {look}", Exit.NOT_FOUND)
+    check_with = f"gitquorum key list{holder.option}"
+    if not change(url, {holder.name: {"keys": {name: None}}}, f"{holder.name}'s key {name} still works", check_with=check_with):
+        raise CommandError(f"{holder.name} has no key {name}; see: {check_with}", Exit.NOT_FOUND)
     result = {"removed": f"{holder.name}/{name}"}
     output.result(result, f"{holder.name}'s key {name} is removed")
     return result

@@ -16,7 +16,7 @@ _SIZE = re.compile(r"(\d{1,16}(?:\.\d{1,3})?) ?(?:([kmgt])(i?)b|b)?", re.ASCII)
 
 def set_(url: str, name: str, size: str, output: Output) -> Record:
     key, limit = _key(name), _bytes_of(size)
-    change(url, {key: {"quota_bytes": limit}}, f"the quota of {name} is unchanged", look=f"gitquorum quota show {name}")
+    change(url, {key: {"quota_bytes": limit}}, f"the quota of {name} is unchanged", check_with=f"gitquorum quota show {name}")
     shown = show(url, name, output)
     if limit is not None and shown["used_bytes"] > limit:
         output.warning(f"{name} is over its quota: it keeps its data, and accepts no more")

@@ -94,7 +94,7 @@ def made_by(url: str, who: str) -> tuple[list[Record], list[str]]:
     try:
         everything = records(url)
     except (CommandError, NodeSilent) as error:
-        return [], [f"which tokens {who} created for others is unknown: {error}"]
+        return [], [f"cannot list the tokens that {who} created for others: {error}"]
     found, commands = [], []
     for name, each in everything.items():
         if name == who:
@@ -120,9 +120,9 @@ def _is_by(held: Record, who: str) -> bool:
     return who in (maker, holder_of(maker))
 
 
-def change(url: str, patch: dict[str, Any], failed: str, *, look: str) -> bool:
-    """Applies a patch and returns whether anything changed. Errors quote ``failed``, and suggest the command ``look``."""
-    answer = write(url, "PATCH", "/access", patch, look=look)
+def change(url: str, patch: dict[str, Any], failed: str, *, check_with: str) -> bool:
+    """Applies a patch and returns whether anything changed. Errors quote ``failed``, and suggest the command ``check_with``."""
+    answer = write(url, "PATCH", "/access", patch, check_with=check_with)
     if answer.status == 404:
         raise CommandError(f"{failed}: there is no such repository, or you may not read it", Exit.NOT_FOUND)
     return bool(settled(answer, failed).get("changed"))
@@ -136,6 +136,6 @@ def check_kind(url: str, name: str, kind: str) -> None:
         raise CommandError(f"{name} is a {found}, not a {kind}; see: gitquorum {found} list", Exit.NOT_FOUND)
 
 
-def taken_over(url: str, owner: str) -> list[str]:
+def owned_by(url: str, owner: str) -> list[str]:
     """Returns the repositories under an account's or group's name. They may be older than the account or group."""
     return [repo["repo_id"] for repo in list_repos(url, REPOSITORIES_MAX)[0] if repo["repo_id"].lower().startswith(f"{owner}/")]

@@ -18,10 +18,13 @@ def grant(url: str, name: str, who: str, role: str, output: Output) -> dict[str,
     wanted = None if role == "none" else role
     missing = wanted is None and holder not in record(url, repository).get("grants", {})
     changed = change(
-        url, {repository: {"grants": {holder: wanted}}}, f"{who}'s access to {name} is unchanged", look=_look(name)
+        url,
+        {repository: {"grants": {holder: wanted}}},
+        f"{who}'s access to {name} is unchanged",
+        check_with=_show_command(name),
     )
     if missing:
-        output.warning(f"{holder} had no grant on {name}; check the spelling with: {_look(name)}")
+        output.warning(f"{holder} had no grant on {name}; check the spelling with: {_show_command(name)}")
     if wanted is None:
         for each in _shown(url, name, "/access").get("access", ()):
             if each["who"] in (holder, "everybody"):
@@ -50,14 +53,14 @@ def edit(url: str, name: str, output: Output, settings: Mapping[str, object], de
     changed = False
     if default_branch is not None:
         head = default_branch if default_branch.startswith("refs/") else f"refs/heads/{default_branch}"
-        answer = write(url, "PATCH", path_of(repository), {"head": head}, look=f"gitquorum repo show {name}")
+        answer = write(url, "PATCH", path_of(repository), {"head": head}, check_with=f"gitquorum repo show {name}")
         changed = settled(answer, f"the default branch of {name} is unchanged").get("changed", True)
         wanted_head = {"head": head}
     else:
         wanted_head = {}
     if wanted:
         failed = f"{', '.join(wanted)}: {name} is unchanged"
-        changed = change(url, {repository.key: wanted}, failed, look=_look(name)) or changed
+        changed = change(url, {repository.key: wanted}, failed, check_with=_show_command(name)) or changed
     output.result({"repo_id": str(repository), **wanted_head, **wanted, "changed": changed})
     return {"changed": changed}
 
@@ -71,7 +74,9 @@ def protect(
     repository, refs = repository_key(name), full_pattern(pattern)
     rule = None if off else {key: list(names) for key, names in (("push", push), ("force", force)) if names}
     rules = {*ALWAYS, *record(url, repository).get("protect", {})}
-    changed = change(url, {repository: {"protect": {refs: rule}}}, f"{refs} keeps its protection", look=_look(name))
+    changed = change(
+        url, {repository: {"protect": {refs: rule}}}, f"{refs} keeps its protection", check_with=_show_command(name)
+    )
     if off and refs in ALWAYS:
         output.warning(f"{refs} keeps the default rule; to open it: gitquorum repo protect {name} '{refs}' --force write")
     elif off and refs not in rules:
@@ -109,5 +114,5 @@ def _shown(url: str, name: str, part: str = "") -> dict[str, Any]:
     return answer.body if answer.ok else {}
 
 
-def _look(name: str) -> str:
+def _show_command(name: str) -> str:
     return f"gitquorum repo access {name}"

@@ -107,7 +107,7 @@ def issue(
     if refs:
         body["refs"] = list(map(full_pattern, refs))
     again = f"gitquorum token rotate {name}{option}"
-    answer = write(url, "POST", "/tokens", body, look=f"gitquorum token list{option}, and replace it with: {again}")
+    answer = write(url, "POST", "/tokens", body, check_with=f"gitquorum token list{option}, and replace it with: {again}")
     if answer.status == 409:
         raise CommandError(f"{holder} has a token {name} already; to replace it: {again}")
     if answer.status == 202:
@@ -143,22 +143,22 @@ def show_list(url: str, holder: Holder, output: Output) -> list[dict[str, Any]]:
 
 def revoke(url: str, holder: Holder, name: str, output: Output) -> dict[str, Any]:
     """Revokes a token together with its predecessor, which would otherwise work for a day."""
-    failed, look = f"{holder.name}'s token {name} still works", f"gitquorum token list{holder.option}"
+    failed, check_with = f"{holder.name}'s token {name} still works", f"gitquorum token list{holder.option}"
     left, said = made_by(url, f"{holder.name}/{name}")  # first, because this request may use the revoked token
-    if not change(url, {holder.name: {"tokens": {name: None, f"{name}~": None}}}, failed, look=look):
-        raise CommandError(f"{holder.name} has no token {name}; see: {look}", Exit.NOT_FOUND)
+    if not change(url, {holder.name: {"tokens": {name: None, f"{name}~": None}}}, failed, check_with=check_with):
+        raise CommandError(f"{holder.name} has no token {name}; see: {check_with}", Exit.NOT_FOUND)
     result = {"revoked": f"{holder.name}/{name}", "left": left}
     output.result(result, "\n".join([f"{holder.name}'s token {name} is revoked", *said]))
     return result
 
 
 def revoke_all(url: str, holder: Holder, output: Output) -> dict[str, Any]:
-    failed, look = f"{holder.name}'s tokens still work", f"gitquorum token list{holder.option}"
+    failed, check_with = f"{holder.name}'s tokens still work", f"gitquorum token list{holder.option}"
     left, said = made_by(url, holder.name)  # first, because this request may use one of the revoked tokens
     with suppress(CommandError, NodeSilent):  # ``made_by`` has already reported the error
         if records(url).get(holder.name, {}).get("keys"):
             said.append(f"SSH keys still work, and a token may have added one; see: gitquorum key list{holder.option}")
-    change(url, {holder.name: {"tokens": None}}, failed, look=look)
+    change(url, {holder.name: {"tokens": None}}, failed, check_with=check_with)
     result = {"revoked": holder.name, "left": left}
     output.result(result, "\n".join([f"all tokens of {holder.name} are revoked", *said]))
     return result
@@ -176,8 +176,8 @@ def revoke_everybodys(url: str, output: Output, confirm: Callable[[str], bool]) 
     holders.sort(key=lambda name: name == who.body.get("account"))
     done = 0
     for portion in portions({name: {"tokens": None} for name in holders}, before):
-        failed = f"the tokens of {done} holders are revoked, of {len(holders) - done} they still work; run it again"
-        change(url, portion, failed, look="gitquorum user list")
+        failed = f"the tokens of {done} holders are revoked, but those of {len(holders) - done} still work; run it again"
+        change(url, portion, failed, check_with="gitquorum user list")
         done += len(portion)
     try:
         after = records(url)
@@ -185,7 +185,9 @@ def revoke_everybodys(url: str, output: Output, confirm: Callable[[str], bool]) 
         if who.body.get("account") not in holders:
             raise
         after = {}
-        output.warning("your token is revoked too; to see whether any was made meanwhile, as operator: gitquorum access log")
+        output.warning(
+            "your token is revoked too; to check for tokens created meanwhile, run as operator: gitquorum access log"
+        )
     if again := [name for name, each in after.items() if each.get("tokens")]:
         raise CommandError(f"new tokens were created in the meantime for {', '.join(again[:5])}: run it again")
     if keyed := sum(bool(each.get("keys")) for each in before.values()):

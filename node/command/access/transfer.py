@@ -62,7 +62,7 @@ def import_(url: str, file: Path, output: Output, *, yes: bool) -> dict[str, Any
         return patch
     for number, portion in enumerate(steps, start=1):
         failed = f"stopped before step {number} of {len(steps)}; run it again to resume"
-        change(url, portion, failed, look=f"gitquorum access import {file}")
+        change(url, portion, failed, check_with=f"gitquorum access import {file}")
     output.result({"patch": patch, "changed": True}, table(("record", "setting", "is now"), rows))
     return patch
 
@@ -109,14 +109,14 @@ def _without(record: Record, removed: AbstractSet[str]) -> Record:
 
 def steps_of(patch: Record, before: dict[str, Record]) -> list[Record]:
     """Splits a patch into requests. If it needs several, lockouts come first, and accounts before records that name them."""
-    steps = list(portions(dict(sorted(patch.items(), key=lambda item: _turn(*item))), before))
+    steps = list(portions(dict(sorted(patch.items(), key=lambda item: _order(*item))), before))
     if len(steps) == 1:
         return steps
-    first = {name: taken for name, each in patch.items() if name in before and (taken := _taken(each or {}))}
+    first = {name: taken for name, each in patch.items() if name in before and (taken := _revocations(each or {}))}
     return [*portions(first, before), *steps]
 
 
-def _taken(patch: Record) -> Record:
+def _revocations(patch: Record) -> Record:
     """Returns the part of a record's patch that only revokes access."""
     taken: Record = {}
     for name, value in patch.items():
@@ -183,7 +183,7 @@ def _short(value: Any) -> str:
     return text if len(text) <= VALUE_LENGTH_MAX else f"{text[:VALUE_LENGTH_MAX]}…"
 
 
-def _turn(name: str, patch: Any) -> int:
+def _order(name: str, patch: Any) -> int:
     if patch is None:
         return 3
     return 2 if "/" in name or name.startswith(PREFIX) else 1 if "members" in patch else 0

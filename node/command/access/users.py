@@ -4,11 +4,11 @@ from collections.abc import Callable
 from typing import Any
 
 from node.command.access import tokens
-from node.command.access.records import change, check_kind, made_by, owner_name, records, taken_over
+from node.command.access.records import change, check_kind, made_by, owned_by, owner_name, records
 from node.command.client import NodeSilent
 from node.command.output import CommandError, Exit, Output, table
 
-LOOK = "gitquorum user list"
+LIST_COMMAND = "gitquorum user list"
 OUTDATED_S = 10
 """The default of ``access_max_age_s``."""
 
@@ -16,7 +16,7 @@ OUTDATED_S = 10
 def add(url: str, name: str, output: Output, *, admin: bool) -> dict[str, Any]:
     """Creates an account and its first token. If a run stopped before creating the token, the next one completes it."""
     account = owner_name(name)
-    if not change(url, {account: {"kind": "user"}}, f"{account} was not added", look=LOOK) and not _is_blank(
+    if not change(url, {account: {"kind": "user"}}, f"{account} was not added", check_with=LIST_COMMAND) and not _is_blank(
         url, account, admin
     ):
         advice = f"; to make it a cluster admin: gitquorum user edit {account} --admin" if admin else ""
@@ -26,7 +26,7 @@ def add(url: str, name: str, output: Output, *, admin: bool) -> dict[str, Any]:
     if admin:
         set_admin(url, account, True)
     token = tokens.issue(url, account, tokens.FIRST, "all", tokens.ACCOUNT_DAYS)
-    older = _taken_over(url, account)  # never an error: the secret is not shown again
+    older = _owned_by(url, account)  # never an error: the secret is not shown again
     lines = [
         f"{account} can use git now. Git will ask for",
         f"  Username: {account}",
@@ -45,19 +45,19 @@ def _is_blank(url: str, account: str, admin: bool) -> bool:
     if everything.pop(account, None) not in ({"kind": "user"}, {"kind": "user", "admin": admin}):
         return False
     named = any(account in each.get(field, ()) for each in everything.values() for field in ("members", "grants"))
-    return not named and not taken_over(url, account)
+    return not named and not owned_by(url, account)
 
 
-def _taken_over(url: str, account: str) -> list[str]:
+def _owned_by(url: str, account: str) -> list[str]:
     try:
-        return taken_over(url, account)
+        return owned_by(url, account)
     except (CommandError, NodeSilent):
         return []
 
 
 def set_admin(url: str, account: str, admin: bool) -> bool:
-    failed = f"{account} exists, but whether this is an admin did not change; try again: gitquorum user edit {account} --admin"
-    return change(url, {account: {"admin": admin}}, failed, look=LOOK)
+    failed = f"{account} exists, but its admin role was not changed; try again: gitquorum user edit {account} --admin"
+    return change(url, {account: {"admin": admin}}, failed, check_with=LIST_COMMAND)
 
 
 def edit(url: str, name: str, output: Output, *, admin: bool) -> dict[str, Any]:
@@ -94,7 +94,7 @@ def link(url: str, name: str, issuer: str, subject: str | None, output: Output) 
     """Links an account to the issuer's ``sub`` claim. A ``subject`` of ``None`` removes the link but keeps the tokens."""
     account = owner_name(name)
     failed = f"the login of {account} at {issuer} is unchanged"
-    changed = change(url, {account: {"links": {issuer: subject}}}, failed, look="gitquorum access export")
+    changed = change(url, {account: {"links": {issuer: subject}}}, failed, check_with="gitquorum access export")
     text = f"{account} can sign in with {issuer}" if subject else f"{account} can no longer sign in with {issuer}"
     output.result({"account": account, "issuer": issuer, "subject": subject, "changed": changed}, text)
     return {"changed": changed}
@@ -103,7 +103,7 @@ def link(url: str, name: str, issuer: str, subject: str | None, output: Output) 
 def disable(url: str, name: str, output: Output) -> dict[str, Any]:
     """Locks a user out. Credentials that they created for others still work, and they may know the secrets."""
     account = owner_name(name)
-    change(url, {account: {"disabled": True}}, f"{account} is not locked out", look=LOOK)
+    change(url, {account: {"disabled": True}}, f"{account} is not locked out", check_with=LIST_COMMAND)
     late = f"a node that is cut off from the others may still accept {account}'s tokens for up to {OUTDATED_S} s"
     known, said = made_by(url, account)
     output.result(
@@ -114,7 +114,7 @@ def disable(url: str, name: str, output: Output) -> dict[str, Any]:
 
 def enable(url: str, name: str, output: Output) -> dict[str, Any]:
     account = owner_name(name)
-    changed = change(url, {account: {"disabled": False}}, f"{account} is still locked out", look=LOOK)
+    changed = change(url, {account: {"disabled": False}}, f"{account} is still locked out", check_with=LIST_COMMAND)
     output.result({"account": account, "disabled": False}, f"{account} can use git again, with the same tokens as before")
     return {"changed": changed}
 
@@ -123,11 +123,11 @@ def remove(url: str, name: str, output: Output, confirm: Callable[[str], bool]) 
     """Removes an account permanently. Its name cannot be reused, because old grants must not pass to a new holder."""
     account = owner_name(name)
     check_kind(url, account, "user")
-    left = taken_over(url, account)
+    left = owned_by(url, account)
     if not confirm(f"Remove {account} and all tokens of this account? The name cannot be used again."):
         raise CommandError(f"{account} was not removed")
-    if not change(url, {account: None}, f"{account} was not removed", look=LOOK):
-        raise CommandError(f"there is no account {account}; see: {LOOK}", Exit.NOT_FOUND)
+    if not change(url, {account: None}, f"{account} was not removed", check_with=LIST_COMMAND):
+        raise CommandError(f"there is no account {account}; see: {LIST_COMMAND}", Exit.NOT_FOUND)
     known, said = made_by(url, account)
     lines = [f"removed {account}", *said]
     if left:

@@ -20,7 +20,7 @@ from node.access.records import REGISTER, for_logs
 from node.catalog.nodes import NodeList
 from node.catalog.repositories import Event
 from node.command.access.log import words
-from node.command.audit.cluster import bearers, elsewhere, list_blobs, settings_changed
+from node.command.audit.cluster import elsewhere, ids_with_name, list_blobs, settings_changed
 from node.command.audit.proof import Checked, Proofs, ReadBlobs, gaps
 from node.command.audit.rights import Rights
 from node.command.audit.writers import Line, Writer
@@ -71,7 +71,7 @@ class AuditFilter:
 
 def audit(home: Home, node: str | None, wanted: AuditFilter, earlier: Sequence[Sequence[str]], writer: Writer) -> None:
     """Raises ``CommandError`` (FAILED) after the result if anything is not proven."""
-    place = _place(home, node)
+    place = _audited_node(home, node)
     config = Config.from_file(place.config)
     try:
         with copied(config.data_dir) as db, records_of(config.data_dir) as read:
@@ -99,7 +99,7 @@ def write(db: sqlite3.Connection, proofs: Proofs, read: ReadBlobs, wanted: Audit
     """Returns how many entries are not proven."""
     rights, flaws = Rights(), 0
     proofs.read_lists(db, read)
-    wanted = replace(wanted, ids=bearers(proofs.lists, wanted.repository))
+    wanted = replace(wanted, ids=ids_with_name(proofs.lists, wanted.repository))
     absent = [each for each in elsewhere(db, proofs.lists) if not wanted.repository or each in wanted.ids]
     rows = chain(proofs.changes(db), gaps(db))
     while page := list(islice(rows, PAGE)):
@@ -112,7 +112,7 @@ def write(db: sqlite3.Connection, proofs: Proofs, read: ReadBlobs, wanted: Audit
                 writer.line(_flawed(row))
             elif _changes_rights(row.change):
                 changes = list(changes_of(row.change, blobs))
-                rights.take(changes)
+                rights.apply(changes)
                 flaws += sum(1 for change in changes if change.problem)
                 for change in changes:
                     if change.problem or wanted.record(change):
@@ -200,7 +200,7 @@ def _line(at_ms: int | None, who: str, node: str, repository: str, version: int)
     return {"time": at, "who": who, "node": node, "repository": repository, "version": version, "problem": ""}
 
 
-def _place(home: Home, node: str | None) -> NodePlace:
+def _audited_node(home: Home, node: str | None) -> NodePlace:
     cluster = home.load()
     if node is not None:
         return cluster.node(node)

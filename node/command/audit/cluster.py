@@ -44,7 +44,7 @@ def elsewhere(db: sqlite3.Connection, lists: Lists) -> list[str]:
     return sorted(key for key, entry in lists.entries.items() if entry.listing and not db.execute(stored, (key,)).fetchone())
 
 
-def bearers(lists: Lists, name: str) -> frozenset[str]:
+def ids_with_name(lists: Lists, name: str) -> frozenset[str]:
     """Returns the ids of the repository that a name resolves to, and of its predecessors."""
     found, repository = set[str](), str(lists.id_of(name))
     while repository and repository not in found:

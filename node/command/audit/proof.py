@@ -98,7 +98,7 @@ class Proofs:
     def _flaw(self, db: sqlite3.Connection, repository: str, version: int, change: Change, certificate: str | None) -> str:
         """Returns why the change does not match what the nodes signed, or an empty string."""
         if (change.repository, change.position.version) != (repository, version):
-            return "it is another change's place"
+            return "it is stored under the wrong repository or version"
         listing = self.lists.get(repository)
         in_force = self._handed_to.get(repository, listing.voters if listing else None)
         believed = [in_force] if in_force else self._founders
@@ -109,12 +109,12 @@ class Proofs:
     def _unproven(self, position: Position, repository: str, text: str, believed: Sequence[VoterSet]) -> str:
         certificate = read_certificate(text)
         if (certificate.repository, certificate.position) != (repository, position):
-            return "it was edited: its certificate is for another content"
+            return "it was edited: its certificate is for different content"
         voters = next((each for each in believed if each.digest == certificate.voters), None)
         if voters is None and self.lists.enabled:
-            return "it was decided by others than the voters that its proven history names"
+            return "it was not decided by the voters that its verified history names"
         if voters is None:
-            return "it was decided by others than the members; if these were members once, name them with --members"
+            return "it was decided by nodes that are not the members; if they were members once, name them with --members"
         return certificate.flaw(voters, self._verify) or ""
 
     def _unproven_by_later(self, db: sqlite3.Connection, change: Change, believed: Sequence[VoterSet]) -> str:
@@ -134,7 +134,7 @@ class Proofs:
                 return "it has no certificate, and no later change proves it"
             later = read_change(row[0])
             if later.base != position:
-                return "it was edited: the next change continues another one"
+                return "it was edited: the next change has a different base"
             position = later.position
             if row[1] is not None:
                 return self._unproven(position, change.repository, row[1], believed)

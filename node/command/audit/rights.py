@@ -19,7 +19,7 @@ class Rights:
         self._made_ms: dict[str, int] = {}
         """The creation time of each token, by its hash."""
 
-    def take(self, changes: Iterable[RecordChange]) -> None:
+    def apply(self, changes: Iterable[RecordChange]) -> None:
         for change in changes:
             if change.problem:
                 continue
@@ -41,7 +41,7 @@ class Rights:
             if isinstance(record, User):
                 given.setdefault(name, []).extend(f"login at {issuer}: {subject}" for issuer, subject in record.links.items())
             if isinstance(record, Hook):
-                given.setdefault(record.by, []).append(f"{name} tells {record.target} of {' '.join(record.repos)}")
+                given.setdefault(record.by, []).append(f"{name} notifies {record.target} of {' '.join(record.repos)}")
             if isinstance(record, RepositoryRecord) and record.public:
                 given.setdefault(EVERYBODY, []).append(f"read on {name}")
         for name, record in records.items():

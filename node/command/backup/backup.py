@@ -59,7 +59,7 @@ def backup(url: str, path: Path, keep: int | None, output: Output) -> dict[str, 
     )
     output.result(result, f"{told}, {megabytes(run.size_bytes)}" + (f"; {len(removed)} old backups removed" * bool(removed)))
     if made.missed:
-        raise CommandError(f"backup {number} has missed {len(made.missed)} repositories: run it again, with another --node")
+        raise CommandError(f"backup {number} missed {len(made.missed)} repositories: run it again, with another --node")
     if run.incomplete:
         incomplete = ", ".join(map(run.reference, sorted(run.incomplete)))
         raise CommandError(f"backup {number} lacks large files of {incomplete}: see docs/lfs.md, Lost files")
@@ -85,7 +85,7 @@ class Run:
         self._source = source
         self._folder = folder
         self._output = output
-        self._pace = Progress(output)
+        self._progress = Progress(output)
         self._saved = dict(before)
         self._missed: dict[RepoId, str] = {}
         self._lists, self._lists_version = Lists(), 0
@@ -96,10 +96,10 @@ class Run:
         if lost := self._saved.keys() - known:
             raise self._other_cluster(min(lost))
         names = due = known - {REGISTER.key}
-        version = self._take_rights()
+        version = self._save_rights()
         for _ in range(ROUNDS_MAX):
-            self._take_all(due)
-            since, version = version, self._take_rights()
+            self._save_all(due)
+            since, version = version, self._save_rights()
             changes = self._source.changes(REGISTER.key, since, version)
             moved = {update.ref for change in changes for request in change.requests for update in request.updates}
             relisted = {key: listing for key in map(key_of, moved) if key and (listing := self._lists.get(key))}
@@ -124,8 +124,8 @@ class Run:
     def _is_wanted(self, key: RepoId) -> bool:
         return self._lists.is_live(self._lists.home_id(key) if self._lists.outpost(key) else key)
 
-    def _take_rights(self) -> int:
-        self._take(REGISTER.key)
+    def _save_rights(self) -> int:
+        self._save(REGISTER.key)
         if (saved := self._saved.get(REGISTER.key)) and saved.position.version != self._lists_version:
             try:
                 self._lists = lists_in(self._folder, saved_value(self._folder, REGISTER.key, saved, self._source.signers))
@@ -134,12 +134,12 @@ class Run:
             self._lists_version = saved.position.version
         return self._lists_version
 
-    def _take_all(self, names: Iterable[RepoId]) -> None:
+    def _save_all(self, names: Iterable[RepoId]) -> None:
         ordered, in_a_row = sorted(names, key=lambda name: (not self._lists.outpost(name), name)), 0
         for done, name in enumerate(ordered):
-            self._pace.tell(f"{done} of {len(ordered)} repositories")
+            self._progress.report(f"{done} of {len(ordered)} repositories")
             try:
-                self._take(name)
+                self._save(name)
             except CommandError as error:
                 in_a_row += not self._lists.outpost(name)  # its region may be cut off
                 if in_a_row == MISSED_IN_A_ROW_MAX or error.code is Exit.USAGE:
@@ -150,7 +150,7 @@ class Run:
                 in_a_row = 0
                 self._missed.pop(name, None)
 
-    def _take(self, name: RepoId) -> None:
+    def _save(self, name: RepoId) -> None:
         """Saves one repository. If a pack is gone, retries with a newer snapshot and reuses the packs already copied."""
         before, failed = self._saved.get(name), None
         had = None
@@ -169,7 +169,7 @@ class Run:
             lacking = pack or self._copy_files(register)
             if not lacking or (lacking == failed and not pack):  # a lost large file must not prevent the backup of the commits
                 if lacking:
-                    self._output.warning(f"{name} is saved, but no node gives its large file {lacking}")
+                    self._output.warning(f"{name} is saved, but no node could send its large file {lacking}")
                     self.incomplete.add(name)
                 if content:
                     self._saved[name] = Saved(register.position, self._folder.put([content], "snapshot"))
@@ -184,7 +184,7 @@ class Run:
         for pack in register.needs(0).packs:
             if self._folder.has(pack):
                 continue
-            self._pace.tell(f"{register.name}: {self.packs} packs copied so far, {megabytes(self.size_bytes)}")
+            self._progress.report(f"{register.name}: {self.packs} packs copied so far, {megabytes(self.size_bytes)}")
             if not self._source.copy(register.repository, pack, self._folder):
                 return pack.name
             self.packs += 1
@@ -195,7 +195,7 @@ class Run:
         """Copies the missing large files, continuing past failures. Returns the first unavailable one, or an empty string."""
         lacking = ""
         for file in (each.file for each in register.files.values() if not self._folder.has(each.file)):
-            self._pace.tell(f"{register.name}: {self.files} large files copied so far, {megabytes(self.size_bytes)}")
+            self._progress.report(f"{register.name}: {self.files} large files copied so far, {megabytes(self.size_bytes)}")
             if self._source.copy_file(register.repository, file, self._folder):
                 self.files += 1
                 self.size_bytes += file.size_bytes

@@ -59,7 +59,7 @@ class Saved:
 
     position: Position
     snapshot: str
-    """Its SHA-256."""
+    """The SHA-256 of the snapshot file."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -87,7 +87,7 @@ class Backup:
     """Those of ``repositories`` that are outposts, with the id of their home and their region."""
 
     def key_of(self, repository: RepoId) -> RepoId:
-        """Its name in lower case."""
+        """Returns the repository's name in lower case."""
         return RepoId(self.names.get(repository, repository).lower())
 
 
@@ -107,7 +107,7 @@ def files_of(pack: PackRef) -> dict[str, int]:
 
 
 def needed_by(register: Register) -> Iterator[str]:
-    """Its packs, their indexes, and its large files."""
+    """Yields the files of the repository's packs, their indexes, and its large files."""
     yield from (file for each in register.packs.values() for file in files_of(each.pack))
     yield from (file_of(name, "lfs") for name in register.files)
 
@@ -138,7 +138,7 @@ class Folder:
                 return msgspec.json.decode(sealed.backup, type=Backup)
         except (msgspec.DecodeError, UnicodeError) as error:
             raise Damaged(file, f"cannot be read: {error}") from error
-        raise Damaged(file, "does not have its checksum")
+        raise Damaged(file, "does not match its checksum")
 
     def files(self) -> Iterator[str]:
         """Yields the files that a backup may have written. Symlinks are not followed, so ``--keep`` removes nothing else."""
@@ -155,8 +155,8 @@ class Folder:
         """Verifies a file's checksum and returns its size. Raises ``Damaged``."""
         with self._reading(file), (self.path / file).open("rb") as opened:
             if file_digest(opened, "sha256").hexdigest() != Path(file).stem:
-                raise Damaged(file, "does not have its checksum")
-            return opened.tell()
+                raise Damaged(file, "does not match its checksum")
+            return opened.report()
 
     @contextmanager
     def _reading(self, file: str) -> Iterator[None]:
@@ -225,14 +225,14 @@ def writing(path: Path) -> Iterator[Folder]:
                 (path / "partial" / "file").unlink(missing_ok=True)
     except OSError as error:
         advice = "make room, and run it again" if error.errno in (errno.ENOSPC, errno.EDQUOT) else "check the folder"
-        raise CommandError(f"{path} cannot be written: {error.strerror}; earlier backups are whole; {advice}") from error
+        raise CommandError(f"{path} cannot be written: {error.strerror}; earlier backups are intact; {advice}") from error
 
 
 @contextmanager
 def reading(path: Path) -> Iterator[Folder]:
     """Opens the folder without writing to it, so the disk may be read-only. Raises ``CommandError``."""
     if not (path / MARK).is_file():
-        raise CommandError(f"{path} is no folder of backups: name the one that gitquorum backup wrote", Exit.NOT_FOUND)
+        raise CommandError(f"{path} is not a backup folder: name the one that gitquorum backup wrote", Exit.NOT_FOUND)
     with _locked(path, os.O_RDONLY, fcntl.LOCK_SH):
         folder = Folder(path)
         if not folder.numbers():

@@ -59,7 +59,7 @@ class Identity:
         return found
 
     def state(self, saved_id: RepoId) -> str:
-        """What has become of this ID. It is empty on another cluster."""
+        """Returns the current state of the repository with this ID, or an empty string on another cluster."""
         return self._states.get(saved_id, "")
 
     @cached_property
@@ -69,7 +69,7 @@ class Identity:
 
     @cached_property
     def _digests(self) -> set[tuple[RepoId, str]]:
-        """Those of all snapshots in the folder, by ID and by name."""
+        """The digests of all snapshots in the folder, paired with both ID and name."""
         found = set[tuple[RepoId, str]]()
         for number in self._folder.numbers():
             with suppress(Damaged):

@@ -12,12 +12,12 @@ class Progress:
 
     def __init__(self, output: Output) -> None:
         self._output = output
-        self._told_at = time.monotonic()
+        self._reported_at = time.monotonic()
 
-    def tell(self, line: str) -> None:
-        if time.monotonic() - self._told_at >= EVERY_S:
+    def report(self, line: str) -> None:
+        if time.monotonic() - self._reported_at >= EVERY_S:
             self._output.progress(line)
-            self._told_at = time.monotonic()
+            self._reported_at = time.monotonic()
 
 
 def megabytes(size_bytes: int) -> str:

@@ -25,7 +25,7 @@ def value_in(lines: Iterable[bytes], repository: RepoId, signers: Signers) -> Re
     try:
         pages = [_PAGE.decode(line) for line in lines]
     except (msgspec.DecodeError, UnicodeError) as error:
-        raise HistoryRefused(f"it is no snapshot: {error}") from error
+        raise HistoryRefused(f"it is not a snapshot: {error}") from error
     if not pages:
         raise HistoryRefused("it is empty")
     return proved(repository, pages, lambda voters, certificate: certificate.flaw(voters, verify)).register
@@ -39,7 +39,7 @@ def saved_value(folder: Folder, repository: RepoId, saved: Saved, signers: Signe
         with (folder.path / file).open("rb") as lines:
             register = value_in(lines, repository, signers)
     except HistoryRefused as error:
-        raise Damaged(file, f"is not proved: {error}") from error
+        raise Damaged(file, f"failed verification: {error}") from error
     if register.position != saved.position:
         raise Damaged(file, f"is not version {saved.position.version}")
     return register

@@ -43,7 +43,10 @@ class Protections:
 
     def _write(self, name: str, before: Record, after: Record) -> None:
         change(
-            self._url, {name: difference(before, after)}, "its settings were not written", look=f"gitquorum repo show {name}"
+            self._url,
+            {name: difference(before, after)},
+            "its settings were not written",
+            check_with=f"gitquorum repo show {name}",
         )
         self._present[name] = after
 

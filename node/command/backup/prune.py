@@ -18,7 +18,7 @@ def prune(folder: Folder, keep: int) -> list[int]:
                     named.add(file)
                     named.update(needed_by(saved_value(folder, name, saved, backup.signers)))
     except Damaged as error:
-        said = f"backup {numbers[-1]} is made, but no old one was removed: {error}"
+        said = f"backup {numbers[-1]} is complete, but no old backup was removed: {error}"
         raise CommandError(f"{said}; see: gitquorum backup verify {folder.path}") from error
     for number in numbers[:-keep]:
         (folder.path / backup_file(number)).unlink()

@@ -80,7 +80,7 @@ def restore(
             names = [run.rename(names[0], as_)]
         output.progress(f"restoring backup {number} of {backup.at}")
         for name in map(backup.key_of, backup.missed):
-            output.warning(f"this backup has missed {name}: it has an older state of it, or none")
+            output.warning(f"this backup missed {name}: it holds an older state of that repository, or none")
         renamed = {} if only else identity.renamed()
         run.existing += renamed
         run.left_out += (
@@ -125,7 +125,7 @@ def _named(changes: Iterable[Change]) -> set[str]:
 
 
 class Run:
-    """One restore under way."""
+    """One restore in progress."""
 
     def __init__(
         self, source: Source, folder: Folder, backup: Backup, identity: Identity, command: str, output: Output
@@ -148,7 +148,7 @@ class Run:
         self._command = command
         self._output = output
         self._new_name = ""
-        """Given by ``--as``."""
+        """The value of ``--as``."""
 
     def rename(self, name: RepoId, new: str) -> RepoId:
         """Restricts the run to one repository, which gets a new name. Returns that name in lower case."""
@@ -166,14 +166,14 @@ class Run:
         return {name for each, name in names.items() if name in self.existing or self._source.snapshot(each)}
 
     def all(self, names: Sequence[RepoId], rights: Rights) -> None:
-        pace = Progress(self._output)
+        progress = Progress(self._output)
         for done, name in enumerate(names):
-            pace.tell(f"{done} of {len(names)} repositories")
+            progress.report(f"{done} of {len(names)} repositories")
             try:
                 (self.restored if self._one(name, rights) else self.existing).append(name)
             except (CommandError, Damaged) as error:
                 if isinstance(error, CommandError) and error.code is Exit.UNAVAILABLE:
-                    raise CommandError(f"stopped at {name}: {error}; run it again to go on", error.code) from error
+                    raise CommandError(f"stopped at {name}: {error}; run it again to continue", error.code) from error
                 self.failed[name] = str(error)
                 self._output.warning(f"{name} is not restored: {error}")
 
@@ -218,7 +218,7 @@ class Run:
             for portion in portions(refs, wanted.head):
                 for _ in written(self._source.url, wanted.name, portion, pack, self._output):
                     pack = None
-        whole = {str(sha256): self._folder.path / file for sha256, file in files.items() if self._is_whole(name, file)}
+        whole = {str(sha256): self._folder.path / file for sha256, file in files.items() if self._is_intact(name, file)}
         upload_all(self._source.url, wanted.name, whole, self._output)
         rights.protections.finish(name)
         return True
@@ -241,7 +241,7 @@ class Run:
     def _value(self, repository: RepoId) -> Register:
         return saved_value(self._folder, repository, self._backup.repositories[repository], self._backup.signers)
 
-    def _is_whole(self, name: RepoId, file: str) -> bool:
+    def _is_intact(self, name: RepoId, file: str) -> bool:
         try:
             self._folder.check(file)
         except Damaged as error:

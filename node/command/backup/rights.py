@@ -48,7 +48,7 @@ class Rights:
             self._unsure = {RepoId(new)} if old in self._unsure else set()
         closed = get(source.url, "/whoami").body.get("access") == "tokens"
         if self._saved and not closed:
-            raise CommandError("this cluster lets everybody read everything, and the saved one did not", Exit.USAGE)
+            raise CommandError("this cluster has no access control, but the one that was backed up had", Exit.USAGE)
         self._same = _is_same(source, backup)
         self._present = records(source.url) if closed else {}
         self._removed = {name for name, record in self._saved.items() if record.get("kind") == "removed"}
@@ -97,7 +97,7 @@ class Rights:
             and ("/" not in name or (name in restored and name not in self._unsure))
         }
         for step in steps_of(patch, {}):
-            change(self._source.url, step, "not all accounts and rights are restored", look="gitquorum user list")
+            change(self._source.url, step, "not all accounts and rights are restored", check_with="gitquorum user list")
         said = [f"{len(patch)} records of accounts, groups, settings and hooks restored", *self._keys_left_out]
         for name in self._own.keys() & self._saved.keys():
             said.append(f"{name} exists here, so its old tokens do not work; run: gitquorum token create NAME --user {name}")

@@ -123,7 +123,7 @@ class Source:
         while since < until:
             lines = self._get(f"/{repository}/changes?since={since}&limit={min(16, until - since)}", repository, self._all)
             if not lines:
-                raise CommandError(f"{repository}: this node lacks version {since + 1}; ask another one", Exit.UNAVAILABLE)
+                raise CommandError(f"{repository}: this node lacks version {since + 1}; try another node", Exit.UNAVAILABLE)
             for line in lines.splitlines():
                 yield msgspec.json.decode(line, type=Change)
                 since += 1
@@ -170,24 +170,24 @@ class Source:
         connection, answer = self._connection, None
         target = f"{urlsplit(self.url).path.rstrip('/')}/snapshots{path}"
         try:
-            self._heard(partial(connection.request, "GET", target, headers=authorization(self.url) | self._headers))
-            answer = self._heard(connection.getresponse)
+            self._network_call(partial(connection.request, "GET", target, headers=authorization(self.url) | self._headers))
+            answer = self._network_call(connection.getresponse)
             if answer.status not in (HTTPStatus.OK, HTTPStatus.NO_CONTENT):
-                raise refuse(self._heard(partial(answer_of, answer)), what)
+                raise refuse(self._network_call(partial(answer_of, answer)), what)
             return read(answer)
         finally:
             if answer is None or not answer.isclosed():
                 connection.close()
 
     def _all(self, answer: HTTPResponse) -> bytes:
-        return self._heard(answer.read)
+        return self._network_call(answer.read)
 
     def _pieces(self, answer: HTTPResponse, size: int) -> Iterator[bytes]:
-        while size and (piece := self._heard(partial(answer.read, min(size, PIECE_BYTES)))):
+        while size and (piece := self._network_call(partial(answer.read, min(size, PIECE_BYTES)))):
             yield piece
             size -= len(piece)
 
-    def _heard(self, call: Callable[[], Got]) -> Got:
+    def _network_call(self, call: Callable[[], Got]) -> Got:
         """Converts network errors to ``NodeSilent``, to distinguish them from disk errors: both are ``OSError``."""
         try:
             return call()

@@ -26,19 +26,19 @@ class Damage:
 def verify(path: Path, output: Output) -> dict[str, Any]:
     """Raises ``CommandError`` after the result, if anything is damaged."""
     with reading(path) as folder:
-        look = _Verification(folder, Progress(output))
-        look.at_files()
-        backups = [shown for number in folder.numbers() if (shown := look.at_backup(number))]
+        check = _Verification(folder, Progress(output))
+        check.all_files()
+        backups = [shown for number in folder.numbers() if (shown := check.one_backup(number))]
     damaged = [
         {"file": file, "flaw": damage.flaw, "backups": sorted(damage.backups), "repositories": sorted(damage.repositories)}
-        for file, damage in sorted(look.harms.items())
+        for file, damage in sorted(check.damages.items())
     ]
-    result = {"folder": str(path), "backups": backups, "files": len(look.good), "bytes": look.size_bytes, "damaged": damaged}
-    lines = [*map(_backup_line, backups), *(_damage_line(file, damage) for file, damage in sorted(look.harms.items()))]
-    whole = f"no damage found: {len(look.good)} files, {megabytes(look.size_bytes)}"
+    result = {"folder": str(path), "backups": backups, "files": len(check.good), "bytes": check.size_bytes, "damaged": damaged}
+    lines = [*map(_backup_line, backups), *(_damage_line(file, damage) for file, damage in sorted(check.damages.items()))]
+    whole = f"no damage found: {len(check.good)} files, {megabytes(check.size_bytes)}"
     output.result(result, "\n".join(lines if damaged else [*lines, whole]))
     if damaged:
-        advice = "remove them, and the next backup copies again what the cluster still has"
+        advice = "remove them; the next backup then copies them again if the cluster still has them"
         raise CommandError(f"{len(damaged)} files in {path} are damaged: {advice}")
     return result
 
@@ -46,19 +46,19 @@ def verify(path: Path, output: Output) -> dict[str, Any]:
 class _Verification:
     """Reads each file once, however many backups name it."""
 
-    def __init__(self, folder: Folder, pace: Progress) -> None:
-        self.harms: dict[str, Damage] = {}
+    def __init__(self, folder: Folder, progress: Progress) -> None:
+        self.damages: dict[str, Damage] = {}
         self.good: set[str] = set()
         self.size_bytes = 0
         self._folder = folder
-        self._pace = pace
+        self._progress = progress
         self._needs: dict[tuple[RepoId, str], list[str]] = {}
         """The damaged files that each (repository, snapshot) pair needs."""
 
-    def at_files(self) -> None:
+    def all_files(self) -> None:
         """Checks all files, including those that no backup refers to, because the next backup would reuse them."""
         for file in self._folder.files():
-            self._pace.tell(f"{len(self.good)} files read, {megabytes(self.size_bytes)}")
+            self._progress.report(f"{len(self.good)} files read, {megabytes(self.size_bytes)}")
             try:
                 self.size_bytes += self._folder.check(file)
             except Damaged as error:
@@ -66,19 +66,19 @@ class _Verification:
             else:
                 self.good.add(file)
 
-    def at_backup(self, number: int) -> dict[str, Any] | None:
+    def one_backup(self, number: int) -> dict[str, Any] | None:
         try:
             backup = self._folder.backup(number)
         except Damaged as error:
-            self.harms[error.file] = Damage(error.flaw, {number}, {"all repositories"})
+            self.damages[error.file] = Damage(error.flaw, {number}, {"all repositories"})
             return None
         for name, saved in backup.repositories.items():
-            self._pace.tell(f"backup {number}: {name}")
+            self._progress.report(f"backup {number}: {name}")
             if (name, saved.snapshot) not in self._needs:
                 self._needs[name, saved.snapshot] = self._damaged_of(backup, name)
             for file in self._needs[name, saved.snapshot]:
-                self.harms[file].backups.add(number)
-                self.harms[file].repositories.add(backup.key_of(name))
+                self.damages[file].backups.add(number)
+                self.damages[file].repositories.add(backup.key_of(name))
         count, keys = len(backup.repositories), backup.signers.keys
         return {
             "number": number,
@@ -97,18 +97,20 @@ class _Verification:
         return [self._note(Damaged(file, "is missing")) for file in needed_by(register) if file not in self.good]
 
     def _note(self, error: Damaged) -> str:
-        self.harms.setdefault(error.file, Damage(error.flaw))
+        self.damages.setdefault(error.file, Damage(error.flaw))
         return error.file
 
 
 def _backup_line(shown: dict[str, Any]) -> str:
-    missed = f"; it has missed {', '.join(shown['missed'])}" if shown["missed"] else ""
+    missed = f"; it missed {', '.join(shown['missed'])}" if shown["missed"] else ""
     return f"backup {shown['number']} of {shown['at']}: {shown['contents']}{missed}"
 
 
 def _damage_line(file: str, damage: Damage) -> str:
     numbers = ", ".join(map(str, sorted(damage.backups)))
     hurts = (
-        f"it hurts {', '.join(sorted(damage.repositories))} in backup {numbers}" if numbers else "no backup is known to need it"
+        f"it affects {', '.join(sorted(damage.repositories))} in backup {numbers}"
+        if numbers
+        else "no backup is known to need it"
     )
     return f"{file} {damage.flaw}: {hurts}"

@@ -1,6 +1,6 @@
-"""Which nodes of a cluster work, and what cannot go on without the others.
+"""Determines which nodes of a cluster work, and what is blocked by the others.
 
-``doctor`` builds its advice on this, and a waiting command uses it to see that it waits in vain.
+``doctor`` builds its advice on this, and a waiting command uses it to detect that waiting will not help.
 """
 
 from collections.abc import Mapping
@@ -20,10 +20,10 @@ from node.protocol.model.quorum import majority
 
 
 class Availability:
-    """Built from the ``node_status`` of each node. It asks one working node for the rest, when that is needed."""
+    """Interprets the ``node_status`` of each node. It queries a working node for further details when they are needed."""
 
     def __init__(self, statuses: Mapping[NodePlace, Mapping[str, Any]]) -> None:
-        self.places = {node.id: node for node in statuses}
+        self.by_id = {node.id: node for node in statuses}
         self._statuses = {node.id: state for node, state in statuses.items()}
         self._health = {name: state["health"] or {} for name, state in self._statuses.items()}
         self.working = sorted(self._standing("member"), key=lambda name: not self._health[name].get("write_ready"))
@@ -41,7 +41,7 @@ class Availability:
         """The list of nodes, if a working node shows it."""
         for name in self.working[:2]:
             with suppress(CommandError):
-                return nodes.survey(self.places[name].url)
+                return nodes.survey(self.by_id[name].url)
         return None
 
     @cached_property
@@ -85,7 +85,7 @@ class Availability:
         found: list[Stored] = []
         if self.working:
             with suppress(CommandError, NodeSilent):  # releases before 0.4.0 do not list them
-                found = stranded(self.places[self.working[0]].url)
+                found = stranded(self.by_id[self.working[0]].url)
         return [each for each in found if len(self.intact(each)) < majority(len(each.voters))]
 
     def intact(self, repository: Stored) -> list[str]:
@@ -118,5 +118,5 @@ class Availability:
 
 
 def some(names: list[str], shown: int = 3) -> str:
-    """The first few of them, for a message."""
+    """Formats the first few names for a message."""
     return ", ".join(names[:shown]) + (f" and {len(names) - shown:,} more" if len(names) > shown else "")

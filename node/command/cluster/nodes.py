@@ -133,16 +133,14 @@ def watch(url: str, output: Output) -> Listed:
             before, changed_at = left, time.monotonic()
         elif time.monotonic() - changed_at >= STUCK_S:
             if obstacle := _obstacle(url, listed):
-                raise CommandError(
-                    f"the moves cannot finish: {obstacle}; for the way out, run: gitquorum doctor", Exit.UNAVAILABLE
-                )
+                raise CommandError(f"the moves cannot finish: {obstacle}; for a fix, run: gitquorum doctor", Exit.UNAVAILABLE)
             changed_at = time.monotonic()
         time.sleep(2 * POLL_S)
     return listed
 
 
 def _obstacle(url: str, listed: Listed) -> str:
-    """Empty if a large repository may still be on its way. A draining node may be down."""
+    """Returns what blocks the moves, or nothing if a large repository may still be in transit. A draining node may be down."""
     with suppress(CommandError, NodeSilent):  # releases before 0.4.0 do not list them
         if lost := stranded(url):
             return f"{counted(len(lost), 'repository has', 'repositories have')} no majority, such as {lost[0].reference}"

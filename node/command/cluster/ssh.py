@@ -10,7 +10,7 @@ from node.command.output import CommandError, Exit, Output
 def known_hosts(urls: Sequence[str], output: Output) -> list[str]:
     """Prints the nodes' known_hosts lines, and nothing else, to stdout. Skips an unresponsive node with a warning."""
     lines: dict[str, None] = {}
-    answers = at_once(_ask, urls)
+    answers = at_once(_fetch_lines, urls)
     for url, answer in zip(urls, answers, strict=True):
         if isinstance(answer, str):
             output.warning(f"{url} is left out: {answer}")
@@ -25,7 +25,7 @@ def known_hosts(urls: Sequence[str], output: Output) -> list[str]:
     return list(lines)
 
 
-def _ask(url: str) -> list[str] | str:
+def _fetch_lines(url: str) -> list[str] | str:
     """A node's lines, or why it has none."""
     try:
         answer = get(url, "/-/ssh")

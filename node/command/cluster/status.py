@@ -20,7 +20,7 @@ from node.command.remote.cluster import RemoteHome
 from node.command.repo import outposts
 from node.command.repo.repositories import counted, list_repos
 
-ASK_TIMEOUT_S = 3.0
+REQUEST_TIMEOUT_S = 3.0
 REPOSITORIES_MAX = 50
 
 
@@ -78,8 +78,8 @@ def node_status(node: NodePlace) -> dict[str, Any]:
     if process is None and not node.address:
         return {**state, "reason": f"not running; start it with: gitquorum start {node.id}"}
     try:
-        ready = get(node.url, "/readyz?role=write", ASK_TIMEOUT_S)
-        health = get(node.url, "/health", ASK_TIMEOUT_S)
+        ready = get(node.url, "/readyz?role=write", REQUEST_TIMEOUT_S)
+        health = get(node.url, "/health", REQUEST_TIMEOUT_S)
     except NodeSilent as error:
         return {**state, "running": state["running"] or error.tls_failed, "reason": str(error)}
     return {

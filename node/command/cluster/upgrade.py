@@ -105,7 +105,7 @@ class Summary(NamedTuple):
 
 
 def summarize(reports: Iterable[Mapping[str, Any] | None]) -> Summary | None:
-    """From the nodes' ``/health``. ``None`` if no node shows its version, which only admins may see."""
+    """Summarizes the nodes' ``/health`` reports. Returns ``None`` if no node shows its version, which only admins may see."""
     nodes = [{"level": LOWEST, "supported_level": LOWEST, **report} for report in reports if report and report.get("version")]
     if not nodes:
         return None

@@ -1,4 +1,4 @@
-"""Waits for a node to serve. It says what the node waits for, and ends as soon as that cannot come by itself."""
+"""Waits for a node to serve. It reports what the node is waiting for, and fails early if that needs an operator."""
 
 import time
 from collections.abc import Callable
@@ -10,18 +10,18 @@ from node.command.output import CommandError, Exit, Output
 
 POLL_S = 0.1
 NEWS_TIMEOUT_S = 30.0
-"""A node that rejoins says how many repositories it still waits for. It is given up after so long without a new reason."""
+"""The wait fails after this long without a new reason. A rejoining node reports how many repositories it still needs."""
 WAIT_S_MAX = 600.0
-TELL_S = 15.0
-"""How often a long wait says why."""
+PROGRESS_S = 15.0
+"""How often a long wait prints its reason."""
 EXAMINE_S = 3.0
 """How often the rest of the cluster is examined."""
-DOCTOR = "for the way out, run: gitquorum doctor"
+DOCTOR = "for a fix, run: gitquorum doctor"
 
 
 def wait_serving(node: NodePlace, output: Output, obstacle: Callable[[], str] = str) -> None:
-    """``obstacle`` says why the node cannot get ready, if that is so. Raises ``CommandError``."""
-    began_at = news_at = told_at = examined_at = time.monotonic()
+    """``obstacle`` returns why the node cannot become ready, or an empty string. Raises ``CommandError``."""
+    began_at = news_at = reported_at = examined_at = time.monotonic()
     reason, reasons = "", set[str]()
     while True:
         try:
@@ -35,14 +35,14 @@ def wait_serving(node: NodePlace, output: Output, obstacle: Callable[[], str] = 
             pass
         if not node.address and processes.running(node) is None:
             lines = [line for line in processes.last_lines(node.log) if line.strip()] or ["no output"]
-            raise CommandError(f"{node.id} ended: {lines[-1].strip()[:300]} (log: {node.log})")
+            raise CommandError(f"{node.id} exited: {lines[-1].strip()[:300]} (log: {node.log})")
         if (now := time.monotonic()) >= min(news_at + NEWS_TIMEOUT_S, began_at + WAIT_S_MAX):
             raise CommandError(f"{node.id} does not serve after {now - began_at:.0f} s{reason} ({DOCTOR})", Exit.UNAVAILABLE)
         if reason and now >= examined_at + EXAMINE_S:
             if why := obstacle():
                 raise CommandError(f"{node.id} runs, but cannot serve: {why}; {DOCTOR}", Exit.UNAVAILABLE)
             examined_at = now
-        if reason and now >= told_at + TELL_S:
+        if reason and now >= reported_at + PROGRESS_S:
             output.progress(f"{node.id} does not serve yet{reason}")
-            told_at = now
+            reported_at = now
         time.sleep(POLL_S)

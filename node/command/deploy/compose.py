@@ -80,7 +80,7 @@ def init_compose(project: Path, options: ComposeOptions, output: Output) -> dict
     """Makes what is missing in ``project``, the folder of ``compose.yaml``. Prints and returns what was made or extended.
 
     Raises:
-        CommandError: USAGE for options that do not fit; FAILED if a source is missing from which other files were made.
+        CommandError: USAGE for invalid options; FAILED if a source is missing from which other files were made.
     """
     if not (project / "compose.yaml").is_file():
         raise CommandError(f"no compose.yaml in {project}; run it in gitquorum's own folder", Exit.USAGE)
@@ -177,7 +177,7 @@ class _Project:
         fresh = [path.with_name(path.name + ".new") for path in files]
         for path in (folder, *files, *fresh):
             if path.is_symlink():
-                raise CommandError(f"{path} is a symbolic link; put a file or folder of its own in its place")
+                raise CommandError(f"{path} is a symbolic link; replace it with a regular file or folder")
 
     def _check_env(self) -> None:
         """Refuses an empty value. Compose would send the user to this command, which would not fill it."""
@@ -248,7 +248,7 @@ class _Project:
         """Returns a node's configuration. Its address and port come from the image's environment."""
         urls = [f"amqp://{node}:{self._passwords[node]}@{host}:5672/{quote(VHOST, safe='')}" for host in _brokers(kind)]
         lines = [
-            "# Made by gitquorum init --compose, which makes it again if it is removed, and else leaves it alone.",
+            "# Made by gitquorum init --compose, which makes it again if it is removed, and otherwise leaves it alone.",
             "# Every setting is described in docs/reference.md.",
             f"node_id = {toml_string(node)}",
             f"cluster = {toml_string(self._options.name)}",

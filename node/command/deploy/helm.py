@@ -1,4 +1,4 @@
-"""``gitquorum init --helm``: the keys and values that the Helm chart needs.
+"""``gitquorum init --helm``: generates the keys and values that the Helm chart needs.
 
     RELEASE-helm/
       values.json    the public keys, and the number of founders
@@ -6,7 +6,7 @@
       removed/       the private keys of removed nodes, in case ``--removed`` was a mistake
 
 A second run keeps every key, adds keys for new pods and renews the TLS certificate. A cluster refuses the name and the key of a
-removed node for ever, but Kubernetes reuses the names of pods. So ``--removed`` gives that node's pod a new name and key.
+removed node forever, but Kubernetes reuses the names of pods. So ``--removed`` gives that node's pod a new name and key.
 """
 
 import re
@@ -32,7 +32,7 @@ _HOST = re.compile(r"([\w-]{1,63}\.)*[\w-]{1,63}")
 
 
 class Values(BaseModel):
-    """Values that the user has added to the file are kept."""
+    """The content of ``values.json``. Values that the user has added are kept."""
 
     model_config = ConfigDict(extra="allow")
 
@@ -47,7 +47,7 @@ class Values(BaseModel):
         return str((self.model_extra or {}).get(name) or "")
 
     def nodes_of(self, pod: str) -> list[str]:
-        """The names of the pod's nodes, as the chart derives them. The last is the present one."""
+        """Returns the names of all nodes that the pod has run, as the chart derives them. The last is the current one."""
         return [pod, *(f"{pod}-{number + 2}" for number in range(len(self.removed_keys.get(pod, ()))))]
 
 
@@ -93,7 +93,7 @@ def init_helm(
 
 
 def _begin(folder: Path) -> Path:
-    """Makes the shared keys in a draft of the folder, so that an interrupted first run leaves nothing that looks in use."""
+    """Creates the shared keys in a temporary folder, so that an interrupted first run leaves nothing that looks complete."""
     draft = folder.with_name(f"{folder.name}.unfinished")
     if draft.exists():
         shutil.rmtree(draft)
@@ -105,7 +105,7 @@ def _begin(folder: Path) -> Path:
 
 
 def _write(values: Values, folder: Path, release: str, pods: int, hosts: list[str]) -> None:
-    """Writes the values last. A new pod's key that exists already is from an interrupted run, and is kept."""
+    """Writes the keys, and then the values. If a new pod already has a key, an interrupted run made it, and it is kept."""
     keys = folder / "keys"
     if authority.in_use(keys) or not (keys / authority.CERTIFICATE).exists():
         authority.issue(keys, hosts)
@@ -115,7 +115,7 @@ def _write(values: Values, folder: Path, release: str, pods: int, hosts: list[st
 
 
 def _hosts(values: Values, namespace: str, release: str) -> list[str]:
-    """The names in the certificate: those of the pods and the Service, and those that the user has set."""
+    """Returns the host names for the certificate: those of the pods and the Service, and those that the user has set."""
     try:
         extra = tomllib.loads(values.added("extraConfig")).get("host_names", [])
     except tomllib.TOMLDecodeError as error:
@@ -128,7 +128,7 @@ def _hosts(values: Values, namespace: str, release: str) -> list[str]:
 
 
 def _vacated(values: Values, release: str, removed: Sequence[str]) -> list[int]:
-    """The ordinals of the pods whose present node is removed. A node that has a successor already is passed over."""
+    """Returns the ordinals of the pods whose current node was removed. Nodes that were already replaced are skipped."""
     nodes = [values.nodes_of(f"{release}-{ordinal}") for ordinal in range(len(values.public_keys))]
     for name in removed:
         if not any(name in names for names in nodes):
@@ -141,7 +141,7 @@ def _vacated(values: Values, release: str, removed: Sequence[str]) -> list[int]:
 
 
 def _replace_node(values: Values, folder: Path, pod: str, ordinal: int) -> None:
-    """Can be repeated if it is interrupted before the values are written."""
+    """Gives the pod a new key, and keeps the old one. It can be repeated if the run ends before the values are written."""
     key, kept = folder / "keys" / f"{pod}.pem", folder / "removed" / f"{values.nodes_of(pod)[-1]}.pem"
     kept.parent.mkdir(exist_ok=True)
     if not kept.exists():

@@ -28,19 +28,19 @@ from node.config import Member
 from node.crypto.keys import write_private
 
 PLACE = "/srv/gitquorum"
-"""Of the folder on its machine."""
+"""The path of a node's folder on its machine."""
 PROGRAM = "/opt/gitquorum/bin/gitquorum"
 UNIT_FILE = "gitquorum.service"
 UNITS = "/etc/systemd/system"
 UNFINISHED = ".gitquorum-init-unfinished"
-"""Lists the folders while they are being written."""
+"""A marker file that lists the folders while they are being written."""
 
 
 def init_machines(parent: Path, urls: Sequence[str], name: str, output: Output) -> dict[str, list[str]]:
     """Makes the folders in ``parent``, and prints what to do next.
 
     Raises:
-        CommandError: USAGE for URLs that do not fit; FAILED if a folder exists.
+        CommandError: USAGE for invalid URLs; FAILED if a folder exists.
     """
     check_name(name)
     folders = [parent / folder for folder in _folders(urls)]
@@ -72,7 +72,7 @@ def init_machines(parent: Path, urls: Sequence[str], name: str, output: Output) 
 
 
 def _folders(urls: Sequence[str]) -> list[str]:
-    """Named after the hosts; with the port if one host has several nodes."""
+    """Returns the folder names: each is a host name, with the port added if that host has several nodes."""
     parts = [urlsplit(Member(id="node-1", url=url, public_keys=("",)).url) for url in urls]
     for url, part in zip(urls, parts, strict=True):
         if part.scheme != "https" or part.path:
@@ -106,9 +106,9 @@ def _node_toml(me: Member, members: Sequence[Member], cluster: str) -> str:
 
 
 def listen_host(url: str) -> str:
-    """Where a node listens: everywhere, unless its URL has a loopback address."""
+    """Returns the address that a node listens on: all interfaces, unless its URL has a loopback address."""
     host = urlsplit(url).hostname or ""
-    with suppress(ValueError):  # a name
+    with suppress(ValueError):  # it is a host name, not an address
         if ip_address(host).is_loopback:
             return host
     return "0.0.0.0"
@@ -127,7 +127,7 @@ def make_node_folder(folder: Path, output: Output) -> None:
 
 
 def start_commands(folder: Path) -> list[str]:
-    """What root runs to start the node. It copies the unit, because ``systemctl enable PATH`` would only link it."""
+    """Returns root's commands to start the node. They copy the unit, because ``systemctl enable PATH`` only links it."""
     return [f"install -m 644 {shlex.quote(str(folder / UNIT_FILE))} {UNITS}/", "systemctl enable --now gitquorum"]
 
 
@@ -160,4 +160,4 @@ ReadWritePaths={place}
 [Install]
 WantedBy=multi-user.target
 """
-"""``TimeoutStopSec`` is longer than a node takes to let requests under way finish (10 s) and to close its journal."""
+"""``TimeoutStopSec`` is longer than a node needs to finish running requests (10 s) and close its journal."""

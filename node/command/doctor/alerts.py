@@ -12,7 +12,7 @@ from node.common.text.files import read_text
 from node.config import Config
 
 
-def alerts_heard(home: Home) -> list[Check]:
+def alerts_delivered(home: Home) -> list[Check]:
     """A single node's folder usually has no ``alertmanager.yml``. Doctor can then check only that metrics are exposed."""
     path = home.folder / programs.ALERTMANAGER
     if home.exists or path.exists():

@@ -17,9 +17,9 @@ class Loss:
 
     id: str
     name: str
-    """Its present name; ``OWNER/NAME@REGION`` for an outpost."""
+    """The repository's current name, or ``OWNER/NAME@REGION`` for an outpost."""
     kept_version: int | None = None
-    """Later versions are lost, so 0 stands for everything. ``None``: an outpost loses the pushes that are not home."""
+    """Later versions are lost, so 0 means everything. ``None`` means that an outpost loses the pushes it has not sent home."""
 
     def __str__(self) -> str:
         if self.kept_version is None:
@@ -35,18 +35,18 @@ class Check:
 
     check: str
     state: str
-    """``ok``, ``note`` (works, but…) or ``problem``."""
+    """``ok``, ``note`` (it works, but deserves attention) or ``problem``."""
     detail: str
     fix: str = ""
-    """What to do, for people."""
+    """Advice on what to do, in words."""
     commands: tuple[str, ...] = ()
-    """The commands that do it, in order. Each can be pasted into a shell as it is."""
+    """The commands that apply the fix, in order. Each can be pasted into a shell as it is."""
     may_lose: tuple[Loss, ...] = ()
     """What the commands give up. A finding whose commands have ``--accept-loss`` must list it."""
 
 
 def by_answer(statuses: Statuses, field: str) -> dict[Any, str]:
-    """Which nodes say the same. A node says this only to admins of the cluster."""
+    """Groups the nodes by their value of a health field. A node shows these fields only to cluster admins."""
     found: dict[Any, list[str]] = {}
     for node, state in statuses.items():
         if field in (state["health"] or {}):

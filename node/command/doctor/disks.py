@@ -11,7 +11,7 @@ FREE_BYTES_MIN = 1024**3
 
 
 def writable(folder: Path) -> Check:
-    """Whether this user may write there, and how much space is left."""
+    """Checks that this user may write to the folder, and that it has enough free space."""
     there = folder
     while not there.exists():
         there = there.parent

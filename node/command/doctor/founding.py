@@ -18,7 +18,7 @@ _Reports = dict[str, Mapping[str, Any]]
 
 
 def one_cluster(statuses: Statuses) -> list[Check]:
-    """A problem here explains why nodes cannot reach each other or rejoin, so it comes before any other advice."""
+    """Compares cluster IDs. A problem here explains why nodes cannot connect or rejoin, so it precedes all other advice."""
     reports = {node.id: state["health"] for node, state in statuses.items() if "cluster_id" in (state["health"] or {})}
     ids = {peer: other for report in reports.values() for peer, other in report["other_clusters"].items()}
     ids |= {node: report["cluster_id"] for node, report in reports.items() if report["cluster_id"]}
@@ -42,7 +42,7 @@ def data_kept_aside(cluster: Cluster) -> list[Check]:
 
 def _conflict(clusters: Mapping[str, list[str]], reports: _Reports) -> Check:
     def rank(cluster: str) -> tuple[int, float]:
-        """Prefers the cluster that has grown, and then the older one: a founding by accident is small and recent."""
+        """Prefers the larger cluster, and then the older one: a cluster founded by accident is small and recent."""
         known = [reports[node] for node in clusters[cluster] if node in reports]
         size = max((1 + report["peer_count"] for report in known), default=len(clusters[cluster]))
         since = [report["standing_since"] for report in known if report["standing"] == "member" and report["standing_since"]]
@@ -67,7 +67,7 @@ def _conflict(clusters: Mapping[str, list[str]], reports: _Reports) -> Check:
 
 
 def _is_in_use(report: Mapping[str, Any]) -> bool:
-    """Whether the node takes pushes, and stores more than ``gitquorum/access``."""
+    """Whether the node accepts pushes, and stores more than ``gitquorum/access``."""
     return bool(report.get("write_ready")) and report.get("repositories") not in (0, 1)
 
 

@@ -1,4 +1,4 @@
-"""Finds sound journals that were moved aside. Release bc91165 did that when it was started with SQLite older than 3.37."""
+"""Finds intact journals that were moved aside. Release bc91165 did that when it was started with SQLite older than 3.37."""
 
 import sqlite3
 from pathlib import Path

@@ -12,16 +12,16 @@ from node.config import Config
 
 def large_files(statuses: Statuses) -> list[Check]:
     """Reports nodes that lack large files, because such a node does not count as a copy of them (L6)."""
-    checks, wait = [], "take no disk away meanwhile; if it stays so, gitquorum verify names the files"
+    checks, wait = [], "do not remove a disk meanwhile; if this persists, gitquorum verify lists the files"
     for count, nodes in by_answer(statuses, "lfs_missing").items():
         if count is None:
             checks.append(Check("large files", "note", f"not counted yet on {nodes}"))
         elif count:
-            checks.append(Check("large files", "problem", f"{count:,} lacking on {nodes}", wait))
+            checks.append(Check("large files", "problem", f"{count:,} missing on {nodes}", wait))
     stores = by_answer(statuses, "lfs_store")
     if len(stores) > 1:
         differing = "; ".join(f"{nodes}: {store or 'none'}" for store, nodes in stores.items())
-        checks.append(Check("lfs_store", "problem", differing, "name the same in each node.toml, and restart the nodes"))
+        checks.append(Check("lfs_store", "problem", differing, "set the same value in each node.toml, and restart the nodes"))
     elif store := next(iter(stores), ""):
         checks.append(Check("lfs_store", "note", f"new large files are as durable as {store}; no node has a copy"))
     return checks

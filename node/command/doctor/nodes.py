@@ -9,7 +9,7 @@ from node.command.local.home import NodePlace
 
 
 def nodes_reachable(statuses: Statuses) -> list[Check]:
-    """Nodes of this machine that do not run are reported already, and full disks later."""
+    """Checks that each node is ready. Other checks report stopped nodes of this machine, and full disks."""
     found = []
     for node, state in statuses.items():
         if (not state["running"] and not node.address) or is_full(state):
@@ -34,11 +34,11 @@ def nodes_reachable(statuses: Statuses) -> list[Check]:
 
 
 def history(statuses: Statuses) -> list[Check]:
-    """K10: a node is ready before it has downloaded the history that it has skipped."""
+    """Reports incomplete history. A node becomes ready before it has downloaded the history that it skipped (K10)."""
     members = {node: state for node, state in statuses.items() if (state["health"] or {}).get("standing") == "member"}
     if not (nodes := by_answer(members, "history_whole").get(False)):
         return []
-    wait = "take no other disk away meanwhile; if it stays so, see docs/troubleshooting.md, History is missing"
+    wait = "do not remove another disk meanwhile; if this persists, see docs/troubleshooting.md, History is missing"
     return [Check("history", "problem", f"not all past changes are downloaded yet on {nodes}", wait)]
 
 
@@ -47,14 +47,14 @@ def is_full(state: Mapping[str, Any]) -> bool:
 
 
 def removed(node: NodePlace, *, healthy: bool) -> Check:
-    """For a node that a local cluster's folder still has. The command stops and forgets it, but needs a majority."""
+    """Reports a removed node that is still in a local cluster's folder. The fix stops it, and needs a majority."""
     detail = f"{node.id} was removed from the cluster, but is still set up here"
     command = f"gitquorum node remove {node.id} --yes"
     return Check("removed", "problem", detail, *((command, (command,)) if healthy else ("solve the other problems first", ())))
 
 
 def _not_ready(node: NodePlace, state: Mapping[str, Any]) -> Check:
-    """A node that serves but accepts no writes."""
+    """Reports a node that serves but accepts no writes."""
     said, standing = state["reason"].lower(), (state["health"] or {}).get("standing")
     problem = partial(Check, "nodes", "problem", f"{node.id} cannot write: {state['reason']}")
     restart = " && ".join(_restart(node)) or f"restart {node.id}"

@@ -1,4 +1,4 @@
-"""Checks of outposts whose pushes do not get home, or whose start or removal does not end.
+"""Checks for outposts whose pushes do not reach home, or whose start or removal is stuck.
 
 A lost majority of an outpost's voters is reported with the other lost voters, together with the commands that accept the loss.
 """
@@ -25,7 +25,7 @@ _check = partial(Check, "outposts")
 
 
 def outposts_reconciled(statuses: Statuses) -> list[Check]:
-    """Asks every node: a heartbeat reports only some outposts, and a region that is cut off has an older list."""
+    """Queries every node, because a heartbeat reports only some outposts, and a region that is cut off has an older list."""
     serving = [node for node, state in statuses.items() if state["serving"]]
     regions = {node: (statuses[node]["health"] or {}).get("region") for node in serving}
     views: dict[str, dict[NodePlace, Shown]] = {}
@@ -49,7 +49,7 @@ def _listed(node: NodePlace) -> list[Shown]:
 
 
 def _weight(view: Shown) -> tuple[int, ...]:
-    """A node that has heard no report says that all is well, so the view with the most to report counts."""
+    """Ranks views by how much they report, because a node that has received no report shows no problem."""
     return view["reachable"], bool(view["problem"]), view["unsent_refs"], view["conflicts"]
 
 
@@ -77,7 +77,7 @@ def _findings(outpost: Shown, state: str, nodes: Sequence[NodePlace]) -> list[Ch
 
 
 def _too_large(detail: str, region: str, needed_bytes: int, nodes: Sequence[NodePlace]) -> Check:
-    """The node that reconciles checks the size, in both directions, and any node of the region may become that node."""
+    """Advises raising the limit on the whole region: the reconciling node checks it both ways, and any node may be that one."""
     fix = f"set pack_bytes_max = {needed_bytes} on the nodes of {region}, and restart them; it can be lowered again afterwards"
     if any(node.address for node in nodes):
         return _check("problem", detail, fix)
@@ -97,7 +97,7 @@ def _unreachable(outpost: Shown, name: str, state: str) -> Check:
 
 
 def _conflicts(outpost: Shown, name: str) -> list[Check]:
-    """With the policy ``manual``, a branch in conflict takes no pushes at the outpost until a person has merged it."""
+    """With the policy ``manual``, a branch in conflict accepts no pushes at the outpost until a person merges it."""
     if not outpost["conflicts"]:
         return []
     held = outpost["policy"] == "manual"

@@ -1,9 +1,9 @@
 """Checks for a cluster that cannot heal by itself, because nodes or disks are lost.
 
-The way out has several steps, and each run of ``doctor`` gives the commands for the next one:
+Recovery has several steps, and each run of ``doctor`` gives the commands for the next one:
 
-1. Whatever brings a node back comes first, because it loses nothing. Other checks find that.
-2. A node that cannot rejoin takes what the working nodes have.
+1. Fixes that bring a node back come first, because they lose nothing. Other checks propose those.
+2. A node that cannot rejoin by itself is told to copy the data of the working nodes.
 3. Lost nodes are drained. One that the cluster cannot spare is set up again, and then rejoins.
 4. Repositories that have lost their majority continue from their newest copy.
 5. The lost nodes are removed.
@@ -65,7 +65,7 @@ def way_out(cluster: Availability, *, blocked: bool) -> list[Check]:
 
 def full_disk(cluster: Availability, name: str, reason: str, *, may_drain: bool) -> Check:
     """``may_drain``: nothing else is wrong, so the repositories could move."""
-    place = cluster.places[name]
+    place = cluster.by_id[name]
     detail = f"{name} cannot write: {reason}"
     fix = f"free space in {'its data directory' if place.address else place.data}, and the node resumes by itself"
     if not may_drain or not cluster.has_majority or name not in cluster.members or _too_few(cluster, [name]):
@@ -91,7 +91,7 @@ def _replace(cluster: Availability, needed: Sequence[str]) -> Check:
         "no other node can take the copies" if cluster.has_majority else "the other nodes are too few to change the cluster"
     )
     fix = f"{_bring_back(cluster, needed)}; if lost for good, "
-    if not all(name in cluster.places and is_lost(cluster.places[name]) for name in needed):
+    if not all(name in cluster.by_id and is_lost(cluster.by_id[name]) for name in needed):
         fix += f"start a new machine with the old settings and keys and an empty data directory (docs/recovery.md), and {AGAIN}"
         return Check("lost nodes", "problem", detail, fix)
     commands = (f"gitquorum node replace {' '.join(needed)} --yes",)
@@ -105,8 +105,8 @@ def _recover(cluster: Availability, detail: str) -> Check:
 
 
 def _moves(cluster: Availability) -> list[Check]:
-    """All nodes answer, so what still fails is a single move or join."""
-    found = [_not_added(cluster.places[name]) for name in cluster.unlisted]
+    """Reports single moves and joins that fail although all nodes answer."""
+    found = [_not_added(cluster.by_id[name]) for name in cluster.unlisted]
     for name, each in cluster.members.items():
         if each["state"] == "joining" and "reach" in each["problem"]:
             fix = "check the network between the nodes, or cancel the join"
@@ -133,7 +133,7 @@ def _not_added(node: NodePlace) -> Check:
 
 def _can_start(cluster: Availability, name: str) -> bool:
     """Whether its folder is on this machine."""
-    return (place := cluster.places.get(name)) is not None and not place.address and not is_lost(place)
+    return (place := cluster.by_id.get(name)) is not None and not place.address and not is_lost(place)
 
 
 def _indispensable(cluster: Availability, lost: Sequence[str]) -> list[str]:
@@ -146,7 +146,7 @@ def _indispensable(cluster: Availability, lost: Sequence[str]) -> list[str]:
 
 
 def _too_few(cluster: Availability, leaving: Sequence[str]) -> list[str]:
-    """Those of the ``leaving`` nodes that the home region needs for its number of replicas."""
+    """Returns the ``leaving`` nodes that the home region needs to keep its number of replicas."""
     assert cluster.listed is not None, "it has members"
     home = [name for name in cluster.having("active") if cluster.members[name]["region"] == cluster.listed["home"]]
     needed = ACTIVE_MIN if cluster.listed["replicas"] == "all" else cluster.listed["replicas"]
@@ -154,7 +154,7 @@ def _too_few(cluster: Availability, leaving: Sequence[str]) -> list[str]:
 
 
 def _lost(cluster: Availability, lost: Sequence[str]) -> str:
-    """Says why the cluster does not replace their copies by itself."""
+    """Explains why the cluster does not replace the copies of the lost nodes by itself."""
     active = [name for name in lost if name in cluster.having("active")]
     regions = [cluster.members[name]["region"] for name in lost if name in cluster.having("active", "gone")]
     if not active:
@@ -169,12 +169,12 @@ def _silent(names: Sequence[str]) -> str:
 
 
 def _bring_back(cluster: Availability, names: Sequence[str]) -> str:
-    folders = [str(place.folder) for name in names if (place := cluster.places.get(name)) and not place.address]
+    folders = [str(place.folder) for name in names if (place := cluster.by_id.get(name)) and not place.address]
     return f"put back {', '.join(folders)}" if folders else f"start {', '.join(names)}, or restore the network"
 
 
 def _node(cluster: Availability, *arguments: str) -> tuple[str, ...]:
-    """Commands of ``gitquorum node``. They go to a working node, and if possible to one that stays."""
+    """Builds ``gitquorum node`` commands that contact a working node, preferably one that is not being removed."""
     staying = [name for name in cluster.working if not any(name in each.split() for each in arguments)]
     return tuple(f"gitquorum node {each} --node {(staying or cluster.working)[0]}" for each in arguments)
 
@@ -191,11 +191,11 @@ def _stranded(cluster: Availability) -> str:
 
 
 def _lost_history(cluster: Availability) -> list[Check]:
-    """All members answer, so a history that none of its voters can download is on no disk."""
+    """Reports history that is lost. All members answer, so if no voter can download it, no disk has it."""
     lacking: dict[str, dict[str, Copy]] = {}
     for name in cluster.lacking_history:
         with suppress(CommandError, NodeSilent):
-            for copy in (each for each in copies(cluster.places[name].url) or () if each.history_missing):
+            for copy in (each for each in copies(cluster.by_id[name].url) or () if each.history_missing):
                 lacking.setdefault(copy.id, {})[name] = copy
     found = []
     for holders in lacking.values():
@@ -203,12 +203,14 @@ def _lost_history(cluster: Availability) -> list[Check]:
             holders.items(), key=lambda holder: (holder[1].position.version, holder[0] in holder[1].voters.nodes)
         )
         if holders.keys() >= set(copy.voters.nodes):
-            found.append(_new_history(copy, source, cluster.places[source].url))
+            found.append(_new_history(copy, source, cluster.by_id[source].url))
     return found
 
 
 def _new_history(copy: Copy, source: str, url: str) -> Check:
-    detail = f"no node has the whole record of past pushes to {reference(copy.id, copy.name, copy.state)}; its refs are intact"
+    detail = (
+        f"no node has the complete record of past pushes to {reference(copy.id, copy.name, copy.state)}; its refs are intact"
+    )
     if copy.id == REGISTER.key or copy.state not in ("live", "trash"):
         return Check("history", "problem", detail, "bring back a disk that has it, or restore a backup into a new cluster")
     commands = [f"gitquorum repo recover --id {copy.id} --from {source} --accept-loss"]
@@ -240,6 +242,6 @@ def _unlisted_losses(cluster: Availability) -> tuple[Loss, ...]:
     versions: dict[str, int] = {}
     for name in cluster.working:
         with suppress(CommandError, NodeSilent):
-            for each in list_repos(cluster.places[name].url, sys.maxsize)[0]:
+            for each in list_repos(cluster.by_id[name].url, sys.maxsize)[0]:
                 versions[each["repo_id"]] = max(each["version"], versions.get(each["repo_id"], 0))
     return tuple(Loss(name.lower(), name, version) for name, version in sorted(versions.items()))

@@ -35,11 +35,11 @@ def _check(progress: Progress) -> Check | None:
         detail = f"the old {title} is dropped only on {', '.join(progress.finished)}"
         return Check("rotation", "problem", detail, "finish the rotation", (f"{command} --finish",))
     detail = f"the old {title} is still valid beside the new one"
-    return Check("rotation", "note", detail, f"when all clients have followed: {command} --finish")
+    return Check("rotation", "note", detail, f"when all clients have the new one: {command} --finish")
 
 
 def _disagreement(progress: Progress, command: str) -> Check:
-    """The keys that most nodes have are proposed, because a node that was down or restored is in the minority."""
+    """Proposes the keys that most nodes have, because a node that was down or restored is in the minority."""
     detail = f"the nodes disagree about the {TITLES[progress.kind]}: {progress.differences}"
     most, *others = sorted((nodes for keys, nodes in progress.groups.items() if keys), key=len, reverse=True)
     if others and len(others[0]) == len(most):

@@ -95,7 +95,7 @@ def doctor(home: Home, output: Output) -> list[Check]:
     elif home.exists:
         cluster, removed = _without_removed(home.load())
         present = replace(cluster, nodes=tuple(node for node in cluster.nodes if not is_lost(node)))
-        findings += [finding for look in _CLUSTER for finding in look(home, present)]
+        findings += [finding for check in _CLUSTER for finding in check(home, present)]
     elif home.config.is_file():
         cluster = home.load()
         findings += [settings.node_configuration(node) for node in cluster.nodes if node.folder == home.folder]
@@ -111,7 +111,7 @@ def doctor(home: Home, output: Output) -> list[Check]:
         cluster = None
     if cluster is not None:
         findings += settings.cached_rights(cluster)
-        findings += settings.copies_of_messages(cluster) + alerts.alerts_heard(home) + lfs.large_bodies(home, cluster)
+        findings += settings.copies_of_messages(cluster) + alerts.alerts_delivered(home) + lfs.large_bodies(home, cluster)
         findings += journals.journals_moved_aside(cluster) + founding.data_kept_aside(cluster)
         findings += [] if remote else rotation.shared_keys(home)
         findings += _of_nodes(home, cluster, findings)
@@ -126,7 +126,7 @@ def doctor(home: Home, output: Output) -> list[Check]:
 
 
 def _without_removed(cluster: Cluster) -> tuple[Cluster, list[NodePlace]]:
-    """A removed node reaches no peer, which would look like a fault of the network."""
+    """Separates the removed nodes from the cluster. They reach no peer, which would look like a network fault."""
     listed = newest_list(cluster.nodes)
     removed = [node for node in cluster.nodes if listed and node.id in listed.having("removed")]
     members = tuple(node for node in cluster.nodes if node not in removed)
@@ -134,7 +134,7 @@ def _without_removed(cluster: Cluster) -> tuple[Cluster, list[NodePlace]]:
 
 
 def _of_nodes(home: Home, cluster: Cluster, earlier: Sequence[Check]) -> list[Check]:
-    """The checks that ask the nodes. What comes last depends on the problems found before it."""
+    """Runs the checks that query the nodes. The recovery advice comes last, because it depends on the other findings."""
     link_down = any(each.check == "link" for each in earlier)
     statuses = _statuses(home, cluster, link_down=link_down)
     if removed := network.key_accepted(home, statuses):
@@ -142,7 +142,7 @@ def _of_nodes(home: Home, cluster: Cluster, earlier: Sequence[Check]) -> list[Ch
     found = founding.one_cluster(statuses)
     if any(each.state == "problem" for each in found):
         return found
-    found += [each for look in _NODES for each in look(statuses) if not (link_down and each.check == "peers")]
+    found += [each for check in _NODES for each in check(statuses) if not (link_down and each.check == "peers")]
     problems = [each for each in (*earlier, *found) if each.state == "problem"]
     full = {node.id: state["reason"] for node, state in statuses.items() if nodes.is_full(state)}
     available = Availability(statuses)
@@ -153,29 +153,29 @@ def _of_nodes(home: Home, cluster: Cluster, earlier: Sequence[Check]) -> list[Ch
 
 
 def _statuses(home: Home, cluster: Cluster, *, link_down: bool) -> Statuses:
-    """Asks twice if a link or port is down: a node that has just started needs a heartbeat or two."""
+    """Queries the nodes, twice if a link or port is down: a node that has just started needs a heartbeat or two."""
 
-    def ask() -> Statuses:
+    def query() -> Statuses:
         found = {state["id"]: state for state in node_statuses(home)}
         return {node: found[node.id] for node in cluster.nodes}
 
-    statuses = ask()
+    statuses = query()
     unreached = not link_down and any(each.state == "problem" for each in network.peers_connected(statuses))
     if unreached or "closed" in by_answer(statuses, "ssh"):
         time.sleep(RECHECK_S)
-        return ask()
+        return query()
     return statuses
 
 
 def _for_folder(home: Home, command: str) -> str:
-    """Names the cluster's folder, unless the command finds it by itself."""
+    """Adds ``-C FOLDER`` to a command, unless the command would find that folder by itself."""
     if isinstance(home, RemoteHome) or home.folder == Path(os.environ.get("GITQUORUM_HOME") or FOLDER).absolute():
         return command
     return command.replace("gitquorum ", f"gitquorum -C {shlex.quote(str(home.folder))} ", 1)
 
 
 def _text(findings: Sequence[Check], *, remote: bool) -> Group:
-    """Commands stand below the table, where no line of them is folded."""
+    """Formats the findings. Commands are printed below the table, so that their lines are not wrapped."""
     rows = [(f.state.upper() if f.state == "problem" else f.state, f.check, f.detail, f.fix) for f in findings]
     lines = []
     for each in (each for each in findings if each.commands):

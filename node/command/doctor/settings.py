@@ -39,7 +39,7 @@ def node_configuration(node: NodePlace) -> Check:
 
 
 def copies_of_messages(cluster: Cluster) -> list[Check]:
-    """The broker keeps the last messages for its management UI, and small pushes are in them."""
+    """Notes that the broker keeps recent messages for its management UI, because they contain small pushes."""
     for node in cluster.nodes:
         with suppress(ValueError, OSError):  # another check reports this, or the file is on another machine
             config = Config.from_file(node.config)

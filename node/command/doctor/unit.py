@@ -33,7 +33,7 @@ def installed_unit(folder: Path) -> list[Check]:
 
 
 def _others_can_change(path: Path) -> bool:
-    """In a sticky directory, they cannot replace a file of root's."""
+    """Whether a user other than root can change the path. In a sticky directory, others cannot replace root's files."""
     status = path.stat()
     writers = stat.S_IWOTH | (stat.S_IWGRP if status.st_gid else 0)
     return status.st_uid != 0 or bool(status.st_mode & writers and not status.st_mode & stat.S_ISVTX)

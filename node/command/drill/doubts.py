@@ -19,7 +19,7 @@ from node.command.drill.push import Pushed
 from node.command.drill.targets import Target
 
 POLL_S = 0.05
-ASK_TIMEOUT_S = 5.0
+REQUEST_TIMEOUT_S = 5.0
 CERTAIN = ("committed", "aborted", "rejected")
 BEYOND = 2
 
@@ -53,7 +53,7 @@ class NodeHistory:
         """Reads all new entries. False if the node did not answer."""
         with suppress(NodeSilent):
             while True:
-                answer = get(self._target.url, f"{self._path}?since={self.version}&limit=200", ASK_TIMEOUT_S, local=True)
+                answer = get(self._target.url, f"{self._path}?since={self.version}&limit=200", REQUEST_TIMEOUT_S, local=True)
                 if not answer.ok:
                     return False
                 changes: list[dict[str, Any]] = answer.body["changes"]
@@ -93,9 +93,9 @@ class Doubts(threading.Thread):
 
     def run(self) -> None:
         while not self._ended.wait(POLL_S):
-            self.look()
+            self.poll()
 
-    def look(self) -> None:
+    def poll(self) -> None:
         """Checks each unsettled push once."""
         doubts = [doubt for doubt in self.all() if doubt.settled_at is None]
         if not doubts:
@@ -108,7 +108,7 @@ class Doubts(threading.Thread):
             doubt.mark = doubt.mark or version
             if doubt.pushed.new in oids:
                 doubt.outcome, doubt.settled_at = "committed", now
-            elif doubt.pushed.txn and (said := self._said(doubt.pushed.txn)):
+            elif doubt.pushed.txn and (said := self._reported_outcome(doubt.pushed.txn)):
                 doubt.outcome, doubt.settled_at = said, time.monotonic()
             elif doubt.pushed.node == self._forgotten and not doubt.pushed.txn and version >= doubt.mark + BEYOND:
                 doubt.outcome, doubt.settled_at = "never committed", now
@@ -121,16 +121,16 @@ class Doubts(threading.Thread):
         """Stops watching. If ``equal``, all replicas agree and none is in doubt, so a push in no history never committed."""
         self._ended.set()
         self.join(timeout=30)
-        self.look()
+        self.poll()
         for doubt in self.all():
             if doubt.settled_at is None and equal and not doubt.pushed.txn:
                 doubt.outcome, doubt.settled_at = "never committed", time.monotonic()
         return self.all()
 
-    def _said(self, txn: str) -> str:
+    def _reported_outcome(self, txn: str) -> str:
         for watcher in self._watchers:
             with suppress(NodeSilent):
-                answer = get(watcher.url, f"/transactions/{txn}", ASK_TIMEOUT_S)
+                answer = get(watcher.url, f"/transactions/{txn}", REQUEST_TIMEOUT_S)
                 if answer.ok and answer.body.get("outcome") in CERTAIN:
                     return str(answer.body["outcome"])
         return ""

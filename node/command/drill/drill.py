@@ -188,7 +188,7 @@ def _unhealthy(target: Target, nodes: int) -> str:
         return f"{target.id}: {ready.reason}"
     away = [peer["node_id"] for peer in health.get("peers", []) if peer.get("state") != "alive"]
     if away:
-        return f"{target.id} misses {', '.join(away)}"
+        return f"{target.id} cannot reach {', '.join(away)}"
     if health.get("problem"):
         return f"{target.id}: {health['problem']}"
     others = len(health.get("peers", []))

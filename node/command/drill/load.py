@@ -17,10 +17,14 @@ RETRY_PAUSE_S = 0.1
 
 
 class Lane(threading.Thread):
-    """Pushes to ``clients`` in turn until it is stopped. Calls ``told`` for each push, in this thread."""
+    """Pushes to ``clients`` in turn until it is stopped. Calls ``on_push`` for each push, in this thread."""
 
     def __init__(
-        self, clients: Sequence[Client], branch: str, pause_s: float = 0.0, told: Callable[[Pushed], None] = lambda pushed: None
+        self,
+        clients: Sequence[Client],
+        branch: str,
+        pause_s: float = 0.0,
+        on_push: Callable[[Pushed], None] = lambda pushed: None,
     ) -> None:
         super().__init__(name=f"lane {branch}", daemon=True)
         self.pushed: list[Pushed] = []
@@ -29,7 +33,7 @@ class Lane(threading.Thread):
         self._ref = f"refs/heads/{branch}"
         self._tip = ZERO
         self._pause_s = pause_s
-        self._told = told
+        self._on_push = on_push
         self._ended = threading.Event()
 
     def run(self) -> None:
@@ -51,7 +55,7 @@ class Lane(threading.Thread):
         elif done.fate is Fate.UNKNOWN:
             self._ref, self._tip = f"refs/heads/{self._branch}-{number}", ZERO
         self.pushed.append(done)
-        self._told(done)
+        self._on_push(done)
         return done
 
     def end(self) -> None:
@@ -63,7 +67,7 @@ class Lane(threading.Thread):
         self._ended.set()
         self.join(timeout=STOP_TIMEOUT_S)
         if self.is_alive():
-            raise CommandError(f"a push of the {self.name} has no end")
+            raise CommandError(f"a push of the {self.name} did not finish")
         return self.pushed
 
     def acknowledged(self, since: float = 0.0) -> list[Pushed]:

@@ -28,10 +28,10 @@ def prove(targets: Sequence[Target], repository: str, pushed: Iterable[Pushed]) 
         for target in targets:
             history = NodeHistory(target, repository)
             if not history.read():
-                problems.append(f"{target.id} does not tell its history")
+                problems.append(f"{target.id} did not return its history")
                 continue
             if lost := acknowledged - history.oids:
-                problems.append(f"{target.id} lacks {len(lost)} acknowledged pushes, {min(lost)[:12]} for one")
+                problems.append(f"{target.id} lacks {len(lost)} acknowledged pushes, such as {min(lost)[:12]}")
             try:
                 prints[target.id], names = _fingerprint(Path(folder), target, repository, history)
                 if lost := acknowledged - names:

@@ -126,7 +126,7 @@ def meaning(body: bytes) -> tuple[Fate, str]:
     remarks = bands[2].decode("utf-8", "replace").strip()
     status = next((line for line in lines if line.startswith(("ok ", "ng "))), None)
     if status is None:
-        return Fate.UNKNOWN, bands[3].decode("utf-8", "replace").strip() or "the answer broke off"
+        return Fate.UNKNOWN, bands[3].decode("utf-8", "replace").strip() or "the answer was cut short"
     if status.startswith("ok "):
         return Fate.ACKNOWLEDGED, remarks
     reason = status.split(" ", 2)[2] if status.count(" ") > 1 else "no reason given"

@@ -121,12 +121,12 @@ def run_round(
     hit = fault.target
     doubts = Doubts(others, repository, hit.id if fault.kind == "kill" else "")
 
-    def told(pushed: Pushed) -> None:
+    def on_push(pushed: Pushed) -> None:
         if pushed.fate is Fate.UNKNOWN:
             doubts.add(pushed)
 
-    beside = Lane([_client(target, repository) for target in others], f"{branch}-others", told=told)
-    through = Lane([_client(hit, repository)], f"{branch}-{hit.id}", told=told)
+    beside = Lane([_client(target, repository) for target in others], f"{branch}-others", on_push=on_push)
+    through = Lane([_client(hit, repository)], f"{branch}-{hit.id}", on_push=on_push)
     lanes = (beside, through)
     try:
         for thread in (*lanes, doubts):
@@ -197,7 +197,7 @@ def _judge(seen: Round, limits: DrillLimits, ended_at: float, equal: bool) -> Se
         alone = doubt.pushed.node == seen.node and seen.kind != "kill"
         since = max(doubt.pushed.ended_at, ended_at) if alone else doubt.pushed.ended_at
         if doubt.settled_at is None:
-            problems.append(f"a push through {doubt.pushed.node} is not settled (transaction {doubt.pushed.txn or 'not told'})")
+            problems.append(f"a push through {doubt.pushed.node} is not settled (transaction {doubt.pushed.txn or 'unknown'})")
         elif doubt.settled_at - since > limits.settled_s and doubt.outcome != "never committed":
             problems.append(f"a push through {doubt.pushed.node} was in doubt for {doubt.settled_at - since:.1f} s")
     return problems

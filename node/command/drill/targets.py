@@ -23,7 +23,7 @@ from node.common.text.files import read_toml
 
 KINDS = ("kill", "pause", "partition")
 HOW_TO_ALLOW = "start its cluster with GITQUORUM_DRILLS=true"
-ASK_TIMEOUT_S = 5.0
+REQUEST_TIMEOUT_S = 5.0
 ISOLATION_SPARE_S = 10.0
 """A partition that is not ended lasts this much longer than planned."""
 
@@ -93,7 +93,7 @@ class Pause:
                 self._process.resume()
         except psutil.NoSuchProcess as error:
             raise CommandError(
-                f"{self.target.id} ended while it was paused; start it: gitquorum start {self.target.id}"
+                f"{self.target.id} exited while it was paused; start it: gitquorum start {self.target.id}"
             ) from error
 
 
@@ -120,7 +120,7 @@ def why_not(kind: str, target: Target) -> str:
     if kind == "partition":
         return _isolation(target, "GET")
     if target.place is None:
-        return f"{target.id} is given by URL: its process is not this command's to signal"
+        return f"{target.id} is given by URL, so this command cannot signal its process"
     return "" if processes.running(target.place) is not None else f"{target.id} does not run"
 
 
@@ -154,7 +154,7 @@ def _isolation(target: Target, method: str, body: Mapping[str, float] | None = N
     """Sends a request to ``/drill/isolation``. Returns why it failed, or an empty string."""
     headers = {"X-Gitquorum-Drill": target.token} if target.token else {}
     try:
-        answer = request(target.url, method, "/drill/isolation", body=body, headers=headers, timeout_s=ASK_TIMEOUT_S)
+        answer = request(target.url, method, "/drill/isolation", body=body, headers=headers, timeout_s=REQUEST_TIMEOUT_S)
     except NodeSilent as error:
         return str(error)
     if answer.status == 404:

@@ -71,7 +71,9 @@ def restore(
     ] = None,
     trust_names: Annotated[
         bool,
-        typer.Option("--trust-names", help="On another cluster: its accounts and groups may own what is named under them."),
+        typer.Option(
+            "--trust-names", help="On another cluster: let its accounts and groups own the repositories under their names."
+        ),
     ] = False,
     node: At = None,
     as_json: Json = False,

@@ -91,7 +91,7 @@ def drain(
 
 @app.command()
 def remove(context: typer.Context, name: NodeName, yes: Yes = False, node: At = None, as_json: Json = False) -> None:
-    """Remove a drained or gone node for good, or revoke an invitation."""
+    """Permanently remove a node that is drained or gone, or revoke an invitation."""
     from node.command.cluster import nodes
     from node.command.local.grow import forget
     from node.command.rotation.exposure import after_removal
@@ -150,7 +150,7 @@ def update(
 @app.command()
 def replicas(
     context: typer.Context,
-    number: Annotated[str, typer.Argument(metavar="N|all", help="Three survive one failure, five survive two.")],
+    number: Annotated[str, typer.Argument(metavar="N|all", help="Three replicas survive one failure, and five survive two.")],
     yes: Yes = False,
     node: At = None,
     as_json: Json = False,
@@ -177,7 +177,7 @@ def read_replicas(
 @app.command()
 def home(
     context: typer.Context,
-    region: Annotated[str, typer.Argument(help="Another region; while there is none, a name for the home region.")],
+    region: Annotated[str, typer.Argument(help="The new home region. With only one region, its new name.")],
     yes: Yes = False,
     node: At = None,
     as_json: Json = False,
@@ -194,7 +194,7 @@ def reset(
     names: Annotated[list[str], typer.Argument(metavar="NODE...", help="Nodes whose files are on this machine.")],
     join: Annotated[str, typer.Option(metavar="ID", help="Rejoin only the cluster with this ID.")] = "",
     found: Annotated[bool, typer.Option("--found", help="Found a new, empty cluster. Reset all nodes this way.")] = False,
-    yes: Annotated[bool, typer.Option("--yes", help="Do it. Without this, only show what would happen.")] = False,
+    yes: Annotated[bool, typer.Option("--yes", help="Apply the changes instead of only showing them.")] = False,
     as_json: Json = False,
 ) -> None:
     """Move a node's data aside, so that it rejoins the cluster of the other nodes."""

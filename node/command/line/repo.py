@@ -129,7 +129,9 @@ def recover(
     into: Annotated[
         Path | None, typer.Option(help="With --all, if the home region is lost: where to write the backup.", metavar="FOLDER")
     ] = None,
-    accept_loss: Annotated[bool, typer.Option("--accept-loss", help="Do it. Otherwise only show what may be lost.")] = False,
+    accept_loss: Annotated[
+        bool, typer.Option("--accept-loss", help="Recover. Without this option, only show what may be lost.")
+    ] = False,
     node: At = None,
     as_json: Json = False,
 ) -> None:
@@ -175,20 +177,22 @@ def edit(
         bool | None, typer.Option("--archived/--no-archived", help="An archived repository rejects pushes.")
     ] = None,
     outpost: Annotated[
-        str | None, typer.Option(metavar="REGION", help="Let that region take pushes, or change its outpost's settings.")
+        str | None, typer.Option(metavar="REGION", help="Let that region accept pushes, or change its outpost's settings.")
     ] = None,
     writes: Annotated[
-        Literal["cut-off", "always"] | None, typer.Option(help="When the outpost takes pushes. At first: cut-off.")
+        Literal["cut-off", "always"] | None,
+        typer.Option(help="When the outpost accepts pushes. A new outpost starts with cut-off."),
     ] = None,
     policy: Annotated[
         Literal["keep-both", "last-writer-wins", "manual"] | None,
-        typer.Option(help="How the outpost's conflicts with home are decided. At first: keep-both."),
+        typer.Option(help="How the outpost's conflicts with home are resolved. A new outpost starts with keep-both."),
     ] = None,
     no_outpost: Annotated[
-        str | None, typer.Option("--no-outpost", metavar="REGION", help="Remove that outpost, once its pushes are home.")
+        str | None,
+        typer.Option("--no-outpost", metavar="REGION", help="Remove that outpost, once its pushes have reached home."),
     ] = None,
     accept_loss: Annotated[
-        bool, typer.Option("--accept-loss", help="With --no-outpost: give up its pushes that are not home.")
+        bool, typer.Option("--accept-loss", help="With --no-outpost: discard its pushes that have not reached home.")
     ] = False,
     node: At = None,
     as_json: Json = False,
@@ -210,7 +214,7 @@ def edit(
 
 @app.command("outposts")
 def outposts_(context: typer.Context, name: RepoName, node: At = None, as_json: Json = False) -> None:
-    """Show a repository's outposts, and their pushes that are not home."""
+    """Show a repository's outposts and their pushes that have not reached home."""
     from node.command.repo import outposts
 
     outposts.show(url_of(context, node), name, Output(as_json))
@@ -258,7 +262,7 @@ def protect(
 def job(
     context: typer.Context,
     name: RepoName,
-    job: Annotated[str | None, typer.Argument(help="A name for the job, for history. Without it, show all.")] = None,
+    job: Annotated[str | None, typer.Argument(help="The job's name in the history. Without it, list all jobs.")] = None,
     issuer: Annotated[str | None, typer.Argument(help="Name of the issuer in node.toml.")] = None,
     subject: Annotated[str | None, typer.Argument(help="The job's OIDC subject (sub claim).")] = None,
     claim: Annotated[

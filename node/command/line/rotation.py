@@ -8,8 +8,10 @@ from node.command.line.options import Json, Yes, confirm, confirm_on_terminal, h
 from node.command.output import CommandError, Exit, Output
 
 Finish = Annotated[bool, typer.Option("--finish", help="Drop the old key, once all clients have the new one.")]
-Now = Annotated[bool, typer.Option("--now", help="Replace the key without an overlap. Clients fail until they follow.")]
-CopyFrom = Annotated[str | None, typer.Option(metavar="NODE", help="Make no new key, but give all nodes the keys of this one.")]
+Now = Annotated[
+    bool, typer.Option("--now", help="Replace the key without an overlap. Clients fail until they have the new one.")
+]
+CopyFrom = Annotated[str | None, typer.Option(metavar="NODE", help="Copy this node's keys to all nodes, and make no new key.")]
 
 
 def add_rotate(app: typer.Typer, kind: Literal["ca", "hook", "ssh"], help_: str, question: str) -> None:

@@ -86,7 +86,7 @@ def revoke(
     repo: Repo = None,
     all_: Annotated[bool, typer.Option("--all", help="All tokens of that account or repository.")] = False,
     everybody: Annotated[
-        bool, typer.Option("--everybody", help="With --all: of all accounts and repositories. Asks for confirmation.")
+        bool, typer.Option("--everybody", help="With --all: revoke the tokens of every account and repository. Asks first.")
     ] = False,
     yes: Yes = False,
     node: At = None,

@@ -37,7 +37,7 @@ def first(home: Home, cluster: Cluster, wanted: str | None) -> Cluster:
         return cluster
     name = owner_name(wanted) if wanted is not None else cluster.account or _own_name()
     failed = "the cluster runs, but you have no account yet; try again: gitquorum up"
-    change(url, {name: {"kind": "user", "admin": True}}, failed, look="gitquorum user list")
+    change(url, {name: {"kind": "user", "admin": True}}, failed, check_with="gitquorum user list")
     made = replace(cluster, account=name)
     _issue(home, made)
     home.save(made)  # last, because the next run takes it to mean that nothing is left to do

@@ -32,7 +32,7 @@ from node.protocol.model.ids import NodeId
 _WAITING = {
     "local": "starting rabbitmq-server privately …",
     "docker": "starting RabbitMQ in Docker (the first time its image is pulled) …",
-    "url": "looking for the broker …",
+    "url": "connecting to the broker …",
     "direct": "using no broker …",
 }
 CONNECT_TIMEOUT_S = 10.0
@@ -304,16 +304,16 @@ class _Given:
 
     def __init__(self, url: str) -> None:
         self._url = url
-        self._places = [_place(each) for each in _urls(url)]
+        self._addresses = [_address(each) for each in _urls(url)]
 
     def running(self) -> bool:
-        return any(_answers(*place) for place in self._places)
+        return any(_answers(*place) for place in self._addresses)
 
     def start(self) -> BrokerChoice:
         if not self.running():
-            where = " or ".join(f"{host}:{port}" for host, port, _ in self._places)
+            where = " or ".join(f"{host}:{port}" for host, port, _ in self._addresses)
             raise CommandError(f"no AMQP broker answers at {where}; start it, or use --broker auto", Exit.UNAVAILABLE)
-        host, port, _ = self._places[0]
+        host, port, _ = self._addresses[0]
         return BrokerChoice("url", self._url, port, host=host)
 
     def stop(self) -> None:
@@ -350,7 +350,7 @@ class _Direct:
         """There are no users."""
 
 
-def _place(url: str) -> tuple[str, int, bool]:
+def _address(url: str) -> tuple[str, int, bool]:
     """Host, port, and whether it uses TLS."""
     parts = urlsplit(url)
     tls = parts.scheme == "amqps"

@@ -104,7 +104,7 @@ class Container:
         while not wait_for(lambda: speaks_amqp("127.0.0.1", amqp_port), POLL_S):
             ended = _docker("inspect", "--format", "{{.State.Running}}", self.name).strip() != "true"
             if ended or time.monotonic() > give_up_at:
-                what = "ended at its start" if ended else f"does not answer after {START_TIMEOUT_S} s"
+                what = "exited during startup" if ended else f"does not answer after {START_TIMEOUT_S} s"
                 said = " ".join(_docker("logs", "--tail", "5", self.name).split()) or "its log is empty"
                 raise CommandError(f"RabbitMQ's container {what} ({said}); try --broker local or --broker direct")
 

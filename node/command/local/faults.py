@@ -1,6 +1,6 @@
 """Kills and starts single nodes and the broker, to see how the cluster reacts.
 
-``kill`` is SIGKILL: the process flushes nothing and says goodbye to no peer. ``start`` returns when the node serves. It does
+``kill`` is SIGKILL: the process flushes nothing and notifies no peer. ``start`` returns when the node serves. It does
 not wait for a write quorum, which may be unreachable while other nodes are down.
 """
 

@@ -1,4 +1,4 @@
-"""What the folders of a local cluster's nodes show, whether or not the nodes run."""
+"""Inspects the folders of a local cluster's nodes, whether or not the nodes are running."""
 
 from collections.abc import Sequence
 

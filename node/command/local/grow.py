@@ -23,7 +23,7 @@ STOP_S = 30.0
 MADE_BY = "gitquorum up"
 
 
-def new_places(home: Home, cluster: Cluster, total: int) -> list[NodePlace]:
+def new_nodes(home: Home, cluster: Cluster, total: int) -> list[NodePlace]:
     """Picks IDs and ports for new nodes, skipping the names of removed ones. Raises ``CommandError`` (USAGE)."""
     listed = [name for node in cluster.nodes if (known := load_nodes(node.data, node.key)) for name in known.nodes]
     used = {*listed, *(node.id for node in cluster.nodes)}

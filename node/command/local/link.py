@@ -185,6 +185,6 @@ def _apply(place: LinkPlace, settings: LinkSettings, *, launch: bool = False) ->
         return
     wait_for(lambda: place.state().serial == serial or processes.running(place) is None, APPLY_TIMEOUT_S, 0.005)
     if processes.running(place) is None:
-        raise CommandError(f"the link ended: {' '.join(processes.last_lines(place.log, 1))[:600]} (log: {place.log})")
+        raise CommandError(f"the link process exited: {' '.join(processes.last_lines(place.log, 1))[:600]} (log: {place.log})")
     if place.state().serial != serial:
         raise CommandError(f"the link does not respond after {APPLY_TIMEOUT_S:g} s (log: {place.log})", Exit.UNKNOWN)

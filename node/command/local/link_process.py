@@ -26,7 +26,7 @@ class LinkProcess:
     """A relay for each route, and a direction for each ordered pair of regions."""
 
     def __init__(self, place: LinkPlace) -> None:
-        self._place = place
+        self._files = place
         self._directions: defaultdict[str, Direction] = defaultdict(Direction)
         self._relays: dict[Address, Relay] = {}
         self._targets: dict[Address, Address] = {}
@@ -45,13 +45,13 @@ class LinkProcess:
                 await relay.close()
 
     async def _reload(self) -> None:
-        settings = await asyncio.to_thread(self._place.settings)
+        settings = await asyncio.to_thread(self._files.settings)
         for route in settings.routes:
             await self._open(route)
         for name, direction in self._directions.items():
             _adjust(name, direction, settings)
         carried = {name: direction.delivered_bytes for name, direction in self._directions.items()}
-        await asyncio.to_thread(self._place.save_state, LinkState(settings.serial, carried))
+        await asyncio.to_thread(self._files.save_state, LinkState(settings.serial, carried))
 
     async def _open(self, route: Route) -> None:
         self._targets[route.listen] = route.target

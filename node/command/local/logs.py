@@ -45,7 +45,7 @@ def show(home: Home, wanted: Wanted, output: Output) -> None:
     with ExitStack() as stack:
         logs = [stack.enter_context(closing(NodeLog(node, about))) for node in _nodes(home, wanted.nodes)]
         count = LINES if wanted.lines is None and not about else wanted.lines
-        last = deque(heapq.merge(*(log.whole() for log in logs), key=_BY_TIME), maxlen=count)
+        last = deque(heapq.merge(*(log.all_lines() for log in logs), key=_BY_TIME), maxlen=count)
         if about and not last and not wanted.follow:
             raise CommandError(
                 f'no log line mentions {about}. A push that succeeds is logged only with log_level = "debug"; '
@@ -78,7 +78,7 @@ class NodeLog:
         self._file: IO[bytes] | None = None
         self._timestamp = ""
 
-    def whole(self) -> Iterator[Line]:
+    def all_lines(self) -> Iterator[Line]:
         with suppress(FileNotFoundError), open(f"{self._node.log}.1", "rb") as older:
             yield from self._read(older)
         yield from self.new()

@@ -59,7 +59,7 @@ class Endpoints:
 
 
 @dataclass(frozen=True, slots=True)
-class _Place:
+class _Addresses:
     """Values that are chosen once for a folder, and kept."""
 
     amqp_port: int
@@ -97,10 +97,10 @@ class PrivateRabbitmq:
     def endpoints(self) -> Endpoints | None:
         """Its address, or ``None`` if it is not running. Also works for a broker that another process started."""
         broker = self._running("broker.pid")
-        place = self._place_known()
-        if broker is None or place is None:
+        addresses = self._saved_addresses()
+        if broker is None or addresses is None:
             return None
-        return Endpoints(place.amqp_port, place.management_port, broker.pid)
+        return Endpoints(addresses.amqp_port, addresses.management_port, broker.pid)
 
     def start(self, definitions: Mapping[str, Any], *, timeout_s: float = START_TIMEOUT_S) -> Endpoints:
         """Starts it and waits until it serves clients, which it does only after the definitions are loaded.
@@ -116,16 +116,16 @@ class PrivateRabbitmq:
         if script is None:
             raise RabbitmqRefused("rabbitmq-server is not installed; run: apt-get install rabbitmq-server")
         self.kill()  # a start that was killed may have left processes that it had not recorded
-        place = self._place()
-        self._write_files(place, definitions)
+        addresses = self._choose_addresses()
+        self._write_files(addresses, definitions)
         try:
-            self._start_epmd(place)
-            broker = self._start_broker(script, place)
-            self._await_ready(broker, place, timeout_s)
+            self._start_epmd(addresses)
+            broker = self._start_broker(script, addresses)
+            self._await_ready(broker, addresses, timeout_s)
         except BaseException:
             self.kill()
             raise
-        return Endpoints(place.amqp_port, place.management_port, broker.pid)
+        return Endpoints(addresses.amqp_port, addresses.management_port, broker.pid)
 
     def stop(self) -> None:
         """Stops the broker gracefully (it flushes its queues), then its port mapper. Kills processes that do not stop."""
@@ -137,39 +137,39 @@ class PrivateRabbitmq:
 
     # ------------------------------------------------------------ the folder
 
-    def _place_known(self) -> _Place | None:
+    def _saved_addresses(self) -> _Addresses | None:
         try:
-            return _Place(**json.loads((self.folder / "place.json").read_text()))
+            return _Addresses(**json.loads((self.folder / "place.json").read_text()))
         except FileNotFoundError:
             return None
 
-    def _place(self) -> _Place:
-        known = self._place_known()
+    def _choose_addresses(self) -> _Addresses:
+        known = self._saved_addresses()
         if known is not None:
             return known
         self.folder.mkdir(parents=True, exist_ok=True)
         amqp, management, distribution, epmd = _free_ports(4)
-        place = _Place(amqp, management, distribution, epmd, f"gitquorum-{secrets.token_hex(4)}@localhost")
-        _write_private(self.folder / "place.json", json.dumps(asdict(place)))
+        addresses = _Addresses(amqp, management, distribution, epmd, f"gitquorum-{secrets.token_hex(4)}@localhost")
+        _write_private(self.folder / "place.json", json.dumps(asdict(addresses)))
         _write_private(self.folder / "home" / ".erlang.cookie", secrets.token_hex(20))
         (self.folder / "home" / ".erlang.cookie").chmod(0o400)
-        return place
+        return addresses
 
-    def _write_files(self, place: _Place, definitions: Mapping[str, Any]) -> None:
+    def _write_files(self, addresses: _Addresses, definitions: Mapping[str, Any]) -> None:
         for name in ("log", "mnesia"):
             (self.folder / name).mkdir(exist_ok=True)
         _write_private(self.folder / "definitions.json", json.dumps(definitions, indent=2))
-        _write_private(self.folder / "rabbitmq.conf", _configuration(place, self.folder))
+        _write_private(self.folder / "rabbitmq.conf", _configuration(addresses, self.folder))
         _write_private(self.folder / "enabled_plugins", "[rabbitmq_management].\n")
         _write_private(self.folder / "rabbitmq-env.conf", "")
 
-    def _environment(self, place: _Place) -> dict[str, str]:
+    def _environment(self, addresses: _Addresses) -> dict[str, str]:
         # The machine's own RabbitMQ must have no influence, so variables that Erlang or RabbitMQ reads are removed.
         kept = {name: value for name, value in os.environ.items() if not name.startswith(("RABBITMQ_", "ERL_", "NOTIFY_"))}
         return kept | {
             "HOME": str(self.folder / "home"),
             "RUNNING_UNDER_SYSTEMD": "true",
-            "RABBITMQ_NODENAME": place.nodename,
+            "RABBITMQ_NODENAME": addresses.nodename,
             "RABBITMQ_CONF_ENV_FILE": str(self.folder / "rabbitmq-env.conf"),
             "RABBITMQ_CONFIG_FILE": str(self.folder / "rabbitmq.conf"),
             "RABBITMQ_ADVANCED_CONFIG_FILE": str(self.folder / "advanced.config"),
@@ -177,35 +177,35 @@ class PrivateRabbitmq:
             "RABBITMQ_LOG_BASE": str(self.folder / "log"),
             "RABBITMQ_ENABLED_PLUGINS_FILE": str(self.folder / "enabled_plugins"),
             "RABBITMQ_PID_FILE": str(self.folder / "rabbitmq.pid"),
-            "RABBITMQ_DIST_PORT": str(place.distribution_port),
+            "RABBITMQ_DIST_PORT": str(addresses.distribution_port),
             "RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS": "-kernel inet_dist_use_interface {127,0,0,1}",
-            "ERL_EPMD_PORT": str(place.epmd_port),
+            "ERL_EPMD_PORT": str(addresses.epmd_port),
             "ERL_EPMD_ADDRESS": "127.0.0.1",
         }
 
     # ------------------------------------------------------------ processes
 
-    def _start_epmd(self, place: _Place) -> None:
+    def _start_epmd(self, addresses: _Addresses) -> None:
         # Start epmd here, in the foreground. One that Erlang starts itself has no parent, and keeps running.
         if self._running("epmd.pid") is not None:
             return
         epmd = shutil.which("epmd") or _bundled_epmd()
-        process = self._spawn([epmd, "-port", str(place.epmd_port), "-address", "127.0.0.1"], place, "epmd.log")
+        process = self._spawn([epmd, "-port", str(addresses.epmd_port), "-address", "127.0.0.1"], addresses, "epmd.log")
         self._remember("epmd.pid", process)
-        _wait(lambda: _answers(place.epmd_port, b"", 0) or process.poll() is not None, 5.0)
+        _wait(lambda: _answers(addresses.epmd_port, b"", 0) or process.poll() is not None, 5.0)
         if process.poll() is not None:
             raise RabbitmqRefused(f"epmd did not start; see {self.folder / 'log' / 'epmd.log'}")
 
-    def _start_broker(self, script: Path, place: _Place) -> subprocess.Popen[bytes]:
-        process = self._spawn([str(script)], place, "console.log")
+    def _start_broker(self, script: Path, addresses: _Addresses) -> subprocess.Popen[bytes]:
+        process = self._spawn([str(script)], addresses, "console.log")
         self._remember("broker.pid", process)
         return process
 
-    def _spawn(self, command: list[str], place: _Place, log: str) -> subprocess.Popen[bytes]:
+    def _spawn(self, command: list[str], addresses: _Addresses, log: str) -> subprocess.Popen[bytes]:
         with (self.folder / "log" / log).open("ab") as output:
             process = subprocess.Popen(
                 command,
-                env=self._environment(place),
+                env=self._environment(addresses),
                 cwd=self.folder,
                 stdin=subprocess.DEVNULL,
                 stdout=output,
@@ -215,15 +215,15 @@ class PrivateRabbitmq:
         _children.append(process)
         return process
 
-    def _await_ready(self, broker: subprocess.Popen[bytes], place: _Place, timeout_s: float) -> None:
+    def _await_ready(self, broker: subprocess.Popen[bytes], addresses: _Addresses, timeout_s: float) -> None:
         def settled() -> bool:
             return broker.poll() is not None or (
-                _answers(place.amqp_port, _PROTOCOL_HEADER, 1) and _answers(place.management_port, b"", 0)
+                _answers(addresses.amqp_port, _PROTOCOL_HEADER, 1) and _answers(addresses.management_port, b"", 0)
             )
 
         in_time = _wait(settled, timeout_s)
         if broker.poll() is not None:
-            raise RabbitmqRefused(f"rabbitmq-server ended with status {broker.returncode}: {self._log_tail()}")
+            raise RabbitmqRefused(f"rabbitmq-server exited with status {broker.returncode}: {self._log_tail()}")
         if not in_time:
             raise RabbitmqRefused(f"rabbitmq-server was not ready within {timeout_s:.0f} s; see {self.log}")
 
@@ -280,12 +280,12 @@ def _alive(process: psutil.Process) -> bool:
         return False
 
 
-def _configuration(place: _Place, folder: Path) -> str:
+def _configuration(addresses: _Addresses, folder: Path) -> str:
     return "\n".join(
         (
-            f"listeners.tcp.default = 127.0.0.1:{place.amqp_port}",
+            f"listeners.tcp.default = 127.0.0.1:{addresses.amqp_port}",
             "management.tcp.ip = 127.0.0.1",
-            f"management.tcp.port = {place.management_port}",
+            f"management.tcp.port = {addresses.management_port}",
             f"load_definitions = {folder / 'definitions.json'}",
             "log.file = broker.log",
             "log.file.level = info",

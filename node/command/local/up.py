@@ -68,7 +68,7 @@ def up(home: Home, options: UpOptions, output: Output, ready_timeout_s: float = 
         cluster = _find_or_make(home, options, counts, output)
         if cluster.regions:
             link.configure(home, round_trip_ms, bits_per_s)
-        added = grow.new_places(home, cluster, options.nodes) if options.nodes and options.nodes > len(cluster.nodes) else []
+        added = grow.new_nodes(home, cluster, options.nodes) if options.nodes and options.nodes > len(cluster.nodes) else []
         check_ports(added)
         prepare_migration(cluster, output)
         started: list[str] = []
@@ -256,7 +256,7 @@ def wait_ready(nodes: tuple[NodePlace, ...], timeout_s: float, probe: str = WRIT
                 continue
             reasons[node.id] = reason
             if processes.running(node) is None:
-                raise CommandError(f"{node.id} ended: {_log_tail(node)} (log: {node.log})")
+                raise CommandError(f"{node.id} exited: {_log_tail(node)} (log: {node.log})")
         if waiting and time.monotonic() >= give_up_at:
             told = "; ".join(f"{name}: {reasons[name]}" for name in waiting)
             raise CommandError(f"not ready after {timeout_s:.0f} s: {told}; see: gitquorum status", Exit.UNAVAILABLE)
@@ -287,7 +287,7 @@ def next_steps(result: dict[str, Any], program: str) -> str:
         f"  {program} repo create alice/project",
         f"  git clone {urls[0]}/alice/project.git",
         *([f"  {program} key add FILE.pub  for git over SSH"] if result["account"] else []),
-        f"  {program} open              the page, in your browser",
+        f"  {program} open              the web UI, in your browser",
         f"  {program} status            nodes, broker, and versions of repositories",
         f"  {program} kill {last}       pushes continue without it; restart it with: {program} start {last}",
         *([f"  {program} link cut          separate the regions; undo it with: {program} link restore"] * ("link" in result)),

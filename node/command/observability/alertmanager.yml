@@ -18,6 +18,6 @@ inhibit_rules:
     equal: [cluster]
 
 receivers:
-  # For a service that calls you when it hears nothing, add:  webhook_configs: [{url: "https://…"}]
+  # To use a service that notifies you when this alert stops arriving, add:  webhook_configs: [{url: "https://…"}]
   - name: watchdog
   - name: people

@@ -68,5 +68,5 @@ class Folder:
         """Refuses symbolic links: root would write to their targets, and let everybody read them."""
         for part in (Path(name), Path(f"{name}.new"), *Path(name).parents):
             if (self.path / part).is_symlink():
-                raise CommandError(f"{self.path / part} is a symbolic link; put a file or folder of its own in its place")
+                raise CommandError(f"{self.path / part} is a symbolic link; replace it with a regular file or folder")
         return self.path / name

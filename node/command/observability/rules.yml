@@ -4,7 +4,7 @@ groups:
   - name: gitquorum
     interval: 15s
     rules:
-      # Answers to clients, by what the client was told. Git hears "no quorum" in an answer with status 200.
+      # Client requests are counted by reported outcome, because Git receives "no quorum" in a response with status 200.
       - record: cluster_route:gitquorum_requests:increase1m
         expr: sum by (cluster, route) (increase(gitquorum_requests_total{route!~"peer|probe"}[1m]))
       - record: cluster_route:gitquorum_requests:increase5m
@@ -29,7 +29,7 @@ groups:
           summary: "{{ $labels.cluster }}: no node accepts pushes"
           runbook: docs/alerts.md#nowritequorum
 
-      # Many of many fail, and still do. Or all of a few: the first success ends that.
+      # Fires if over 5 % of many requests keep failing, or if all of a few fail. In that case one success clears it.
       # The route "unread" (too many connections) has no successes of its own, so it is compared with all requests.
       - alert: Failing
         expr: |
@@ -58,7 +58,7 @@ groups:
           summary: "{{ $labels.cluster }}: the disk of {{ $labels.node }} is nearly full, or has failed"
           runbook: docs/alerts.md#diskrefuses
 
-      # ------------------------------------------------------------ warning: it can wait for the morning
+      # ------------------------------------------------------------ warning: it can wait until morning
 
       - alert: DiskFilling
         expr: 1 - gitquorum_disk_free_bytes / gitquorum_disk_size_bytes > 0.85
@@ -88,7 +88,7 @@ groups:
           summary: "{{ $labels.cluster }}: {{ $labels.node }} runs, but does not reach the other nodes"
           runbook: docs/alerts.md#nodecutoff
 
-      # Dead, frozen or blocked. Pushes continue over HTTP. The average also catches a connection that is lost again and again.
+      # The broker is dead, frozen or blocked, and pushes continue over HTTP. The average also catches a flapping connection.
       - alert: BrokerDown
         expr: avg_over_time(gitquorum_broker_up[1m]) < 1
         for: 3m
@@ -113,7 +113,7 @@ groups:
           summary: "{{ $labels.cluster }}: {{ $labels.node }} is {{ $value | humanizeDuration }} behind"
           runbook: docs/alerts.md#behind
 
-      # While a majority is there, a change is settled within seconds.
+      # While a majority is up, a change is settled within seconds.
       - alert: InDoubt
         expr: gitquorum_doubt_seconds > 60
         for: 1m
@@ -122,7 +122,7 @@ groups:
           summary: "{{ $labels.cluster }}: {{ $labels.node }} has waited {{ $value | humanizeDuration }} for the outcome of a push"
           runbook: docs/alerts.md#indoubt
 
-      # It waits longer than its window, so one slow push is never enough.
+      # "for" is longer than the rate's window, so a single slow push never fires it.
       - alert: Slow
         expr: histogram_quantile(0.9, sum by (cluster, le) (rate(gitquorum_write_seconds_bucket[10m]))) > 1
         for: 15m
@@ -137,7 +137,7 @@ groups:
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.cluster }}: {{ $labels.node }} has an alarm that does not end"
+          summary: "{{ $labels.cluster }}: {{ $labels.node }} has an alarm that has not cleared"
           runbook: docs/alerts.md#alarm
 
       # A counter would miss a fault that comes before the first scrape.
@@ -145,7 +145,7 @@ groups:
         expr: time() - gitquorum_fault_timestamp_seconds < 900
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.cluster }}: {{ $labels.node }} has met an internal error"
+          summary: "{{ $labels.cluster }}: {{ $labels.node }} had an internal error"
           runbook: docs/alerts.md#fault
 
       - alert: Forged
@@ -168,7 +168,7 @@ groups:
         for: 1h
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.cluster }}: the TLS certificate of {{ $labels.node }} ends in {{ $value | humanizeDuration }}"
+          summary: "{{ $labels.cluster }}: the TLS certificate of {{ $labels.node }} expires in {{ $value | humanizeDuration }}"
           runbook: docs/alerts.md#certificateends
 
       - alert: ClockOff
@@ -209,7 +209,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.cluster }}: a push to an outpost has not been home for {{ $value | humanizeDuration }}"
+          summary: "{{ $labels.cluster }}: a push to an outpost has not reached home for {{ $value | humanizeDuration }}"
           runbook: docs/alerts.md#outpostbehind
 
       - alert: OutpostConflicts
@@ -229,7 +229,7 @@ groups:
           summary: "{{ $labels.cluster }}: a webhook's event has waited {{ $value | humanizeDuration }}"
           runbook: docs/alerts.md#hookslate
 
-      # For a service outside that calls you when this alert stops.
+      # Send this to an external service that notifies you when the alert stops arriving.
       - alert: Watchdog
         expr: vector(1)
         labels: {severity: none}

@@ -104,7 +104,8 @@ def dataloss(home: Home, output: Output) -> dict[str, Any]:
     certain = all_seen and all(repository["certain"] for repository in repositories)
     result = {
         "nodes": [
-            {"id": s.id, "source": s.how, "problem": s.problem, "repositories": len(s.holds)} for s in map(_told, sources)
+            {"id": s.id, "source": s.how, "problem": s.problem, "repositories": len(s.holds)}
+            for s in map(_with_loss_as_problem, sources)
         ],
         "certain": certain,
         "lost": any(repository["lost"] for repository in repositories),
@@ -134,7 +135,7 @@ def _certain(name: str, sources: list[Source], known: list[Source]) -> bool:
 def _source(node: NodePlace) -> Source:
     try:
         if (listed := copies(node.url)) is None:
-            return Source(node.id, "answers", holds=_asked(node))
+            return Source(node.id, "answers", holds=_queried_holdings(node))
         return Source(
             node.id,
             "answers",
@@ -155,7 +156,7 @@ def _source(node: NodePlace) -> Source:
         return Source(node.id, "nothing", f"{said}; its disk: {error}")
 
 
-def _asked(node: NodePlace) -> dict[str, Holding]:
+def _queried_holdings(node: NodePlace) -> dict[str, Holding]:
     """The node's own positions, in a cluster without a list of repositories."""
     listed, _ = list_repos(node.url, sys.maxsize)
     return {repo["repo_id"].lower(): Holding(repo["version"], repo["digest"], spelled=repo["repo_id"]) for repo in listed}
@@ -166,7 +167,7 @@ def _add_refs(nodes: Sequence[NodePlace], sources: list[Source], names: list[str
     compared = [name for name in names if _at_risk(name, sources)]
     for node, source in zip(nodes, sources, strict=True):
         wanted = [held.spelled or name for name in compared if (held := source.holds.get(name)) and held.refs is None]
-        read = _stored_refs if source.listed else _asked_refs if source.how == "answers" else _read_refs
+        read = _stored_refs if source.listed else _queried_refs if source.how == "answers" else _read_refs
         try:
             for name, refs in read(node, wanted) if wanted else ():
                 source.holds[name.lower()].refs = refs
@@ -181,7 +182,7 @@ def _stored_refs(node: NodePlace, ids: list[str]) -> Iterator[tuple[str, dict[st
         yield each, answer.body
 
 
-def _asked_refs(node: NodePlace, names: list[str]) -> Iterator[tuple[str, dict[str, str]]]:
+def _queried_refs(node: NodePlace, names: list[str]) -> Iterator[tuple[str, dict[str, str]]]:
     for name in names:
         path: str | None = f"/repos/{quote(name)}/refs?limit={PAGE}"
         refs: dict[str, str] = {}
@@ -202,7 +203,7 @@ def _read_refs(node: NodePlace, names: list[str]) -> Iterator[tuple[str, dict[st
             yield name, {str(ref): str(value.oid) for ref, value in refs.items()}
 
 
-def _told(source: Source) -> Source:
+def _with_loss_as_problem(source: Source) -> Source:
     return replace(source, problem="; ".join(filter(None, (source.problem, source.forgot))))
 
 
@@ -212,7 +213,7 @@ def _read(node: NodePlace) -> tuple[dict[str, Holding], str]:
     holds = {}
     with copied(node.data) as db:
         record = read_member_record(db)
-        forgot = "" if record.state is MemberState.MEMBER else f"it has forgotten what it held: {record.reason or 'it is new'}"
+        forgot = "" if record.state is MemberState.MEMBER else f"it has lost its earlier data: {record.reason or 'it is new'}"
         if left := unrestored.read(db):
             forgot = forgot or f"it has not restored {len(left):,} of its repositories"
         after = ""
@@ -299,7 +300,7 @@ def _verdict(result: dict[str, Any], sources: list[Source]) -> str:
         )
     if not result["certain"]:
         blind = ", ".join(source.id for source in sources if source.how == "nothing" or source.forgot or source.unrestored)
-        parts.append(f"pushes that only {blind} held cannot be named: there may have been some")
+        parts.append(f"pushes that only {blind} held cannot be listed: there may have been some")
         unsure = [each["reference"] for each in result["repositories"] if not each["certain"]]
         if 0 < len(unsure) < len(result["repositories"]):
             parts.append(f"this concerns {', '.join(unsure[:SHOWN_MAX])}" + " and more: --json" * (len(unsure) > SHOWN_MAX))

@@ -30,7 +30,7 @@ def rejoin(home: Home, name: str, sources: str | None, output: Output, *, accept
     if answer.status == 409:
         raise CommandError(f"{node.id}: {answer.reason}", Exit.FAILED)
     if not answer.ok:
-        raise refuse(answer, f"{node.id} could not be told to rejoin")
+        raise refuse(answer, f"{node.id} did not accept the request to rejoin")
     result = {"node": node.id, "from": chosen, "begun": bool(answer.body.get("begun")), "plan": answer.body.get("plan", "")}
     if not yes:
         output.result(result, f"{node.id}: {result['plan']}\nnothing was changed; to do it, add --yes")

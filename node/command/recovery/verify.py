@@ -22,7 +22,7 @@ from node.protocol.model.names import BadRepositoryName, RepositoryName
 
 POLL_S = 0.2
 SHOWN_S = 5.0
-"""Pause between two lines of progress."""
+"""The interval between two progress lines."""
 CATCH_UP_S = 10.0
 """How long to wait for lagging replicas, for all repositories together."""
 

@@ -9,7 +9,7 @@ from node.command.repo.repositories import clone_url, counted, path_of, reposito
 from node.command.writes import settled, write
 
 TRASH = "/-/trash"
-LOOK = "gitquorum repo trash"
+LIST_COMMAND = "gitquorum repo trash"
 SHOWN_MAX = 10
 WRITE_S = 60.0
 """The first such write in a cluster lists all its repositories."""
@@ -18,7 +18,7 @@ WRITE_S = 60.0
 def rename(url: str, name: str, new: str, output: Output, *, keep_access: bool) -> None:
     old, wanted = repository_name(name), repository_name(new)
     asked = {"to": new, "keep_access": keep_access}
-    answer = write(url, "POST", f"{path_of(old)}/rename", asked, look=f"gitquorum repo show {new}", timeout_s=WRITE_S)
+    answer = write(url, "POST", f"{path_of(old)}/rename", asked, check_with=f"gitquorum repo show {new}", timeout_s=WRITE_S)
     body = settled(answer, f"{name} was not renamed")
     lines = [f"renamed {name} to {new}", f"update clones with: git remote set-url origin {clone_url(url, new)}"]
     if old.owner_id != wanted.owner_id and not keep_access:
@@ -37,13 +37,20 @@ def show_trash(url: str, output: Output) -> None:
 
 
 def set_days(url: str, days: int, output: Output) -> None:
-    answer = write(url, "PATCH", TRASH, {"days": days}, look=LOOK, timeout_s=WRITE_S)
+    answer = write(url, "PATCH", TRASH, {"days": days}, check_with=LIST_COMMAND, timeout_s=WRITE_S)
     output.result(settled(answer, "the trash was not configured"), f"from now on, {_policy(days)}")
 
 
 def undelete(url: str, name: str, output: Output, *, by_id: bool, new: str | None) -> None:
     asked = {} if new is None else {"to": str(repository_name(new))}
-    answer = write(url, "POST", f"{TRASH}/{_find(url, name, by_id=by_id)['id']}/undelete", asked, look=LOOK, timeout_s=WRITE_S)
+    answer = write(
+        url,
+        "POST",
+        f"{TRASH}/{_find(url, name, by_id=by_id)['id']}/undelete",
+        asked,
+        check_with=LIST_COMMAND,
+        timeout_s=WRITE_S,
+    )
     if answer.status == 409 and new is None:
         raise CommandError(f"{name} was not undeleted: its name is in use; choose another one with --as OWNER/NAME")
     body = settled(answer, f"{name} was not undeleted")
@@ -54,7 +61,7 @@ def purge(url: str, name: str, output: Output, confirm: Callable[[str], bool], *
     found = _find(url, name, by_id=by_id)
     if not confirm(f"Erase {found['repo_id']}, deleted on {_minute(found['deleted_at'])} UTC? This cannot be undone."):
         raise CommandError(f"{name} was not erased")
-    answer = write(url, "DELETE", f"{TRASH}/{found['id']}", look=LOOK, timeout_s=WRITE_S)
+    answer = write(url, "DELETE", f"{TRASH}/{found['id']}", check_with=LIST_COMMAND, timeout_s=WRITE_S)
     output.result(settled(answer, f"{name} was not erased"), f"erased {found['repo_id']}")
 
 
@@ -62,11 +69,13 @@ def _find(url: str, name: str, *, by_id: bool) -> dict[str, Any]:
     key, field = repository_name(name).key, "id" if by_id else "repo_id"
     found: list[dict[str, Any]] = [each for each in _trash(url)["repositories"] if each[field].lower() == key]
     if not found:
-        raise CommandError(f"{name} is not in the trash, or you do not administer its owner; see: {LOOK}", Exit.NOT_FOUND)
+        raise CommandError(
+            f"{name} is not in the trash, or you do not administer its owner; see: {LIST_COMMAND}", Exit.NOT_FOUND
+        )
     if len(found) > 1:
         choices = ", ".join(f"--id {each['id']} (deleted on {_minute(each['deleted_at'])} UTC)" for each in found[:SHOWN_MAX])
         raise CommandError(
-            f"{len(found)} deleted repositories were named {name}: choose with {choices}; see: {LOOK}", Exit.USAGE
+            f"{len(found)} deleted repositories were named {name}: choose with {choices}; see: {LIST_COMMAND}", Exit.USAGE
         )
     return found[0]
 

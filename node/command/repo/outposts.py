@@ -36,23 +36,27 @@ def check_options(outpost: str | None, no_outpost: str | None, *, tuned: bool, a
 
 def configure(url: str, name: str, region: str, output: Output, *, writes: str | None, policy: str | None) -> None:
     asked = {key: value for key, value in (("writes", writes), ("policy", policy)) if value}
-    answer = write(url, "PUT", f"{_path(name)}/{quote(region, safe='')}", asked, look=_look(name), timeout_s=WRITE_S)
+    answer = write(
+        url, "PUT", f"{_path(name)}/{quote(region, safe='')}", asked, check_with=_show_command(name), timeout_s=WRITE_S
+    )
     body = settled(answer, f"the outposts of {name} were not changed")
     found = _wait(url, name, region, body, lambda found: found is None or found["state"] != "starting")
     if found is None:
         raise CommandError(f"{name}@{region} was removed meanwhile")
     when = "all pushes of its region" if found["writes"] == "always" else "pushes while its region is cut off"
-    lines = [f"{name}@{region} takes {when}; conflicts: {found['policy']}"]
+    lines = [f"{name}@{region} accepts {when}; conflicts: {found['policy']}"]
     if found["state"] == "starting":
-        lines.append(f"it is still copying from home, and takes no pushes until then; see: {_look(name)}")
+        lines.append(f"it is still copying from home, and accepts no pushes until it has finished; see: {_show_command(name)}")
     output.result(found, "\n".join(lines))
 
 
 def remove(url: str, name: str, region: str, output: Output, *, accept_loss: bool) -> None:
     path = f"{_path(name)}/{quote(region, safe='')}{'?accept_loss=true' if accept_loss else ''}"
-    body = settled(write(url, "DELETE", path, look=_look(name), timeout_s=WRITE_S), f"{name}@{region} was not removed")
+    body = settled(
+        write(url, "DELETE", path, check_with=_show_command(name), timeout_s=WRITE_S), f"{name}@{region} was not removed"
+    )
     if found := _wait(url, name, region, body, lambda found: found is None):
-        text = f"{name}@{region} is removed once its pushes are home ({_state(found)}); see: {_look(name)}"
+        text = f"{name}@{region} is removed once its pushes are home ({_state(found)}); see: {_show_command(name)}"
     else:
         text = f"removed {name}@{region}" + ("" if accept_loss else "; all its pushes are home")
     output.result({"repo_id": name, "region": region, "removed": found is None}, text)
@@ -135,5 +139,5 @@ def _path(name: str) -> str:
     return f"{path_of(repository_name(name))}/outposts"
 
 
-def _look(name: str) -> str:
+def _show_command(name: str) -> str:
     return f"gitquorum repo outposts {name}"

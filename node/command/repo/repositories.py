@@ -20,7 +20,7 @@ def create(url: str, name: str, output: Output, home: str | None = None) -> dict
     """Creates a repository with ``POST /repos``."""
     repository = repository_name(name)
     asked = {"repo_id": str(repository)} | ({} if home is None else {"home": home})
-    answer = write(url, "POST", "/repos", asked, look=f"gitquorum repo show {name}")
+    answer = write(url, "POST", "/repos", asked, check_with=f"gitquorum repo show {name}")
     if answer.status == 409:
         raise CommandError(f"{name} exists already")
     body = settled(answer, f"{name} was not created")
@@ -31,7 +31,7 @@ def create(url: str, name: str, output: Output, home: str | None = None) -> dict
 def fork(url: str, parent: str, name: str, output: Output) -> dict[str, Any]:
     """Forks a repository with ``POST /repos`` and ``from``."""
     asked = {"repo_id": str(repository_name(name)), "from": str(repository_name(parent))}
-    answer = write(url, "POST", "/repos", asked, look=f"gitquorum repo fork {parent} {name}", timeout_s=FORK_S)
+    answer = write(url, "POST", "/repos", asked, check_with=f"gitquorum repo fork {parent} {name}", timeout_s=FORK_S)
     if answer.status == 409:
         raise CommandError(f"{name} exists already, and is left as it is: the second name must be a new one")
     if answer.status == 404 and get(url, path_of(repository_name(parent))).ok:
@@ -63,7 +63,7 @@ def delete(url: str, name: str, output: Output, confirm: Callable[[str], bool], 
         raise CommandError(f"{name} was renamed to {present}, and can be deleted only by that name", Exit.NOT_FOUND)
     if not confirm(f"Delete {name} (version {found.body.get('version')}) on every node?"):
         raise CommandError(f"{name} was not deleted")
-    answer = write(url, "DELETE", path_of(repository) + "?permanent=true" * permanent, look=f"gitquorum repo show {name}")
+    answer = write(url, "DELETE", path_of(repository) + "?permanent=true" * permanent, check_with=f"gitquorum repo show {name}")
     body = settled(answer, f"{name} was not deleted")
     until = body.get("expires_at")
     kept = f"\nit is in the trash until {until[:10]}; to undo: gitquorum repo undelete {name}" if until else ""

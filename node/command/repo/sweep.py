@@ -27,8 +27,10 @@ def sweep(url: str, name: str, output: Output, confirm: Callable[[str], bool], *
         raise refuse(before, f"{name} was not swept")
     if now and not confirm(f"Remove from {name}, permanently, all objects that are unreachable now?"):
         raise CommandError(f"{name} was not swept")
-    marked = settled(write(url, "POST", path, {"now": now}, look=f"gitquorum audit --repo {name}"), f"{name} was not swept")
-    lately = f"what refs have reached within sweep_days (since version {marked['keeps_from']})"
+    marked = settled(
+        write(url, "POST", path, {"now": now}, check_with=f"gitquorum audit --repo {name}"), f"{name} was not swept"
+    )
+    lately = f"everything that was reachable within sweep_days (since version {marked['keeps_from']})"
     kept = "only what branches and tags reach now" if now else lately
     size = before.body["size"]
     slow = f"; nodes pack and check all of its {_size(size)}, which takes minutes" if size >= LARGE_BYTES else ""
@@ -36,9 +38,11 @@ def sweep(url: str, name: str, output: Output, confirm: Callable[[str], bool], *
         after = _ended(url, path, name, wait_s)
     result = {**marked, "running": after is None, "size_before": size, "size": after and after["size"]}
     if after is None:
-        output.result(result, f"the sweep of {name} goes on")
+        output.result(result, f"the sweep of {name} is still running")
         if wait_s:
-            raise CommandError(f"it has not ended within {wait_s:g} s; look for 'not swept' in: gitquorum logs", Exit.UNKNOWN)
+            raise CommandError(
+                f"it has not finished within {wait_s:g} s; look for 'not swept' in: gitquorum logs", Exit.UNKNOWN
+            )
         return
     said = f"swept {name}: {_size(size)} before, {_size(after['size'])} now"
     output.result(result, f"{said}\n{AFTER_NOW}" if now else said)

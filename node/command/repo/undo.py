@@ -33,11 +33,11 @@ def restore_ref(
 ) -> dict[str, Any]:
     """Restores the value from before version ``before``; by default from before the ref was last moved or deleted."""
     latest = _latest(url, name, ref)
-    ref, look = latest["ref"], f"gitquorum repo reflog {name} {quote(latest['ref'])}"
+    ref, check_with = latest["ref"], f"gitquorum repo reflog {name} {quote(latest['ref'])}"
     entry = next((each for each in _entries(url, name, ref, before or latest["version"]) if each["old"]), None)
     if entry is None or before not in (None, entry["version"]):
         when = f"in version {before}" if before else "since it was created"
-        raise CommandError(f"{ref} was not moved or deleted {when}; see: {look}", Exit.NOT_FOUND)
+        raise CommandError(f"{ref} was not moved or deleted {when}; see: {check_with}", Exit.NOT_FOUND)
     current, wanted = latest["new"], entry["old"]
     if as_:
         ref, current = as_ if as_.startswith("refs/") else f"refs/{ref.split('/')[1]}/{as_}", None
@@ -48,7 +48,7 @@ def restore_ref(
     if current:
         confirm(f"Move {ref} from {current[:10]} back to {wanted[:10]}, like a force push?")
     path, body = f"{path_of(repository_name(name))}/restore-ref", {"ref": ref, "to": wanted, "expected": current}
-    result = settled(write(url, "POST", path, body, look=look, timeout_s=RESTORE_TIMEOUT_S), "nothing was restored")
+    result = settled(write(url, "POST", path, body, check_with=check_with, timeout_s=RESTORE_TIMEOUT_S), "nothing was restored")
     message = f"restored {ref} to {wanted[:10]}, the value before version {entry['version']}"
     if current:
         message += f"\nto undo this: gitquorum repo restore-ref {name} {quote(ref)} --before {result['version']}"

@@ -1,4 +1,4 @@
-"""Lists the hooks and clients that must follow a rotation, and says what each has to do."""
+"""Lists the hooks and clients that need the new key after a rotation, and explains what each has to do."""
 
 from collections.abc import Mapping, Sequence
 from datetime import datetime

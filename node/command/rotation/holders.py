@@ -36,7 +36,7 @@ class Holder:
     write: Callable[[KeyChange], object]
     """Raises ``KeyRefused``."""
     files: KeyFiles | None = None
-    """Set if they are on this machine."""
+    """The key files, if they are on this machine."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -80,7 +80,7 @@ def _of_nodes(home: Home) -> Survey:
     for place, config in configs.items():
         caller = _Caller(place.id, read_private(config.private_key))
         try:
-            own = caller.ask(place.id, Address(place.url, (public_text(caller.key),)))
+            own = caller.send(place.id, Address(place.url, (public_text(caller.key),)))
         except KeyRefused as refused:
             reason = f"not asked, because {place.id} cannot confirm who is a member: {refused}"
             continue
@@ -109,7 +109,7 @@ def _here(name: str, files: KeyFiles) -> Holder:
 
 @dataclass(frozen=True, slots=True)
 class _Caller:
-    """The node in whose name this command asks."""
+    """The node on whose behalf this command sends requests."""
 
     node: str
     key: Ed25519PrivateKey
@@ -117,12 +117,12 @@ class _Caller:
     def holder(self, member: tuple[str, Address]) -> Holder | str:
         """Returns the reason if the node cannot be asked."""
         try:
-            answer = self.ask(*member)
+            answer = self.send(*member)
         except KeyRefused as refused:
             return str(refused)
         return Holder(member[0], answer.holdings, partial(self._write, *member, answer.public_key))
 
-    def ask(self, node: str, address: Address, change: bytes = b"") -> KeyAnswer:
+    def send(self, node: str, address: Address, change: bytes = b"") -> KeyAnswer:
         """Raises ``KeyRefused``."""
         once = Ed25519PrivateKey.generate()
         question = KeyRequest(self.node, node, public_text(once), change).signed(self.key.sign)
@@ -141,4 +141,4 @@ class _Caller:
         return KeyAnswer.open(sealed, question, address.public_keys, once)
 
     def _write(self, node: str, address: Address, public_key: str, change: KeyChange) -> None:
-        self.ask(node, address, encrypt(msgspec.json.encode(change), public_key))
+        self.send(node, address, encrypt(msgspec.json.encode(change), public_key))

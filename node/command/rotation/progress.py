@@ -1,4 +1,4 @@
-"""Tells how far a rotation has come, from the keys that the nodes have.
+"""Derives the progress of a rotation from the keys that the nodes have.
 
 Each node goes from (old) to (old, new) to (new). Keys that do not fit this sequence are a conflict: an operator must choose.
 """
@@ -18,7 +18,7 @@ class Progress:
 
     kind: Kind
     holdings: dict[str, Holding]
-    """By node."""
+    """The keys of each node."""
 
     @classmethod
     def of(cls, kind: Kind, holders: Iterable[Holder]) -> "Progress":
@@ -26,7 +26,7 @@ class Progress:
 
     @property
     def keys(self) -> tuple[SharedKey, ...]:
-        """The old and the new key during a rotation, otherwise the only one. Without meaning in a conflict."""
+        """The old and the new key during a rotation, otherwise the only one. It is meaningless in a conflict."""
         return max((each.keys for each in self.holdings.values()), key=len, default=())
 
     @property

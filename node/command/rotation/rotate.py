@@ -110,7 +110,7 @@ class Rotation:
         result = {"written": list(map(str, files)), "copy_to": list(failed), "keys": [key.fingerprint for key in keys]}
         lines = [f"{done}, except on {', '.join(failed)}" if failed else done, *lines]
         lines += [_HELM] * (self._survey.layout == "helm")
-        lines += [f"when they have followed, run: {self._command} --finish"] * (len(keys) > 1)
+        lines += [f"when they have the new one, run: {self._command} --finish"] * (len(keys) > 1)
         self._output.result(result | fields, "\n".join(lines))
         self._require_done(failed, again)
 

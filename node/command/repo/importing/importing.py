@@ -39,7 +39,7 @@ def import_(
     if head not in select(listing, LOWEST, skip_invalid=skip_invalid_refs).refs:  # refuses before anything is created
         head = None
     body = {"repo_id": str(repository), **({"head": head} if head else {})}
-    answer = write(url, "POST", "/repos", body, look=f"gitquorum repo show {name}")
+    answer = write(url, "POST", "/repos", body, check_with=f"gitquorum repo show {name}")
     resumed = answer.status == 409
     done = imported_refs(url, repository, head, listing) if resumed else set()
     if resumed:

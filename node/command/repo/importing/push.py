@@ -25,7 +25,7 @@ SILENCE_S = 60.0
 """A node that is processing a push sends a keepalive every five seconds."""
 PIECE_BYTES = 256 * 1024
 MEGABYTE = 1024**2
-TOLD_EVERY_BYTES = 64 * MEGABYTE
+PROGRESS_BYTES = 64 * MEGABYTE
 
 
 def push(url: str, name: str, refs: Mapping[str, str], pack: Path | None, output: Output) -> None:
@@ -53,8 +53,8 @@ def push(url: str, name: str, refs: Mapping[str, str], pack: Path | None, output
     except NodeSilent as error:
         reason = str(error)
         if body.sent < size:
-            raise CommandError(f"the node took {body.sent} of {size} bytes: {reason}", Exit.UNAVAILABLE) from error
-        raise CommandError(f"outcome unknown: {reason}; look with: gitquorum repo show {name}", Exit.UNKNOWN) from error
+            raise CommandError(f"the node received {body.sent} of {size} bytes: {reason}", Exit.UNAVAILABLE) from error
+        raise CommandError(f"outcome unknown: {reason}; check with: gitquorum repo show {name}", Exit.UNKNOWN) from error
     finally:
         connection.close()
 
@@ -82,7 +82,7 @@ class _Body:
             while piece := file.read(PIECE_BYTES):
                 yield piece
                 before, self.sent = self.sent, self.sent + len(piece)
-                if self.sent // TOLD_EVERY_BYTES > before // TOLD_EVERY_BYTES:
+                if self.sent // PROGRESS_BYTES > before // PROGRESS_BYTES:
                     self._output.progress(f"sent {self.sent // MEGABYTE} of {total // MEGABYTE} MB")
 
 
@@ -107,7 +107,7 @@ def _finish(answer: BaseHTTPResponse, output: Output) -> None:
     if refused is None and len(lines) > 1 and not any(line.startswith("ng ") for line in lines):
         return
     if refused is None:
-        raise CommandError("outcome unknown: the node's report broke off", Exit.UNKNOWN)
+        raise CommandError("outcome unknown: the node's report was cut short", Exit.UNKNOWN)
     _, ref, reason = refused.split(" ", 2)
     if "outcome unknown" in reason:
         raise CommandError(reason, Exit.UNKNOWN)
