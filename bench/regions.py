@@ -25,7 +25,7 @@ from bench.compare import measure
 from bench.stock_git import git
 from node.command.client import LOCAL, request
 from node.command.local import link, processes, regions
-from node.command.local.home import NodePlace
+from node.command.local.home import ClusterNode
 from tests.longruns.nemesis.git_session import GitSession
 from tests.longruns.nemesis.outposts import Ledger
 from tests.longruns.regions.deployment import FAR, Deployment, deployment
@@ -108,7 +108,7 @@ def fetch(cluster: Deployment, options: Options) -> Result:
     name = cluster.repository("fetch")
     replica, branch = cluster.read_replica(name), Branch(_remote(cluster, cluster.at_home[0], name))
 
-    def fetches(node: NodePlace, headers: Mapping[str, str]) -> Iterator[Work]:
+    def fetches(node: ClusterNode, headers: Mapping[str, str]) -> Iterator[Work]:
         remote = Remote(f"{node.url}/{name}.git", cluster.headers | headers)
         run = partial(git, cluster.folder, Path(tempfile.mkdtemp(dir=cluster.folder)), *remote.git_options)
         run("init", "--quiet", "--bare")
@@ -175,7 +175,7 @@ def backlog(cluster: Deployment, options: Options) -> Result:
 
 
 async def _push_at_both_ends(cluster: Deployment, ledger: Ledger, count: int) -> None:
-    async def write(session: GitSession, nodes: list[NodePlace], branch: int, pushes: int) -> None:
+    async def write(session: GitSession, nodes: list[ClusterNode], branch: int, pushes: int) -> None:
         for _ in range(pushes):
             for _ in range(10):
                 if await ledger.extend(session, random.choice(nodes).url, f"refs/heads/b{branch:02}") in ("home", "outpost"):
@@ -210,31 +210,31 @@ def _after(prepare: Callable[[], None], works: Iterator[Work]) -> Iterator[Work]
         yield work
 
 
-def _remote(cluster: Deployment, node: NodePlace, name: str) -> Remote:
+def _remote(cluster: Deployment, node: ClusterNode, name: str) -> Remote:
     return Remote(f"{node.url}/{name}.git", cluster.headers)
 
 
-def _server(cluster: Deployment, node: NodePlace, name: str) -> Server:
+def _server(cluster: Deployment, node: ClusterNode, name: str) -> Server:
     return Server(lambda _: _remote(cluster, node, name).url, cluster.headers, cluster.folder)
 
 
-def _wait_current(cluster: Deployment, replica: NodePlace, name: str) -> float:
+def _wait_current(cluster: Deployment, replica: ClusterNode, name: str) -> float:
     """Returns the moment at which the read replica has home's version."""
 
-    def version(node: NodePlace) -> int:
+    def version(node: ClusterNode) -> int:
         return int(request(node.url, "GET", f"/repos/{name}/refs?limit=1", headers=cluster.headers | LOCAL).body["version"])
 
     wanted = version(cluster.at_home[0])
     return wait(lambda: version(replica) >= wanted, 120.0, f"{replica.id} has version {wanted} of {name}", POLL_S)
 
 
-def _proc(node: NodePlace, name: str) -> Path:
+def _proc(node: ClusterNode, name: str) -> Path:
     process = processes.running(node)
     assert process is not None, f"{node.id} has ended"
     return Path(f"/proc/{process.pid}/{name}")
 
 
-def _peak_mib(node: NodePlace) -> int:
+def _peak_mib(node: ClusterNode) -> int:
     return int(re.findall(r"VmHWM:\s*(\d+) kB", _proc(node, "status").read_text())[0]) // 1024
 
 

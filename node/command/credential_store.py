@@ -14,8 +14,8 @@ import time
 from urllib.parse import urlsplit
 
 from node.command.local import git_credentials, processes, regions
-from node.command.local.home import Cluster, Home, NodePlace
-from node.command.local.link_files import LinkPlace
+from node.command.local.home import Cluster, ClusterNode, Home
+from node.command.local.link_files import LinkFiles
 from node.command.output import CommandError, Exit
 from node.command.remote import store
 from node.common.text.files import read_toml
@@ -56,7 +56,7 @@ class CredentialStore:
             return ""  # any process that listens there now is not this node
         return "" if _is_open(cluster) else self.operator(node.id) or self.own(url)
 
-    def page_word(self, url: str) -> str:
+    def sign_in_code(self, url: str) -> str:
         """Returns the code that signs an operator in to the web UI at ``url``, or an empty string for other users."""
         from node.access import operators
 
@@ -101,9 +101,9 @@ class CredentialStore:
             return operators.secret(cluster.name, NodeId(node.id), int(time.time()), key.sign, to) if cluster else ""
         return ""
 
-    def _node_at(self, cluster: Cluster, url: str) -> NodePlace | None:
+    def _node_at(self, cluster: Cluster, url: str) -> ClusterNode | None:
         """Finds the node at ``url``. In a local cluster, nodes of other regions are also listed under the link's addresses."""
-        linked = cluster.regions if cluster.regions and processes.running(LinkPlace.within(self._home.folder)) else ()
+        linked = cluster.regions if cluster.regions and processes.running(LinkFiles.within(self._home.folder)) else ()
         for node in cluster.nodes:
             if _address(url) in map(_address, (node.url, *(regions.url_from(cluster, each, node) for each in linked))):
                 return node

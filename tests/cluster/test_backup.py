@@ -280,6 +280,6 @@ def test_later_backups_are_incremental_and_verify_reports_damage(
     # An unavailable pack fails only its repository, and no old backup is pruned.
     work.git("push", site.address("acme/r2"), "HEAD:refs/heads/newer")
     monkeypatch.setattr(Source, "copy", lambda *_: False)
-    with pytest.raises(CommandError, match="backup 6 has missed 1") as missed:
+    with pytest.raises(CommandError, match="backup 6 missed 1") as missed:
         backup(site.url, path, 1, output)
     assert (missed.value.code, Folder(path).numbers()) == (Exit.FAILED, [5, 6])

@@ -159,7 +159,7 @@ def test_import_and_restore_bring_the_large_files(direct: Cluster, work: Work, t
     direct.cli("restore", str(tmp_path / "backups"), "--only", new, "--trust-names")
     assert (cloned(direct.url(3, new), tmp_path / "copy").path / "logo.psd").read_bytes() == logo
     next(tmp_path.glob(f"backups/files/*/{file_of(logo).sha256}.lfs")).unlink()
-    assert f".lfs is missing: it hurts {old}" in direct.cli("backup", "verify", str(tmp_path / "backups"), ok=False).out
+    assert f".lfs is missing: it affects {old}" in direct.cli("backup", "verify", str(tmp_path / "backups"), ok=False).out
     lacking = direct.cli("restore", str(tmp_path / "backups"), "--only", old, "--trust-names", ok=False)
     assert (lacking.code, "1 large file" in lacking.err, direct.ls_remote(1, old)["refs/heads/main"]) == (1, True, work.tip())
 

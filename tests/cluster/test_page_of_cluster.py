@@ -21,7 +21,7 @@ def says(browser: Browser, node: int, *words: str) -> None:
 
 
 def operator(cluster: Lab) -> Browser:
-    return Browser(cluster, CredentialStore(cluster.home).page_word(cluster.node(1).url))
+    return Browser(cluster, CredentialStore(cluster.home).sign_in_code(cluster.node(1).url))
 
 
 @pytest.mark.slow

@@ -59,7 +59,7 @@ def test_a_later_process_finds_stops_and_restarts_it_on_the_same_ports(server: P
 
 
 def test_a_broker_that_cannot_start_says_why_and_leaves_nothing_running(server: PrivateRabbitmq) -> None:
-    with pytest.raises(RabbitmqRefused, match=r"ended with status"):
+    with pytest.raises(RabbitmqRefused, match=r"exited with status"):
         server.start({"vhosts": "nonsense", "users": 5})
     assert server.endpoints() is None
     assert not (server.folder / "epmd.pid").exists()

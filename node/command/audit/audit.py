@@ -24,7 +24,7 @@ from node.command.audit.cluster import elsewhere, ids_with_name, list_blobs, set
 from node.command.audit.proof import Checked, Proofs, ReadBlobs, gaps
 from node.command.audit.rights import Rights
 from node.command.audit.writers import Line, Writer
-from node.command.local.home import Home, NodePlace
+from node.command.local.home import ClusterNode, Home
 from node.command.output import CommandError, Exit, Output
 from node.command.recovery.journals import copied
 from node.common.platform.encryption import encrypted
@@ -200,7 +200,7 @@ def _line(at_ms: int | None, who: str, node: str, repository: str, version: int)
     return {"time": at, "who": who, "node": node, "repository": repository, "version": version, "problem": ""}
 
 
-def _audited_node(home: Home, node: str | None) -> NodePlace:
+def _audited_node(home: Home, node: str | None) -> ClusterNode:
     cluster = home.load()
     if node is not None:
         return cluster.node(node)

@@ -13,7 +13,7 @@ from node.command.client import NodeSilent
 from node.command.cluster import nodes
 from node.command.cluster.status import node_statuses
 from node.command.cluster.stored import stranded
-from node.command.local.home import Home, NodePlace
+from node.command.local.home import ClusterNode, Home
 from node.command.output import CommandError
 from node.ports.recovery import Stored
 from node.protocol.model.quorum import majority
@@ -22,7 +22,7 @@ from node.protocol.model.quorum import majority
 class Availability:
     """Interprets the ``node_status`` of each node. It queries a working node for further details when they are needed."""
 
-    def __init__(self, statuses: Mapping[NodePlace, Mapping[str, Any]]) -> None:
+    def __init__(self, statuses: Mapping[ClusterNode, Mapping[str, Any]]) -> None:
         self.by_id = {node.id: node for node in statuses}
         self._statuses = {node.id: state for node, state in statuses.items()}
         self._health = {name: state["health"] or {} for name, state in self._statuses.items()}

@@ -20,7 +20,7 @@ def open_page(home: Home, url: str, repository: str, output: Output) -> None:
     except NameRefused as error:
         raise CommandError(str(error), Exit.USAGE) from error
     get(url, "/livez", timeout_s=5.0)
-    word = CredentialStore(home).page_word(url)
+    word = CredentialStore(home).sign_in_code(url)
     address = f"{url}/-/sign-in?next={quote(path)}#{word}" if word else url + path
     if word:
         output.progress("this address signs you in as operator; it works for a minute")

@@ -16,7 +16,7 @@ from typing import Any
 
 from node.command.client import NodeSilent, authorization, get, refuse, request
 from node.command.local.git_credentials import environment
-from node.command.local.home import Home, NodePlace
+from node.command.local.home import ClusterNode, Home
 from node.command.local.up import why_not_ready
 from node.command.output import CommandError, Exit, Output
 from node.command.remote import trust
@@ -48,7 +48,7 @@ def selfcheck(home: Home, output: Output) -> dict[str, Any]:
     return {"ok": True, "repository": repository, "pushed_to": through.id, "cloned_from": other.id, **seen}
 
 
-def _ensure_repository(node: NodePlace, repository: str) -> None:
+def _ensure_repository(node: ClusterNode, repository: str) -> None:
     try:
         answer = request(node.url, "POST", "/repos", body={"repo_id": repository})
     except NodeSilent as error:
@@ -59,7 +59,7 @@ def _ensure_repository(node: NodePlace, repository: str) -> None:
         raise refuse(answer, f"{repository} was not created")
 
 
-def _push_and_clone(folder: Path, repository: str, through: NodePlace, other: NodePlace) -> dict[str, Any]:
+def _push_and_clone(folder: Path, repository: str, through: ClusterNode, other: ClusterNode) -> dict[str, Any]:
     work = folder / "work"
     run_git(folder, "clone", "--quiet", clone_url(through.url, repository), str(work), node=through.url)
     now = datetime.now(UTC).isoformat(timespec="microseconds")

@@ -14,7 +14,7 @@ from broker.topology import OPERATOR
 from node.command.client import NodeSilent, at_once, get
 from node.command.cluster.upgrade import summarize
 from node.command.local import brokers, link, processes
-from node.command.local.home import Cluster, Home, NodePlace
+from node.command.local.home import Cluster, ClusterNode, Home
 from node.command.output import CommandError, Exit, Output, table
 from node.command.remote.cluster import RemoteHome
 from node.command.repo import outposts
@@ -62,7 +62,7 @@ def node_statuses(home: Home) -> list[dict[str, Any]]:
     return nodes
 
 
-def node_status(node: NodePlace) -> dict[str, Any]:
+def node_status(node: ClusterNode) -> dict[str, Any]:
     """The node's process, its readiness, and its own health report."""
     process = processes.running(node)
     state: dict[str, Any] = {

@@ -5,7 +5,7 @@ from collections.abc import Callable
 
 from node.command.client import NodeSilent, get
 from node.command.local import processes
-from node.command.local.home import NodePlace
+from node.command.local.home import ClusterNode
 from node.command.output import CommandError, Exit, Output
 
 POLL_S = 0.1
@@ -19,7 +19,7 @@ EXAMINE_S = 3.0
 DOCTOR = "for a fix, run: gitquorum doctor"
 
 
-def wait_serving(node: NodePlace, output: Output, obstacle: Callable[[], str] = str) -> None:
+def wait_serving(node: ClusterNode, output: Output, obstacle: Callable[[], str] = str) -> None:
     """``obstacle`` returns why the node cannot become ready, or an empty string. Raises ``CommandError``."""
     began_at = news_at = reported_at = examined_at = time.monotonic()
     reason, reasons = "", set[str]()

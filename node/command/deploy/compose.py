@@ -121,7 +121,7 @@ class _Project:
         self._env = project / ".env"
         self._home = Home(project / FOLDER)
         self._broker = self._home.folder / "broker"
-        places = tuple(self._home.place(f"node-{number}", NODE_PORT) for number in range(1, NODES + 1))
+        places = tuple(self._home.local_node(f"node-{number}", NODE_PORT) for number in range(1, NODES + 1))
         self._cluster = Cluster(options.name, places, BrokerChoice())
         self._made: list[Path] = []
         self.notes: list[str] = []

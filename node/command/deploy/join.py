@@ -21,7 +21,7 @@ from broker.topology import definitions_of_new
 from node.command.client import answer_of, refuse, silence
 from node.command.deploy.machines import PROGRAM, UNIT, UNIT_FILE, listen_host, make_node_folder, start_commands
 from node.command.local import authority, processes
-from node.command.local.home import NodePlace, write_private_text
+from node.command.local.home import ClusterNode, write_private_text
 from node.command.local.init import settings_toml
 from node.command.output import CommandError, Exit, Output
 from node.common.text.files import read_toml
@@ -40,7 +40,7 @@ def join(text: str, folder: Path, output: Output, *, serve: bool = False) -> Non
     except KeyRefused as error:
         raise CommandError(str(error), Exit.USAGE) from error
     make_node_folder(folder, output)
-    place = NodePlace(invitation.node_id, 0, folder)
+    place = ClusterNode(invitation.node_id, 0, folder)
     if (place.data / ".journal").exists() or (place.config.exists() and not _made_by_join(place, invitation)):
         raise CommandError(f"{folder} already holds a node; name another folder with --folder")
     if not place.key.exists():
@@ -66,7 +66,7 @@ def join(text: str, folder: Path, output: Output, *, serve: bool = False) -> Non
         os.execv(command[0], command)
 
 
-def _made_by_join(place: NodePlace, invitation: InvitationText) -> bool:
+def _made_by_join(place: ClusterNode, invitation: InvitationText) -> bool:
     """Whether the configuration is that of this node in the inviter's cluster."""
     try:
         settings = read_toml(place.config)
@@ -76,7 +76,7 @@ def _made_by_join(place: NodePlace, invitation: InvitationText) -> bool:
         return False
 
 
-def _configure(place: NodePlace, url: str, shared: dict[str, Any], output: Output) -> None:
+def _configure(place: ClusterNode, url: str, shared: dict[str, Any], output: Output) -> None:
     folder = place.folder
     parts = urlsplit(url)
     own = {"node_id": place.id, "host": listen_host(url), "port": parts.port or (443 if parts.scheme == "https" else 80)}

@@ -27,7 +27,7 @@ from node.command.output import CommandError, Exit, Output
 from node.config import Member
 from node.crypto.keys import write_private
 
-PLACE = "/srv/gitquorum"
+NODE_FOLDER = "/srv/gitquorum"
 """The path of a node's folder on its machine."""
 PROGRAM = "/opt/gitquorum/bin/gitquorum"
 UNIT_FILE = "gitquorum.service"
@@ -64,7 +64,7 @@ def init_machines(parent: Path, urls: Sequence[str], name: str, output: Output) 
     for folder, member in zip(folders, members, strict=True):
         authority.issue(folder, [urlsplit(member.url).hostname or ""])
         write_private_text(folder / "node.toml", _node_toml(member, members, name))
-        write_private_text(folder / UNIT_FILE, UNIT.format(url=member.url, place=PLACE, program=PROGRAM))
+        write_private_text(folder / UNIT_FILE, UNIT.format(url=member.url, place=NODE_FOLDER, program=PROGRAM))
     marker.unlink()
     output.progress(f"made {', '.join(names)}: each has the private key of one node")
     output.progress("next: copy them to their machines. docs/deployment.md has the commands")

@@ -5,9 +5,9 @@ from dataclasses import dataclass
 from typing import Any
 
 from node.access.records import REGISTER
-from node.command.local.home import NodePlace
+from node.command.local.home import ClusterNode
 
-Statuses = Mapping[NodePlace, Mapping[str, Any]]
+Statuses = Mapping[ClusterNode, Mapping[str, Any]]
 """The result of ``node_status`` for each node."""
 
 

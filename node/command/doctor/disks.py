@@ -5,7 +5,7 @@ import shutil
 from pathlib import Path
 
 from node.command.doctor.check import Check, Statuses, by_answer
-from node.command.local.home import Cluster, Home, NodePlace
+from node.command.local.home import Cluster, ClusterNode, Home
 
 FREE_BYTES_MIN = 1024**3
 
@@ -28,7 +28,7 @@ def data_dirs(home: Home, cluster: Cluster) -> list[Check]:
     return [writable(node.data) if node.data.is_dir() else _gone(node) for node in cluster.nodes]
 
 
-def _gone(node: NodePlace) -> Check:
+def _gone(node: ClusterNode) -> Check:
     fix = "mount its volume, or put it back; if it is lost, start the node, which then rejoins (docs/recovery.md)"
     return Check("disk", "problem", f"{node.data} is missing", fix)
 

@@ -5,7 +5,7 @@ from functools import partial
 from typing import Any
 
 from node.command.doctor.check import Check, Statuses, by_answer
-from node.command.local.home import NodePlace
+from node.command.local.home import ClusterNode
 
 
 def nodes_reachable(statuses: Statuses) -> list[Check]:
@@ -46,14 +46,14 @@ def is_full(state: Mapping[str, Any]) -> bool:
     return bool(state["serving"]) and "disk full" in (state["reason"] or "").lower()
 
 
-def removed(node: NodePlace, *, healthy: bool) -> Check:
+def removed(node: ClusterNode, *, healthy: bool) -> Check:
     """Reports a removed node that is still in a local cluster's folder. The fix stops it, and needs a majority."""
     detail = f"{node.id} was removed from the cluster, but is still set up here"
     command = f"gitquorum node remove {node.id} --yes"
     return Check("removed", "problem", detail, *((command, (command,)) if healthy else ("solve the other problems first", ())))
 
 
-def _not_ready(node: NodePlace, state: Mapping[str, Any]) -> Check:
+def _not_ready(node: ClusterNode, state: Mapping[str, Any]) -> Check:
     """Reports a node that serves but accepts no writes."""
     said, standing = state["reason"].lower(), (state["health"] or {}).get("standing")
     problem = partial(Check, "nodes", "problem", f"{node.id} cannot write: {state['reason']}")
@@ -67,5 +67,5 @@ def _not_ready(node: NodePlace, state: Mapping[str, Any]) -> Check:
     return problem("bring back the other nodes, or the network between them")
 
 
-def _restart(node: NodePlace) -> tuple[str, ...]:
+def _restart(node: ClusterNode) -> tuple[str, ...]:
     return () if node.address else (f"gitquorum kill {node.id}", f"gitquorum start {node.id}")

@@ -10,7 +10,7 @@ from shlex import quote
 
 from node.command.client import NodeSilent, at_once
 from node.command.doctor.check import Check, Statuses
-from node.command.local.home import NodePlace
+from node.command.local.home import ClusterNode
 from node.command.output import CommandError
 from node.command.repo.outposts import Shown, pages
 from node.command.repo.repositories import counted
@@ -28,7 +28,7 @@ def outposts_reconciled(statuses: Statuses) -> list[Check]:
     """Queries every node, because a heartbeat reports only some outposts, and a region that is cut off has an older list."""
     serving = [node for node, state in statuses.items() if state["serving"]]
     regions = {node: (statuses[node]["health"] or {}).get("region") for node in serving}
-    views: dict[str, dict[NodePlace, Shown]] = {}
+    views: dict[str, dict[ClusterNode, Shown]] = {}
     for node, listed in zip(serving, at_once(_listed, serving) if serving else (), strict=True):
         for outpost in listed:
             views.setdefault(outpost["id"], {})[node] = outpost
@@ -41,7 +41,7 @@ def outposts_reconciled(statuses: Statuses) -> list[Check]:
     return found or ([_check("ok", f"{counted(len(views), 'outpost')}, with nothing to report")] if views else [])
 
 
-def _listed(node: NodePlace) -> list[Shown]:
+def _listed(node: ClusterNode) -> list[Shown]:
     """Only admins of the cluster get the list. Other checks report a node that does not answer."""
     with suppress(NodeSilent, CommandError):
         return pages(node.url, "/-/outposts", "outposts", "the outposts cannot be listed")
@@ -53,7 +53,7 @@ def _weight(view: Shown) -> tuple[int, ...]:
     return view["reachable"], bool(view["problem"]), view["unsent_refs"], view["conflicts"]
 
 
-def _findings(outpost: Shown, state: str, nodes: Sequence[NodePlace]) -> list[Check]:
+def _findings(outpost: Shown, state: str, nodes: Sequence[ClusterNode]) -> list[Check]:
     """``nodes`` are those that may reconcile this outpost."""
     name, problem = f"{outpost['repo_id']}@{outpost['region']}", outpost["problem"]
     unsent = f"; {counted(outpost['unsent_refs'], 'ref')} not home" if outpost["unsent_refs"] else ""
@@ -76,7 +76,7 @@ def _findings(outpost: Shown, state: str, nodes: Sequence[NodePlace]) -> list[Ch
     return found
 
 
-def _too_large(detail: str, region: str, needed_bytes: int, nodes: Sequence[NodePlace]) -> Check:
+def _too_large(detail: str, region: str, needed_bytes: int, nodes: Sequence[ClusterNode]) -> Check:
     """Advises raising the limit on the whole region: the reconciling node checks it both ways, and any node may be that one."""
     fix = f"set pack_bytes_max = {needed_bytes} on the nodes of {region}, and restart them; it can be lowered again afterwards"
     if any(node.address for node in nodes):

@@ -21,7 +21,7 @@ from node.command.client import NodeSilent
 from node.command.cluster.availability import Availability, some
 from node.command.doctor.check import Check, Loss
 from node.command.local.folders import is_lost
-from node.command.local.home import NodePlace
+from node.command.local.home import ClusterNode
 from node.command.output import CommandError
 from node.command.recovery.copies import copies
 from node.command.repo.repositories import counted, list_repos
@@ -121,7 +121,7 @@ def _moves(cluster: Availability) -> list[Check]:
     return found
 
 
-def _not_added(node: NodePlace) -> Check:
+def _not_added(node: ClusterNode) -> Check:
     detail = f"{node.id} runs, but has not been added to the cluster"
     if node.address:
         return Check("nodes", "problem", detail, "add it with gitquorum node add --key (docs/scaling.md, Add a node)")

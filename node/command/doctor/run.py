@@ -37,7 +37,7 @@ from node.command.doctor import (
 )
 from node.command.doctor.check import Check, Statuses, by_answer
 from node.command.local.folders import is_lost, newest_list
-from node.command.local.home import FOLDER, Cluster, Home, NodePlace
+from node.command.local.home import FOLDER, Cluster, ClusterNode, Home
 from node.command.local.init import PORT
 from node.command.observability import containers
 from node.command.output import CommandError, Exit, Output, table
@@ -85,7 +85,7 @@ def doctor(home: Home, output: Output) -> list[Check]:
     Raises:
         CommandError: FAILED if there is a problem (after printing all of them).
     """
-    remote, removed = isinstance(home, RemoteHome), list[NodePlace]()
+    remote, removed = isinstance(home, RemoteHome), list[ClusterNode]()
     findings = [] if remote else [finding for check in _MACHINE for finding in check()]
     if remote:
         try:
@@ -105,7 +105,7 @@ def doctor(home: Home, output: Output) -> list[Check]:
         findings += [alerts.alert_receiver(project / containers.FOLDER / containers.ALERTMANAGER, "--compose --observability")]
         cluster = None
     else:
-        findings += running.ports_free([home.place(f"node-{number + 1}", PORT + number) for number in range(3)])
+        findings += running.ports_free([home.local_node(f"node-{number + 1}", PORT + number) for number in range(3)])
         findings += [disks.writable(home.folder)]
         findings += [Check("nodes", "note", "no cluster was checked", "gitquorum login URL, or for a local one: gitquorum up")]
         cluster = None
@@ -125,7 +125,7 @@ def doctor(home: Home, output: Output) -> list[Check]:
     return findings
 
 
-def _without_removed(cluster: Cluster) -> tuple[Cluster, list[NodePlace]]:
+def _without_removed(cluster: Cluster) -> tuple[Cluster, list[ClusterNode]]:
     """Separates the removed nodes from the cluster. They reach no peer, which would look like a network fault."""
     listed = newest_list(cluster.nodes)
     removed = [node for node in cluster.nodes if listed and node.id in listed.having("removed")]

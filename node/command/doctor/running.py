@@ -2,7 +2,7 @@
 
 from node.command.doctor.check import Check
 from node.command.local import brokers, link, processes, sockets
-from node.command.local.home import Cluster, Home, NodePlace
+from node.command.local.home import Cluster, ClusterNode, Home
 
 
 def stale_pids(home: Home, cluster: Cluster) -> list[Check]:
@@ -15,7 +15,7 @@ def stale_pids(home: Home, cluster: Cluster) -> list[Check]:
     return [_down(node) for node in sorted(down, key=lambda node: not (node.data / ".journal").exists())]
 
 
-def _down(node: NodePlace) -> Check:
+def _down(node: ClusterNode) -> Check:
     detail = f"{node.id} {'is gone' if node.process.exists() else 'is not running'} (log: {node.log})"
     return Check("processes", "problem", detail, f"gitquorum start {node.id}", (f"gitquorum start {node.id}",))
 
@@ -23,7 +23,7 @@ def _down(node: NodePlace) -> Check:
 def region_link(home: Home, cluster: Cluster) -> list[Check]:
     if not any(map(processes.running, cluster.nodes)) or link.is_up(home, cluster):
         return []
-    state, command = ("is cut", "link restore") if processes.running(link.place_of(home)) else ("is not running", "up")
+    state, command = ("is cut", "link restore") if processes.running(link.files_of(home)) else ("is not running", "up")
     return [
         Check("link", "problem", f"the link between the regions {state}", f"gitquorum {command}", (f"gitquorum {command}",))
     ]
@@ -33,7 +33,7 @@ def node_ports(home: Home, cluster: Cluster) -> list[Check]:
     return ports_free([node for node in cluster.nodes if processes.running(node) is None])
 
 
-def ports_free(nodes: list[NodePlace]) -> list[Check]:
+def ports_free(nodes: list[ClusterNode]) -> list[Check]:
     """Checks the ports of nodes that are not running."""
     taken = []
     for node in nodes:

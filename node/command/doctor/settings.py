@@ -3,7 +3,7 @@
 from contextlib import suppress
 
 from node.command.doctor.check import Check, Statuses, by_answer
-from node.command.local.home import Cluster, Home, NodePlace
+from node.command.local.home import Cluster, ClusterNode, Home
 from node.config import LONG_ACCESS_AGE_S, Config, plain
 from node.crypto.host_keys import read_host_keys
 from node.crypto.keys import KeyRefused, read_hook_key, read_private
@@ -14,7 +14,7 @@ def configurations(home: Home, cluster: Cluster) -> list[Check]:
     return [node_configuration(node) for node in cluster.nodes]
 
 
-def node_configuration(node: NodePlace) -> Check:
+def node_configuration(node: ClusterNode) -> Check:
     try:
         config = Config.from_file(node.config)
         read_private(config.private_key)

@@ -5,7 +5,7 @@ from urllib.parse import urlsplit
 
 from node.command.client import NodeSilent, at_once, get
 from node.command.doctor.check import Check, Statuses, by_answer
-from node.command.local.home import NodePlace
+from node.command.local.home import ClusterNode
 from node.command.remote.urls import is_loopback
 
 TIMEOUT_S = 10.0
@@ -19,7 +19,7 @@ def ssh_works(statuses: Statuses) -> list[Check]:
     return checks + [check for check in at_once(_probe, nodes) if check]
 
 
-def _probe(node: NodePlace) -> Check | None:
+def _probe(node: ClusterNode) -> Check | None:
     try:
         announced = get(node.url, "/-/ssh").body
     except NodeSilent as error:

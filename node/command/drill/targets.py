@@ -17,7 +17,7 @@ import psutil
 from node.command.client import NodeSilent, request
 from node.command.local import processes
 from node.command.local.faults import kill_node, start_node
-from node.command.local.home import Home, NodePlace
+from node.command.local.home import ClusterNode, Home
 from node.command.output import CommandError, Exit, Output
 from node.common.text.files import read_toml
 
@@ -34,7 +34,7 @@ class Target:
 
     id: str
     url: str
-    place: NodePlace | None = None
+    place: ClusterNode | None = None
     token: str = ""
     """The node's ``drill_token``, if it has one."""
 
@@ -132,7 +132,7 @@ def environment(process: psutil.Process) -> dict[str, str]:
         return dict(os.environ)
 
 
-def token_of(place: NodePlace) -> str:
+def token_of(place: ClusterNode) -> str:
     """Returns the ``drill_token`` of a local node, from its environment or its settings."""
     process = processes.running(place)
     if process is not None and (token := environment(process).get("GITQUORUM_DRILL_TOKEN")):

@@ -21,7 +21,7 @@ from urllib.parse import quote, urlsplit
 from broker.topology import OPERATOR, VHOST, definitions
 from node.command.client import NodeSilent, at_once, get
 from node.command.local import docker, regions, sockets
-from node.command.local.home import BrokerChoice, Cluster, Home, NodePlace, write_private_text
+from node.command.local.home import BrokerChoice, Cluster, ClusterNode, Home, write_private_text
 from node.command.local.init import set_transport
 from node.command.local.rabbitmq import PrivateRabbitmq, RabbitmqRefused, server_script
 from node.command.output import CommandError, Exit, Output
@@ -148,7 +148,7 @@ def wait_connected(cluster: Cluster, output: Output) -> None:
             output.warning(f"{node.id} cannot use RabbitMQ: {each['detail']}; {_MEANWHILE}")
 
 
-def _broker_health(node: NodePlace) -> dict[str, Any]:
+def _broker_health(node: ClusterNode) -> dict[str, Any]:
     try:
         return get(node.url, "/health", timeout_s=3.0).body.get("broker") or {}
     except NodeSilent:

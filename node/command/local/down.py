@@ -30,7 +30,7 @@ def down(home: Home, output: Output, *, purge: bool = False) -> dict[str, Any]:
     with home.locked():
         cluster = home.load()
         how = _stop(home, cluster, output)
-        if link.place_of(home).config.is_file():
+        if link.files_of(home).config.is_file():
             how["link"] = link.stop(home)
             output.progress(f"link: {how['link']}")
         if purge:
@@ -72,9 +72,9 @@ def _stop(home: Home, cluster: Cluster, output: Output) -> dict[str, Any]:
 
 
 def _remove(home: Home) -> None:
-    home.give_up()
+    home.mark_unfinished()
     old_link = home.folder / "link.removed"
-    if (place := link.place_of(home)).config.is_file():  # without that file, a next run could not tell that it is the link's
+    if (place := link.files_of(home)).config.is_file():  # without that file, a next run could not tell that it is the link's
         shutil.rmtree(old_link, ignore_errors=True)
         place.folder.rename(old_link)
     for folder in [old_link, *home.node_folders, home.broker_folder]:

@@ -4,16 +4,16 @@ from collections.abc import Sequence
 
 from node.catalog.nodes import NodeList
 from node.command.local import processes
-from node.command.local.home import NodePlace
+from node.command.local.home import ClusterNode
 from node.storage.node_list import load_nodes
 
 
-def is_lost(node: NodePlace) -> bool:
+def is_lost(node: ClusterNode) -> bool:
     """Whether a node of a local cluster has neither settings nor a journal left."""
     return not (node.address or node.config.exists() or (node.data / ".journal").exists() or processes.running(node))
 
 
-def newest_list(nodes: Sequence[NodePlace]) -> NodeList | None:
+def newest_list(nodes: Sequence[ClusterNode]) -> NodeList | None:
     """The latest list of nodes in these folders."""
     lists = (found for node in nodes if (found := load_nodes(node.data, node.key)))
     return max(lists, key=lambda each: each.version, default=None)

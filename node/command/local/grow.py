@@ -12,7 +12,7 @@ from typing import Any
 
 from node.command.cluster import nodes
 from node.command.local import brokers, git_credentials, processes, regions, shared_keys
-from node.command.local.home import METRICS_ABOVE, SSH_ABOVE, Cluster, Home, NodePlace, write_private_text
+from node.command.local.home import METRICS_ABOVE, SSH_ABOVE, Cluster, ClusterNode, Home, write_private_text
 from node.command.local.init import NODES_MAX, make_files, settings_toml
 from node.command.observability.programs import prometheus_text
 from node.command.output import CommandError, Exit, Output
@@ -23,19 +23,19 @@ STOP_S = 30.0
 MADE_BY = "gitquorum up"
 
 
-def new_nodes(home: Home, cluster: Cluster, total: int) -> list[NodePlace]:
+def new_nodes(home: Home, cluster: Cluster, total: int) -> list[ClusterNode]:
     """Picks IDs and ports for new nodes, skipping the names of removed ones. Raises ``CommandError`` (USAGE)."""
     listed = [name for node in cluster.nodes if (known := load_nodes(node.data, node.key)) for name in known.nodes]
     used = {*listed, *(node.id for node in cluster.nodes)}
     offset = cluster.nodes[0].port - int(cluster.nodes[0].id.removeprefix("node-"))
-    places = [home.place(f"node-{n}", offset + n) for n in range(1, SSH_ABOVE + 1) if offset + n + METRICS_ABOVE <= 65_535]
+    places = [home.local_node(f"node-{n}", offset + n) for n in range(1, SSH_ABOVE + 1) if offset + n + METRICS_ABOVE <= 65_535]
     free = [place for place in places if place.id not in used and _is_unused(place)][: NODES_MAX - len(cluster.nodes)]
     if total > (most := len(cluster.nodes) + len(free)):
         raise CommandError(f"this local cluster can grow to {most} nodes, not {total}", Exit.USAGE)
     return free[: total - len(cluster.nodes)]
 
 
-def _is_unused(place: NodePlace) -> bool:
+def _is_unused(place: ClusterNode) -> bool:
     """Whether its folder is missing, or has only what ``prepare`` writes."""
     made = {place.config.name, place.key.name, place.data.name, *shared_keys.FILES}
     if place.folder.is_symlink() or place.folder.is_mount():
@@ -45,7 +45,7 @@ def _is_unused(place: NodePlace) -> bool:
     return not place.config.exists() or place.config.read_bytes().startswith(f"# Made by {MADE_BY}.".encode())
 
 
-def prepare(home: Home, cluster: Cluster, places: list[NodePlace], image: str) -> Cluster:
+def prepare(home: Home, cluster: Cluster, places: list[ClusterNode], image: str) -> Cluster:
     """Makes the folders of new nodes, with the settings of the first node. The cluster is running."""
     first = cluster.nodes[0]
     template = read_toml(first.config)
@@ -78,7 +78,7 @@ def prepare(home: Home, cluster: Cluster, places: list[NodePlace], image: str) -
     return grown
 
 
-def is_new(node: NodePlace) -> bool:
+def is_new(node: ClusterNode) -> bool:
     """Whether the node may still have to join. A list of version 0 is just its own ``members``, as saved by release 0.3.0."""
     try:
         if not read_toml(node.config).get("existing_cluster"):
@@ -89,7 +89,7 @@ def is_new(node: NodePlace) -> bool:
         return False
 
 
-def admit(home: Home, cluster: Cluster, new: list[NodePlace], url: str, output: Output) -> None:
+def admit(home: Home, cluster: Cluster, new: list[ClusterNode], url: str, output: Output) -> None:
     """Adds running nodes to the list, through the node at ``url``. If that is refused, their folders are deleted again."""
     known = {each["node_id"] for each in nodes.survey(url)["nodes"]}
     unlisted = [node for node in new if node.id not in known]
@@ -127,7 +127,7 @@ def _member(listed: dict[str, Any]) -> dict[str, Any]:
     return {"id": listed["node_id"], "url": listed["url"], "public_keys": listed["public_keys"]}
 
 
-def _drop(home: Home, cluster: Cluster, dropped: list[NodePlace]) -> None:
+def _drop(home: Home, cluster: Cluster, dropped: list[ClusterNode]) -> None:
     processes.stop(dropped, STOP_S)
     _save(home, cluster, replace(cluster, nodes=tuple(node for node in cluster.nodes if node not in dropped)))
 

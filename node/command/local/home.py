@@ -52,7 +52,7 @@ _FORMAT = 1
 
 
 @dataclass(frozen=True, slots=True)
-class NodePlace:
+class ClusterNode:
     """One node of the cluster: its port and its files."""
 
     id: str
@@ -126,14 +126,14 @@ class Cluster:
     """The content of ``cluster.json``."""
 
     name: str
-    nodes: tuple[NodePlace, ...]
+    nodes: tuple[ClusterNode, ...]
     broker: BrokerChoice
     account: str = ""
     """The account that ``up`` has created for this user, or empty if there is none yet."""
     regions: tuple[str, ...] = ()
     """The regions that the link connects. The first one founded the cluster, and has the broker."""
 
-    def node(self, name: str) -> NodePlace:
+    def node(self, name: str) -> ClusterNode:
         """Finds a node by its id, or by its number alone.
 
         Raises:
@@ -228,8 +228,8 @@ class Home:
         self.folder.parent.mkdir(parents=True, exist_ok=True)
         self.folder.mkdir(mode=0o700, exist_ok=True)
 
-    def place(self, node_id: str, port: int, region: str = "") -> NodePlace:
-        return NodePlace(node_id, port, self.folder / node_id, region=region)
+    def local_node(self, node_id: str, port: int, region: str = "") -> ClusterNode:
+        return ClusterNode(node_id, port, self.folder / node_id, region=region)
 
     def load(self) -> Cluster:
         """Raises ``CommandError`` if there is no cluster here, or its file is damaged."""
@@ -248,7 +248,7 @@ class Home:
     def _parse(self, data: dict[str, Any]) -> Cluster:
         if data["format"] != _FORMAT:
             raise ValueError(f"format {data['format']} is not known to this version")
-        nodes = tuple(self.place(node["id"], int(node["port"]), node.get("region", "")) for node in data["nodes"])
+        nodes = tuple(self.local_node(node["id"], int(node["port"]), node.get("region", "")) for node in data["nodes"])
         regions = tuple(data.get("regions", ()))
         return Cluster(data["name"], nodes, BrokerChoice(**data["broker"]), data.get("account", ""), regions)
 
@@ -257,7 +257,7 @@ class Home:
             settings = read_toml(self.config)
             me, url = settings["node_id"], settings.get("amqp_url", "")
             nodes = tuple(
-                NodePlace(node, 0, self.folder if node == me else self.folder / node, address)
+                ClusterNode(node, 0, self.folder if node == me else self.folder / node, address)
                 for node, address in self._addresses(settings).items()
             )
         except InvalidFile as error:
@@ -294,7 +294,7 @@ class Home:
         if finishes:
             self.unfinished.replace(self.file)
 
-    def give_up(self) -> None:
+    def mark_unfinished(self) -> None:
         """Atomically marks the nodes' folders as invalid until the next ``save``. A command that is killed while it creates or
         deletes them thus leaves no partial cluster that could be started."""
         if self.exists:

@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import Any
 
 from node.command.local import shared_keys
-from node.command.local.home import METRICS_ABOVE, SSH_ABOVE, BrokerChoice, Cluster, Home, NodePlace, write_private_text
+from node.command.local.home import METRICS_ABOVE, SSH_ABOVE, BrokerChoice, Cluster, ClusterNode, Home, write_private_text
 from node.command.local.regions import ACCESS_MAX_AGE_S, url_from
 from node.command.output import CommandError, Exit
 from node.common.text.files import read_text, read_toml
@@ -66,7 +66,7 @@ def init(
         )
     check_name(name)
     located = [region for region, count in (regions or {"": nodes}).items() for _ in range(count)]
-    places = tuple(home.place(f"node-{index + 1}", base_port + index, region) for index, region in enumerate(located))
+    places = tuple(home.local_node(f"node-{index + 1}", base_port + index, region) for index, region in enumerate(located))
     cluster = Cluster(name, places, BrokerChoice(), regions=tuple(regions or ()))
     home.make()
     _make_room(home, force)
@@ -91,21 +91,21 @@ def _make_room(home: Home, force: bool) -> None:
             f"{home.folder} already has a cluster; start it with: gitquorum up, or name another folder with --directory"
         )
     replaces = home.exists or old or home.unfinished.exists()
-    home.give_up()
+    home.mark_unfinished()
     for folder in old:
         shutil.rmtree(folder)
     if replaces:
         (home.folder / "prometheus.yml").unlink(missing_ok=True)  # it names the old nodes
 
 
-def make_files(place: NodePlace) -> str:
+def make_files(place: ClusterNode) -> str:
     """Makes the folders and the private key of one node; returns the public key."""
     place.folder.mkdir(mode=0o700)
     place.data.mkdir(mode=0o700)
     return write_private(place.key)
 
 
-def node_toml(place: NodePlace, cluster: Cluster, keys: dict[str, str], access: str) -> str:
+def node_toml(place: ClusterNode, cluster: Cluster, keys: dict[str, str], access: str) -> str:
     """The configuration of one node; paths are relative to the file's folder."""
     joins = place.region != cluster.nodes[0].region
     head = [

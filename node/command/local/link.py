@@ -18,7 +18,7 @@ from rich.filesize import decimal
 
 from node.command.local import processes, regions
 from node.command.local.home import Cluster, Home
-from node.command.local.link_files import LinkPlace, LinkSettings, Route, direction_name
+from node.command.local.link_files import LinkFiles, LinkSettings, Route, direction_name
 from node.command.local.sockets import wait_for
 from node.command.output import CommandError, Exit, Output, table
 
@@ -39,14 +39,14 @@ def start(home: Home, cluster: Cluster) -> bool:
     """Starts the link and restores all directions, using the cluster's current broker. Returns whether it was down or cut."""
     if not cluster.regions:
         return False
-    place, was_up = place_of(home), is_up(home, cluster)
+    place, was_up = files_of(home), is_up(home, cluster)
     _apply(place, replace(_settings(place), cut=frozenset(), routes=_routes(cluster)), launch=True)
     return not was_up
 
 
 def configure(home: Home, round_trip_ms: float | None, bits_per_s: int | None) -> None:
     """Sets the delay and bandwidth. ``None`` keeps a value, and a bandwidth of 0 removes the limit."""
-    place = place_of(home)
+    place = files_of(home)
     settings = _settings(place)
     if round_trip_ms is not None:
         settings = replace(settings, round_trip_ms=round_trip_ms)
@@ -57,19 +57,19 @@ def configure(home: Home, round_trip_ms: float | None, bits_per_s: int | None) -
 
 def stop(home: Home) -> str:
     """Stops the link process, and returns how it ended."""
-    return processes.stop([place_of(home)], STOP_TIMEOUT_S)["link"]
+    return processes.stop([files_of(home)], STOP_TIMEOUT_S)["link"]
 
 
 def is_up(home: Home, cluster: Cluster) -> bool:
     """Whether all regions can reach each other."""
-    place = place_of(home)
+    place = files_of(home)
     return not cluster.regions or (processes.running(place) is not None and not _settings(place).cut)
 
 
 def set_cut(home: Home, selection: Selection, output: Output, *, cut: bool) -> dict[str, Any]:
     """``link cut`` and ``link restore``. Raises ``CommandError``."""
     with home.locked():
-        cluster, place = _with_regions(home), place_of(home)
+        cluster, place = _with_regions(home), files_of(home)
         chosen = _directions(cluster, selection)
         if processes.running(place) is None:
             raise CommandError("the link is not running; start it with: gitquorum up", Exit.UNAVAILABLE)
@@ -82,7 +82,7 @@ def set_cut(home: Home, selection: Selection, output: Output, *, cut: bool) -> d
 def show(home: Home, output: Output) -> None:
     """``link show``. Raises ``CommandError``."""
     with home.locked():
-        cluster, place = _with_regions(home), place_of(home)
+        cluster, place = _with_regions(home), files_of(home)
         _apply(place, _settings(place))  # makes the process write its counters
         state, delivered = _state(home, cluster), place.state().delivered_bytes
     for each in state["directions"]:
@@ -105,12 +105,12 @@ def summary(state: dict[str, Any]) -> str:
     return f"link: {places}; {state['round_trip_ms']:g} ms round trip, {bandwidth}{problem}"
 
 
-def place_of(home: Home) -> LinkPlace:
-    return LinkPlace.within(home.folder)
+def files_of(home: Home) -> LinkFiles:
+    return LinkFiles.within(home.folder)
 
 
 def _state(home: Home, cluster: Cluster) -> dict[str, Any]:
-    place = place_of(home)
+    place = files_of(home)
     settings, process = _settings(place), processes.running(place)
 
     def word(source: str, destination: str) -> str:
@@ -165,14 +165,14 @@ def _routes(cluster: Cluster) -> tuple[Route, ...]:
     return tuple(routes)
 
 
-def _settings(place: LinkPlace) -> LinkSettings:
+def _settings(place: LinkFiles) -> LinkSettings:
     try:
         return place.settings()
     except msgspec.DecodeError as error:
         raise CommandError(f"{place.config} is damaged ({error}); delete it, and run: gitquorum up") from error
 
 
-def _apply(place: LinkPlace, settings: LinkSettings, *, launch: bool = False) -> None:
+def _apply(place: LinkFiles, settings: LinkSettings, *, launch: bool = False) -> None:
     """Applies settings under the caller's cluster lock. If the link is down, they are only saved, unless ``launch`` is set."""
     serial = max(settings.serial, place.state().serial) + 1
     place.save_settings(replace(settings, serial=serial))

@@ -4,7 +4,7 @@ from pathlib import Path
 
 import msgspec
 
-from node.command.local.home import NodePlace, write_private_text
+from node.command.local.home import ClusterNode, write_private_text
 
 
 class Route(msgspec.Struct, frozen=True):
@@ -35,11 +35,11 @@ class LinkState(msgspec.Struct, frozen=True):
     """The bytes delivered in each direction since the process started."""
 
 
-class LinkPlace(NodePlace):
+class LinkFiles(ClusterNode):
     """The link has a folder, a log and a process, as a node does."""
 
     @classmethod
-    def within(cls, home: Path) -> "LinkPlace":
+    def within(cls, home: Path) -> "LinkFiles":
         return cls("link", 0, home / "link")
 
     @property

@@ -15,7 +15,7 @@ from pathlib import Path
 import msgspec
 import structlog
 
-from node.command.local.link_files import LinkPlace, LinkSettings, LinkState, Route, direction_name
+from node.command.local.link_files import LinkFiles, LinkSettings, LinkState, Route, direction_name
 from node.command.local.relay import Address, Direction, Relay
 from node.common import logs
 
@@ -25,7 +25,7 @@ log = structlog.get_logger()
 class LinkProcess:
     """A relay for each route, and a direction for each ordered pair of regions."""
 
-    def __init__(self, place: LinkPlace) -> None:
+    def __init__(self, place: LinkFiles) -> None:
         self._files = place
         self._directions: defaultdict[str, Direction] = defaultdict(Direction)
         self._relays: dict[Address, Relay] = {}
@@ -76,7 +76,7 @@ def _adjust(name: str, direction: Direction, settings: LinkSettings) -> None:
 
 
 def main(settings: Path) -> None:
-    place = LinkPlace.within(settings.parent.parent)
+    place = LinkFiles.within(settings.parent.parent)
     logs.configure(file=place.log)
     _, files_max = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (files_max, files_max))

@@ -16,8 +16,8 @@ from itertools import chain
 from operator import itemgetter
 from typing import IO, Any
 
-from node.command.local.home import Home, NodePlace
-from node.command.local.link_files import LinkPlace
+from node.command.local.home import ClusterNode, Home
+from node.command.local.link_files import LinkFiles
 from node.command.output import CommandError, Exit, Output
 from node.common.text.printable import printable
 
@@ -58,21 +58,21 @@ def show(home: Home, wanted: Wanted, output: Output) -> None:
             _print(sorted(chain.from_iterable(log.new() for log in logs), key=_BY_TIME), output)
 
 
-def _nodes(home: Home, names: Sequence[str]) -> Sequence[NodePlace]:
+def _nodes(home: Home, names: Sequence[str]) -> Sequence[ClusterNode]:
     cluster = home.load()
     if not home.exists:
         raise CommandError(
             "this node logs to standard error: read it with docker compose logs, or journalctl",
             Exit.USAGE,
         )
-    others = {"link": LinkPlace.within(home.folder)} if cluster.regions else {}
+    others = {"link": LinkFiles.within(home.folder)} if cluster.regions else {}
     return list(dict.fromkeys(others.get(name) or cluster.node(name) for name in names)) or [*cluster.nodes, *others.values()]
 
 
 class NodeLog:
     """Reads the lines of one node that contain ``about``, also across a rotation."""
 
-    def __init__(self, node: NodePlace, about: str) -> None:
+    def __init__(self, node: ClusterNode, about: str) -> None:
         self._node = node
         self._about = about.encode(errors="replace")
         self._file: IO[bytes] | None = None

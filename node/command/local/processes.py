@@ -19,7 +19,7 @@ from pathlib import Path
 
 import psutil
 
-from node.command.local.home import NodePlace, write_private_text
+from node.command.local.home import ClusterNode, write_private_text
 from node.command.local.sockets import wait_for
 from node.command.output import CommandError
 
@@ -47,7 +47,7 @@ _SECRET = ("TOKEN",)
 """Secrets of the user who runs this command, which a node does not need."""
 
 
-def node_command(node: NodePlace) -> list[str]:
+def node_command(node: ClusterNode) -> list[str]:
     """Returns the command that runs a node. ``-P`` keeps a ``node`` folder in the current directory from being imported."""
     return [sys.executable, "-P", "-m", "node", "serve", "--config", str(node.config)]
 
@@ -57,7 +57,7 @@ def node_environment(environ: Mapping[str, str]) -> dict[str, str]:
     return {name: value for name, value in environ.items() if name not in dropped}
 
 
-def running(node: NodePlace) -> psutil.Process | None:
+def running(node: ClusterNode) -> psutil.Process | None:
     """The node's process, if it is running."""
     try:
         remembered = json.loads(node.process.read_text())
@@ -89,7 +89,7 @@ def identify(pid: int, created_at: float, argument: str) -> psutil.Process | Non
     return process if ours else None
 
 
-def start(node: NodePlace, command: Sequence[str] | None = None, environ: Mapping[str, str] | None = None) -> psutil.Process:
+def start(node: ClusterNode, command: Sequence[str] | None = None, environ: Mapping[str, str] | None = None) -> psutil.Process:
     """Starts the node unless it runs; returns before it is ready. ``environ`` replaces this command's own environment."""
     alive = running(node)
     if alive is not None:
@@ -117,7 +117,7 @@ def start(node: NodePlace, command: Sequence[str] | None = None, environ: Mappin
     return process
 
 
-def kill(node: NodePlace) -> int | None:
+def kill(node: ClusterNode) -> int | None:
     """Sends SIGKILL, to simulate a power cut. Returns the pid, or ``None`` if the node was not running."""
     process = running(node)
     if process is None:
@@ -127,7 +127,7 @@ def kill(node: NodePlace) -> int | None:
     return process.pid
 
 
-def stop(nodes: Sequence[NodePlace], timeout_s: float) -> dict[str, str]:
+def stop(nodes: Sequence[ClusterNode], timeout_s: float) -> dict[str, str]:
     """Sends SIGTERM to all nodes, and SIGKILL to those still running after ``timeout_s``. Returns how each one ended."""
     alive = {node.id: process for node in nodes if (process := running(node)) is not None}
     how = {node.id: "stopped" if node.id in alive else "was not running" for node in nodes}

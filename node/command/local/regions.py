@@ -7,7 +7,7 @@ needs no ports of its own, and the address tells it where a connection comes fro
 import re
 
 from node.catalog.node_edits import REGION_PATTERN
-from node.command.local.home import SSH_ABOVE, Cluster, NodePlace
+from node.command.local.home import SSH_ABOVE, Cluster, ClusterNode
 from node.command.output import CommandError, Exit
 
 HOME_NODES, OTHER_NODES = 3, 2
@@ -62,7 +62,7 @@ def link_host(cluster: Cluster, source: str) -> str:
     return f"127.0.2.{cluster.regions.index(source) + 1}"
 
 
-def url_from(cluster: Cluster, source: str, node: NodePlace) -> str:
+def url_from(cluster: Cluster, source: str, node: ClusterNode) -> str:
     """Returns the URL at which region ``source`` reaches ``node``."""
     return node.url if source == node.region else f"http://{link_host(cluster, source)}:{node.port}"
 

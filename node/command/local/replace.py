@@ -14,7 +14,7 @@ from typing import Any
 
 from node.command.local import brokers, grow, processes, regions, shared_keys, up
 from node.command.local.folders import is_lost, newest_list
-from node.command.local.home import METRICS_ABOVE, SSH_ABOVE, Cluster, Home, NodePlace, write_private_text
+from node.command.local.home import METRICS_ABOVE, SSH_ABOVE, Cluster, ClusterNode, Home, write_private_text
 from node.command.local.init import settings_toml
 from node.command.output import CommandError, Exit, Output
 from node.common.text.files import read_text, read_toml
@@ -60,12 +60,12 @@ def replace_nodes(home: Home, names: Sequence[str], output: Output) -> dict[str,
     return {"replaced": [node.id for node in lost], "restarted": [node.id for node in running]}
 
 
-def _is_replacement(node: NodePlace) -> bool:
+def _is_replacement(node: ClusterNode) -> bool:
     """Whether this command has written the node's settings."""
     return node.config.exists() and MADE_BY in read_text(node.config).partition("\n")[0]
 
 
-def _members(cluster: Cluster, others: Sequence[NodePlace]) -> dict[str, Member]:
+def _members(cluster: Cluster, others: Sequence[ClusterNode]) -> dict[str, Member]:
     """The keys of the cluster's nodes. Some nodes may know of a replacement that the others, or the list, do not have."""
     listed = newest_list(others)
     entries = [each for node in others for each in read_toml(node.config)["members"]]
@@ -82,7 +82,7 @@ def _members(cluster: Cluster, others: Sequence[NodePlace]) -> dict[str, Member]
     return dict(sorted(members.items()))
 
 
-def _with_new_key(node: NodePlace, member: Member) -> Member:
+def _with_new_key(node: ClusterNode, member: Member) -> Member:
     node.folder.mkdir(mode=0o700, exist_ok=True)
     node.data.mkdir(mode=0o700, exist_ok=True)
     key = public_text(read_private(node.key)) if node.key.exists() else write_private(node.key)
@@ -90,11 +90,11 @@ def _with_new_key(node: NodePlace, member: Member) -> Member:
     return {"id": node.id, "public_keys": [key], "retired_keys": sorted(retired)}
 
 
-def _seen_from(cluster: Cluster, node: NodePlace, member: Member) -> Member:
+def _seen_from(cluster: Cluster, node: ClusterNode, member: Member) -> Member:
     return {"id": member["id"], "url": regions.url_from(cluster, node.region, cluster.node(member["id"]))} | member
 
 
-def _set_members(node: NodePlace, members: Sequence[Member]) -> None:
+def _set_members(node: ClusterNode, members: Sequence[Member]) -> None:
     """Replaces or adds these entries of ``members``. The rest of the file stays as its user has written it."""
     names, before = {each["id"] for each in members}, read_toml(node.config)
     wanted = before | {"members": [*(each for each in before["members"] if each["id"] not in names), *members]}
@@ -110,7 +110,7 @@ def _set_members(node: NodePlace, members: Sequence[Member]) -> None:
     write_private_text(node.config, text)
 
 
-def _configure(cluster: Cluster, node: NodePlace, others: Sequence[NodePlace], members: Sequence[Member]) -> None:
+def _configure(cluster: Cluster, node: ClusterNode, others: Sequence[ClusterNode], members: Sequence[Member]) -> None:
     """Takes the settings of a node in the same region, if one is left."""
     model = max(others, key=lambda each: each.region == node.region)
     settings = read_toml(model.config)
@@ -125,6 +125,6 @@ def _configure(cluster: Cluster, node: NodePlace, others: Sequence[NodePlace], m
     write_private_text(node.config, settings_toml(settings, MADE_BY))
 
 
-def _start(node: NodePlace) -> None:
+def _start(node: ClusterNode) -> None:
     processes.start(node)
     up.wait_ready((node,), up.READY_TIMEOUT_S, "/livez")

@@ -9,7 +9,7 @@ from typing import Any
 
 from node.command.local import processes
 from node.command.local.down import STOP_TIMEOUT_S
-from node.command.local.home import Home, NodePlace
+from node.command.local.home import ClusterNode, Home
 from node.command.output import CommandError, Exit, Output
 from node.common.text.files import read_toml
 from node.storage.reset import FORMER, request_reset
@@ -40,7 +40,7 @@ def reset(home: Home, names: Sequence[str], output: Output, *, found: bool, join
     return result
 
 
-def _request(home: Home, nodes: list[NodePlace], found: bool, join: str) -> dict[str, Path]:
+def _request(home: Home, nodes: list[ClusterNode], found: bool, join: str) -> dict[str, Path]:
     with home.locked() if home.exists else nullcontext():
         if home.exists:
             processes.stop(nodes, STOP_TIMEOUT_S)
@@ -53,7 +53,7 @@ def _request(home: Home, nodes: list[NodePlace], found: bool, join: str) -> dict
     return kept
 
 
-def _data_dir(node: NodePlace) -> Path:
+def _data_dir(node: ClusterNode) -> Path:
     """Returns the node's data directory. On the node's own machine the environment overrides the file, as for the node."""
     overridden = node.address and os.environ.get("GITQUORUM_DATA_DIR")
     return node.folder / str(overridden or read_toml(node.config).get("data_dir", node.data.name))

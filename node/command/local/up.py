@@ -15,7 +15,7 @@ from typing import Any
 from broker.topology import OPERATOR
 from node.command.client import NodeSilent, at_once, get
 from node.command.local import account, brokers, docker, grow, link, processes, regions, shared_keys, sockets
-from node.command.local.home import SSH_ABOVE, Cluster, Home, NodePlace
+from node.command.local.home import SSH_ABOVE, Cluster, ClusterNode, Home
 from node.command.local.init import NODES_MAX, PORT, init
 from node.command.local.migration import prepare_migration
 from node.command.observability.programs import for_prometheus
@@ -124,7 +124,7 @@ def _check_regions(home: Home, options: UpOptions, counts: dict[str, int]) -> No
 def _find_or_make(home: Home, options: UpOptions, counts: dict[str, int], output: Output) -> Cluster:
     if not home.exists:
         nodes, base_port = sum(counts.values()) or options.nodes or 3, options.base_port or PORT
-        check_ports([home.place(f"node-{number + 1}", base_port + number) for number in range(nodes)], OTHER_PORTS)
+        check_ports([home.local_node(f"node-{number + 1}", base_port + number) for number in range(nodes)], OTHER_PORTS)
         cluster = init(home, nodes=nodes, base_port=base_port, access=options.access, regions=counts)
         output.progress(f"made {home.folder}: {nodes} nodes, ports {base_port} to {base_port + nodes - 1}")
         return cluster
@@ -208,7 +208,7 @@ def _start_missing(
     return cluster, started
 
 
-def _wait_listed(node: NodePlace, timeout_s: float) -> None:
+def _wait_listed(node: ClusterNode, timeout_s: float) -> None:
     """Waits until a new cluster has written its lists. It needs all nodes until then; afterwards the user may stop one."""
     give_up_at = time.monotonic() + timeout_s
     while (listed := get(node.url, "/-/nodes").body).get("version") == 0 or listed.get("settled") is False:
@@ -217,7 +217,7 @@ def _wait_listed(node: NodePlace, timeout_s: float) -> None:
         time.sleep(POLL_S)
 
 
-def check_ports(nodes: list[NodePlace], or_else: str = "") -> None:
+def check_ports(nodes: list[ClusterNode], or_else: str = "") -> None:
     """Raises ``CommandError`` if a port is in use, naming the process. Runs before any file is made or process started.
 
     ``or_else`` is an alternative to suggest for a cluster without repositories. One with repositories keeps its ports.
@@ -229,7 +229,7 @@ def check_ports(nodes: list[NodePlace], or_else: str = "") -> None:
                 raise CommandError(f"{node.id} cannot start: {sockets.who_holds(port)}{way_out}")
 
 
-def _ports(node: NodePlace) -> list[int]:
+def _ports(node: ClusterNode) -> list[int]:
     """Returns a node's ports. The user may have changed those of metrics and SSH. A broken file is reported at startup."""
     try:
         settings = read_toml(node.config)
@@ -239,7 +239,7 @@ def _ports(node: NodePlace) -> list[int]:
     return [node.port, *(port for port in others if isinstance(port, int) and 0 < port < 65_536)]
 
 
-def wait_ready(nodes: tuple[NodePlace, ...], timeout_s: float, probe: str = WRITE_PROBE) -> None:
+def wait_ready(nodes: tuple[ClusterNode, ...], timeout_s: float, probe: str = WRITE_PROBE) -> None:
     """Waits until all of ``nodes`` pass the probe.
 
     Raises:
@@ -264,7 +264,7 @@ def wait_ready(nodes: tuple[NodePlace, ...], timeout_s: float, probe: str = WRIT
             time.sleep(POLL_S)
 
 
-def why_not_ready(node: NodePlace, probe: str = WRITE_PROBE) -> str | None:
+def why_not_ready(node: ClusterNode, probe: str = WRITE_PROBE) -> str | None:
     """Returns why the node fails the probe, or ``None`` if it passes."""
     try:
         answer = get(node.url, probe, timeout_s=3.0)
@@ -273,7 +273,7 @@ def why_not_ready(node: NodePlace, probe: str = WRITE_PROBE) -> str | None:
     return None if answer.ok else answer.reason
 
 
-def _log_tail(node: NodePlace) -> str:
+def _log_tail(node: ClusterNode) -> str:
     lines = [line.strip() for line in processes.last_lines(node.log) if line.strip()]
     return lines[-1][:600] if lines else "no output"
 

@@ -5,7 +5,7 @@ They go in the folder of a local cluster, or in one node's folder if the cluster
 
 from urllib.parse import urlsplit
 
-from node.command.local.home import Cluster, Home, NodePlace
+from node.command.local.home import Cluster, ClusterNode, Home
 from node.command.observability.files import Folder
 from node.command.observability.receiver import Receiver
 from node.command.observability.scrape import prometheus_yml
@@ -54,7 +54,7 @@ def prometheus_text(home: Home, cluster: Cluster) -> str:
     return prometheus_yml(cluster.name, targets, "127.0.0.1:9093")
 
 
-def _metrics_port(home: Home, node: NodePlace) -> int | None:
+def _metrics_port(home: Home, node: ClusterNode) -> int | None:
     """Returns a node's metrics port. Nodes on other machines are assumed to use the same port as this folder's node."""
     config = home.config if node.address else node.config
     try:
@@ -64,6 +64,6 @@ def _metrics_port(home: Home, node: NodePlace) -> int | None:
     return port
 
 
-def _host(node: NodePlace) -> str:
+def _host(node: ClusterNode) -> str:
     host = urlsplit(node.url).hostname or ""
     return f"[{host}]" if ":" in host else host

@@ -24,7 +24,7 @@ from rich.console import Group
 from node.access.records import REGISTER
 from node.catalog.references import reference
 from node.command.client import NodeSilent, at_once, get
-from node.command.local.home import Home, NodePlace
+from node.command.local.home import ClusterNode, Home
 from node.command.output import CommandError, Output, table
 from node.command.recovery.copies import copies
 from node.command.recovery.journals import copied
@@ -132,7 +132,7 @@ def _certain(name: str, sources: list[Source], known: list[Source]) -> bool:
     return all(len(witnesses.intersection(voters.nodes)) >= voters.blocking for voters in possible)
 
 
-def _source(node: NodePlace) -> Source:
+def _source(node: ClusterNode) -> Source:
     try:
         if (listed := copies(node.url)) is None:
             return Source(node.id, "answers", holds=_queried_holdings(node))
@@ -156,13 +156,13 @@ def _source(node: NodePlace) -> Source:
         return Source(node.id, "nothing", f"{said}; its disk: {error}")
 
 
-def _queried_holdings(node: NodePlace) -> dict[str, Holding]:
+def _queried_holdings(node: ClusterNode) -> dict[str, Holding]:
     """The node's own positions, in a cluster without a list of repositories."""
     listed, _ = list_repos(node.url, sys.maxsize)
     return {repo["repo_id"].lower(): Holding(repo["version"], repo["digest"], spelled=repo["repo_id"]) for repo in listed}
 
 
-def _add_refs(nodes: Sequence[NodePlace], sources: list[Source], names: list[str]) -> None:
+def _add_refs(nodes: Sequence[ClusterNode], sources: list[Source], names: list[str]) -> None:
     """Loads the refs that ``_repository`` compares. Raises ``CommandError`` if a node can no longer be read as before."""
     compared = [name for name in names if _at_risk(name, sources)]
     for node, source in zip(nodes, sources, strict=True):
@@ -175,14 +175,14 @@ def _add_refs(nodes: Sequence[NodePlace], sources: list[Source], names: list[str
             raise CommandError(f"{node.id} has changed while it was read: {error}; run the command again") from error
 
 
-def _stored_refs(node: NodePlace, ids: list[str]) -> Iterator[tuple[str, dict[str, str]]]:
+def _stored_refs(node: ClusterNode, ids: list[str]) -> Iterator[tuple[str, dict[str, str]]]:
     for each in ids:
         if not (answer := get(node.url, f"/-/copies/{each}")).ok:
             raise CommandError(f"{each} on {node.id}: {answer.reason}")
         yield each, answer.body
 
 
-def _queried_refs(node: NodePlace, names: list[str]) -> Iterator[tuple[str, dict[str, str]]]:
+def _queried_refs(node: ClusterNode, names: list[str]) -> Iterator[tuple[str, dict[str, str]]]:
     for name in names:
         path: str | None = f"/repos/{quote(name)}/refs?limit={PAGE}"
         refs: dict[str, str] = {}
@@ -196,7 +196,7 @@ def _queried_refs(node: NodePlace, names: list[str]) -> Iterator[tuple[str, dict
         yield name, refs
 
 
-def _read_refs(node: NodePlace, names: list[str]) -> Iterator[tuple[str, dict[str, str]]]:
+def _read_refs(node: ClusterNode, names: list[str]) -> Iterator[tuple[str, dict[str, str]]]:
     with copied(node.data) as db:
         for name in names:
             refs = load(db, RepoId(name), VoterSet.of([NodeId(node.id)])).register.refs
@@ -207,7 +207,7 @@ def _with_loss_as_problem(source: Source) -> Source:
     return replace(source, problem="; ".join(filter(None, (source.problem, source.forgot))))
 
 
-def _read(node: NodePlace) -> tuple[dict[str, Holding], str]:
+def _read(node: ClusterNode) -> tuple[dict[str, Holding], str]:
     """Returns what a node's disk stores, and why that may be incomplete. Verifies every row of a copy of the journal."""
     nobody = VoterSet.of([NodeId(node.id)])
     holds = {}

@@ -11,7 +11,7 @@ from urllib.parse import quote
 from node.access.records import REGISTER
 from node.command.client import NodeAnswer, get, refuse, request
 from node.command.cluster.stored import stored
-from node.command.local.home import Home, NodePlace
+from node.command.local.home import ClusterNode, Home
 from node.command.output import CommandError, Exit, Output
 from node.command.recovery.verify import parse
 
@@ -49,7 +49,7 @@ def repair(home: Home, name: str, node_name: str, output: Output, *, yes: bool, 
     return dict(report)
 
 
-def _holders(node: NodePlace, name: str) -> list[str]:
+def _holders(node: ClusterNode, name: str) -> list[str]:
     """The voters, or none if they are unknown. Raises ``CommandError`` for a repository that never existed."""
     known = get(node.url, f"/repos/{quote(str(parse(name)))}/replicas", local=True)
     if known.status == 404:

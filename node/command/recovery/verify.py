@@ -15,7 +15,7 @@ from rich.console import Group
 
 from node.command.client import NodeSilent, at_once, first_alive, get, refuse, request
 from node.command.cluster.stored import stored
-from node.command.local.home import Home, NodePlace
+from node.command.local.home import ClusterNode, Home
 from node.command.output import CommandError, Exit, Output, table
 from node.command.repo.repositories import list_repos
 from node.protocol.model.names import BadRepositoryName, RepositoryName
@@ -67,7 +67,7 @@ def _check_one_cluster(nodes: list[dict[str, Any]]) -> None:
                 raise CommandError(f"{node['id']} and {', '.join(others)} belong to different clusters; run: gitquorum doctor")
 
 
-def _scrub(node: NodePlace, path: str, output: Output) -> dict[str, Any]:
+def _scrub(node: ClusterNode, path: str, output: Output) -> dict[str, Any]:
     """Starts a pass, waits for its end, and returns what it found."""
     result: dict[str, Any] = {"id": node.id, "url": node.url, "problem": "", "reports": [], "repositories": 0, "skipped": 0}
     try:

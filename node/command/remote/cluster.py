@@ -6,7 +6,7 @@ from urllib.parse import urlsplit
 
 from node.command.client import get, not_a_node, refuse
 from node.command.credential_store import CredentialStore
-from node.command.local.home import BrokerChoice, Cluster, Home, NodePlace
+from node.command.local.home import BrokerChoice, Cluster, ClusterNode, Home
 from node.command.remote.urls import may_share_token
 
 NO_FOLDER = Path("/nonexistent")
@@ -42,5 +42,5 @@ class RemoteHome(Home):
         for url in urls.values():
             self._wallet.add_peer(url, self.url if may_share_token(self.url, url) else None)
         urls[health.get("node_id") or urlsplit(self.url).netloc] = self.url
-        nodes = tuple(NodePlace(name, 0, NO_FOLDER, url) for name, url in sorted(urls.items()))
+        nodes = tuple(ClusterNode(name, 0, NO_FOLDER, url) for name, url in sorted(urls.items()))
         return Cluster(health.get("cluster", ""), nodes, BrokerChoice())

@@ -16,7 +16,7 @@ from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
 from node.command.client import NodeSilent, at_once, request
 from node.command.local.authority import CERTIFICATE, KEY
-from node.command.local.home import Home, NoCluster, NodePlace
+from node.command.local.home import ClusterNode, Home, NoCluster
 from node.command.output import CommandError
 from node.config import Config
 from node.crypto.key_exchange import PATH, Address, KeyAnswer, KeyRequest
@@ -95,7 +95,7 @@ def _of_nodes(home: Home) -> Survey:
     return Survey(list(here.values()), dict.fromkeys(sorted(members - here.keys()), reason), urls)
 
 
-def _stored_members(places: Sequence[NodePlace], configs: Mapping[NodePlace, Config]) -> set[str]:
+def _stored_members(places: Sequence[ClusterNode], configs: Mapping[ClusterNode, Config]) -> set[str]:
     lists = [known for config in configs.values() if (known := load_nodes(config.data_dir, config.private_key))]
     members = {place.id for place in places}
     if newest := max(lists, key=lambda each: each.version, default=None):

@@ -7,7 +7,7 @@ import pytest
 
 from api.app import create_app
 from node.command.doctor.migration import open_to_network
-from node.command.local.home import BrokerChoice, Cluster, NodePlace
+from node.command.local.home import BrokerChoice, Cluster, ClusterNode
 from node.command.local.migration import missing_in_compose, prepare_migration
 from node.command.output import CommandError
 from node.config import Config
@@ -33,7 +33,7 @@ def files(folder):
 
 
 def cluster_in(*folders):
-    return Cluster("gitquorum", tuple(NodePlace(folder.name, 0, folder) for folder in folders), BrokerChoice())
+    return Cluster("gitquorum", tuple(ClusterNode(folder.name, 0, folder) for folder in folders), BrokerChoice())
 
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
@@ -94,7 +94,7 @@ async def test_an_open_node_warns_and_accepts_only_its_drill_token(tmp_path):
         for token, status in (("", 404), ("t" * 16, 404), ("s" * 16, 200)):
             assert (await ask(app, "GET", "/drill/isolation", headers={"X-Gitquorum-Drill": token})).status == status
         health = (await ask(app, "GET", "/health")).json
-    (check,) = open_to_network({NodePlace(A, 0, tmp_path): {"health": health}})
+    (check,) = open_to_network({ClusterNode(A, 0, tmp_path): {"health": health}})
     assert "anyone who can reach node-1" in check.detail
 
 

@@ -186,6 +186,6 @@ def test_a_history_that_no_node_has_is_begun_again(operator):
     operator.follow("too few to change the cluster")
     operator.follow("cannot rejoin")
     time.sleep(20)
-    operator.follow("no node has the whole record of past pushes to acme/web", "--archived", "repo recover", "--no-archived")
+    operator.follow("no node has the complete record of past pushes to acme/web", "--archived", "repo recover", "--no-archived")
     time.sleep(backfill.PAUSE_S_MAX)
     assert operator.is_healthy()

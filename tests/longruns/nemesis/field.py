@@ -26,7 +26,7 @@ import aiohttp
 from broker.topology import OPERATOR, VHOST, definitions
 from node.command.credential_store import CredentialStore
 from node.command.local import regions, shared_keys
-from node.command.local.home import SSH_ABOVE, Cluster, Home, NodePlace, write_private_text
+from node.command.local.home import SSH_ABOVE, Cluster, ClusterNode, Home, write_private_text
 from node.command.local.init import init, make_files, settings_toml
 from node.command.local.processes import node_command, node_environment
 from node.command.local.rabbitmq import PrivateRabbitmq, server_script
@@ -85,7 +85,7 @@ class Node:
     """One node of the cluster. ``process`` is its most recent process."""
 
     number: int
-    place: NodePlace
+    place: ClusterNode
     key: str
     process: subprocess.Popen[bytes] | None = None
     paused: bool = False
@@ -262,7 +262,7 @@ class Field:
     async def new_machine(self) -> Node:
         """Starts a node that is not listed yet."""
         number, first = len(self.nodes) + 1, self.nodes[1].place
-        place = self._home.place(f"node-{number}", free_port_range(1))
+        place = self._home.local_node(f"node-{number}", free_port_range(1))
         node = self.nodes[number] = Node(number, place, make_files(place))
         shared_keys.complete((first.folder, place.folder))
         own = {"node_id": place.id, "port": place.port, "ssh_port": place.port + SSH_ABOVE, "metrics_port": place.metrics_port}

@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from datetime import UTC, datetime
 
 from node.command.client import NodeSilent, request
-from node.command.local.home import NodePlace
+from node.command.local.home import ClusterNode
 from tests.longruns.nemesis.git_session import FAILURES, GitSession
 from tests.longruns.nemesis.history import ZERO
 from tests.longruns.regions.chain import Chain
@@ -102,7 +102,7 @@ class _Run:
         since = time.monotonic()
         wait(lambda: self.answers and self.answers[-1].asked_at > since, PATIENCE_S, f"a bounded read is answered {when}")
 
-    def _jump(self, nodes: list[NodePlace] | tuple[NodePlace, ...], offset_s: int, hold_s: float) -> None:
+    def _jump(self, nodes: list[ClusterNode] | tuple[ClusterNode, ...], offset_s: int, hold_s: float) -> None:
         for node in nodes:
             self.cluster.set_clock(node, offset_s)
         try:
@@ -113,7 +113,7 @@ class _Run:
             for node in nodes:
                 self.cluster.set_clock(node, 0)
 
-    def _shown_offset_s(self, node: NodePlace) -> float:
+    def _shown_offset_s(self, node: ClusterNode) -> float:
         with suppress(NodeSilent, KeyError):
             shown = request(node.url, "GET", "/health", headers=self.cluster.headers).body["timestamp"]
             return (datetime.fromisoformat(shown) - datetime.now(UTC)).total_seconds()

@@ -15,7 +15,7 @@ from node.command.client import acting_with, get, request
 from node.command.credential_store import CredentialStore
 from node.command.local import git_credentials, link, processes
 from node.command.local.down import down
-from node.command.local.home import Home, NodePlace
+from node.command.local.home import ClusterNode, Home
 from node.command.local.init import init
 from node.command.local.up import UpOptions, up
 from node.command.output import Output
@@ -66,11 +66,11 @@ class Deployment(Lab):
         wait(active, PATIENCE_S, f"the outpost of {name} is active", 0.2)
         return name
 
-    def read_replica(self, name: str) -> NodePlace:
+    def read_replica(self, name: str) -> ClusterNode:
         """The node in Europe that has a copy on its disk."""
         folder = f"{request(self.at_home[0].url, 'GET', f'/repos/{name}/voters').body['id']}.git"
 
-        def found() -> NodePlace | None:
+        def found() -> ClusterNode | None:
             return next((node for node in self.far if (node.data / folder).is_dir()), None)
 
         return wait(found, PATIENCE_S, f"{name} has a read replica")
@@ -86,7 +86,7 @@ class Deployment(Lab):
         finally:
             self.set_cut(False)
 
-    def set_clock(self, node: NodePlace, offset_s: int) -> None:
+    def set_clock(self, node: ClusterNode, offset_s: int) -> None:
         """Shifts the node's wall clock through a file that its process has mapped. Requires ``clocks=True``."""
         with (node.folder / "clock").open("r+b") as file:
             file.write(offset_s.to_bytes(8, sys.byteorder, signed=True))
@@ -126,7 +126,7 @@ def cli(home: Home, *arguments: str, ok: bool = True) -> Ran:
     return run(command, processes.node_environment(os.environ), home.folder.parent, UP_TIMEOUT_S, ok)
 
 
-def _own_clocks(folder: Path, nodes: tuple[NodePlace, ...]) -> Mapping[str, str]:
+def _own_clocks(folder: Path, nodes: tuple[ClusterNode, ...]) -> Mapping[str, str]:
     library = folder / "wall_clock.so"
     subprocess.run([compiler() or "cc", "-O2", "-shared", "-fPIC", "-o", str(library), str(WALL_CLOCK)], check=True)
     for node in nodes:

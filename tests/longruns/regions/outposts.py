@@ -11,7 +11,7 @@ import time
 from pathlib import Path
 
 from node.command.client import get
-from node.command.local.home import NodePlace
+from node.command.local.home import ClusterNode
 from tests.longruns.nemesis.git_session import GitSession
 from tests.longruns.nemesis.outposts import MEET_TIMEOUT_S, Ledger
 from tests.longruns.regions.deployment import Deployment
@@ -59,7 +59,7 @@ class _Run:
             result.require(ledger.counts["outpost"] and conflicts, f"{policy}: no push to the outpost, or no conflict")
         return result
 
-    async def _push(self, session: GitSession, group: asyncio.TaskGroup, ledger: Ledger, nodes: list[NodePlace]) -> None:
+    async def _push(self, session: GitSession, group: asyncio.TaskGroup, ledger: Ledger, nodes: list[ClusterNode]) -> None:
         while not self.done:
             ref = f"refs/heads/b{random.randrange(self.branches):04}"
             group.create_task(ledger.extend(session, random.choice(nodes).url, ref))

@@ -23,7 +23,7 @@ from node.command.drill.push import Client, Fate, Pushed
 from node.command.drill.targets import Target
 from node.command.local import brokers, docker, processes
 from node.command.local.down import down
-from node.command.local.home import Cluster, Home, NodePlace
+from node.command.local.home import Cluster, ClusterNode, Home
 from node.command.local.up import UpOptions, up, why_not_ready
 from node.command.output import Output
 from tests.support.cluster.harness import free_port_range
@@ -42,7 +42,7 @@ class Lab:
         self.cluster = cluster
         self.nodes = cluster.nodes
 
-    def node(self, number: int) -> NodePlace:
+    def node(self, number: int) -> ClusterNode:
         return self.nodes[number - 1]
 
     def create(self, name: str) -> str:

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from node.command.local import processes
-from node.command.local.home import Home, NodePlace
+from node.command.local.home import ClusterNode, Home
 from node.command.output import Output
 from tests.support.cluster.harness import free_port_range
 
@@ -31,7 +31,7 @@ class Recorder(Output):
         self.said.append(line)
 
 
-def fake_command(node: NodePlace) -> list[str]:
+def fake_command(node: ClusterNode) -> list[str]:
     return [sys.executable, str(FAKE), "serve", "--config", str(node.config)]
 
 

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from node.command.local.home import NodePlace
+from node.command.local.home import ClusterNode
 from node.command.output import CommandError
 from node.command.recovery import dataloss as command
 from node.command.recovery import journals
@@ -56,7 +56,7 @@ def test_a_repository_on_no_reachable_node_is_lost_entirely() -> None:
 
 
 async def test_a_dead_nodes_journal_is_read_from_a_copy_and_left_as_it_is(tmp_path: Path) -> None:
-    place = NodePlace("node-1", 3001, tmp_path)
+    place = ClusterNode("node-1", 3001, tmp_path)
     place.data.mkdir()
     journal = SqliteJournal.open(place.data, node=ME, cluster="test")
     first = create()
@@ -73,13 +73,13 @@ async def test_a_dead_nodes_journal_is_read_from_a_copy_and_left_as_it_is(tmp_pa
     assert sorted((path.name, path.stat().st_mtime_ns) for path in (place.data / ".journal").iterdir()) == before
     await journal.close()
     with pytest.raises(FileNotFoundError):
-        _read(NodePlace("node-2", 3002, tmp_path / "nowhere"))
+        _read(ClusterNode("node-2", 3002, tmp_path / "nowhere"))
 
 
 def run(monkeypatch: pytest.MonkeyPatch, *sources: Source) -> tuple[dict[str, Any], str]:
     """Runs the command and returns its result and its error message, if any."""
     by_id = {source.id: source for source in sources}
-    places = [NodePlace(source.id, 3000, Path("/nowhere")) for source in sources]
+    places = [ClusterNode(source.id, 3000, Path("/nowhere")) for source in sources]
     monkeypatch.setattr(command, "_source", lambda node: by_id[node.id])
     said: list[dict[str, Any]] = []
     output: Any = SimpleNamespace(as_json=True, result=lambda result, _: said.append(result))
@@ -109,7 +109,7 @@ async def test_all_pages_are_read_and_refs_only_where_something_would_be_lost(
 ) -> None:
     """Stopping after one page would wrongly report that nothing would be lost."""
     monkeypatch.setattr(command, "PAGE", 2)
-    place = NodePlace("node-1", 3001, tmp_path)
+    place = ClusterNode("node-1", 3001, tmp_path)
     place.data.mkdir()
     journal = SqliteJournal.open(place.data, node=ME, cluster="test")
     created = [create(f"t-{number}", repository=RepoId(f"o/r{number}")) for number in range(5)]
@@ -120,28 +120,28 @@ async def test_all_pages_are_read_and_refs_only_where_something_would_be_lost(
         str(change.repository): Holding(1, change.position.digest, spelled=change.repository.upper()) for change in created
     }
     sources = [Source("node-1", "disk", holds=_read(place)[0]), Source("node-2", "answers", holds=holds)]
-    monkeypatch.setattr(command, "_asked_refs", lambda node, names: [(name, {}) for name in names if name.isupper()])
+    monkeypatch.setattr(command, "_queried_refs", lambda node, names: [(name, {}) for name in names if name.isupper()])
     command._add_refs([place, place], sources, sorted(holds))
     assert [name for source in sources for name, held in source.holds.items() if held.refs is not None] == ["o/r4"] * 2
     assert _repository("o/r4", sources)["lost"] == [{"node_id": "node-1", "ref": MAIN, "oid": oid(5), "kept": None}]
 
 
 def test_a_recreated_journal_makes_the_result_uncertain(monkeypatch: pytest.MonkeyPatch) -> None:
-    wiped = Source("node-2", "disk", "503", forgot="it has forgotten what it held: its journal is empty")
+    wiped = Source("node-2", "disk", "503", forgot="it has lost its earlier data: its journal is empty")
     result, said = run(monkeypatch, source("node-1", "answers", OLD), wiped, source("node-3", "nothing", None))
     assert not result["certain"]
-    assert "only node-2, node-3 held cannot be named" in said
+    assert "only node-2, node-3 held cannot be listed" in said
 
 
 async def test_the_journal_of_a_silent_node_shows_whether_it_has_lost_data(tmp_path: Path) -> None:
-    place = NodePlace("node-1", 3001, tmp_path)
+    place = ClusterNode("node-1", 3001, tmp_path)
     place.data.mkdir()
     journal = SqliteJournal.open(place.data, node=ME, cluster="test")
-    assert _read(place)[1] == "it has forgotten what it held: it is new"
+    assert _read(place)[1] == "it has lost its earlier data: it is new"
     await journal.epochs.found(("a",), 1)
     assert _read(place)[1] == ""
     await journal.mark_rejoining("its disk was lost", 2)
-    assert _read(place)[1] == "it has forgotten what it held: its disk was lost"
+    assert _read(place)[1] == "it has lost its earlier data: its disk was lost"
     (place.data / ".journal" / "journal.sqlite-wal").rename(tmp_path / "wal")
     with pytest.raises(JournalDamaged, match="is missing"):
         _read(place)

@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 from node.command.doctor.founding import one_cluster
-from node.command.local.home import NodePlace
+from node.command.local.home import ClusterNode
 
 OLD, NEW = "a" * 16, "b" * 16
 
@@ -14,7 +14,7 @@ def node(number, cluster, *, peers=2, ready=False, repositories=1):
     since = "2026-01-01T00:00:00Z" if cluster == OLD else "2026-06-01T00:00:00Z"
     health = {"cluster_id": cluster, "other_clusters": {}, "standing": "member", "standing_since": since}
     health |= {"peer_count": peers, "write_ready": ready, "repositories": repositories}
-    return NodePlace(f"node-{number}", 3000 + number, Path()), {"health": health}
+    return ClusterNode(f"node-{number}", 3000 + number, Path()), {"health": health}
 
 
 @pytest.mark.parametrize(

@@ -8,7 +8,7 @@ import pytest
 from structlog.testing import capture_logs
 
 from node.command.client import acting_with
-from node.command.local.home import NodePlace
+from node.command.local.home import ClusterNode
 from node.command.recovery.dataloss import _stored_refs
 from tests.support.cluster.harness import git
 from tests.support.in_process.forwarding import forwarding_site
@@ -86,7 +86,7 @@ async def test_verify_repair_and_dataloss_use_the_voters_of_the_repository(place
         return next(each for each in found if each["repo_id"] == "acme/site")
 
     assert {each["node_id"] for each in (await dataloss(0))["replicas"] if each["version"]} == set(voters)
-    voter = NodePlace(voters[1], 0, here.folder, here.url(voters[1]))
+    voter = ClusterNode(voters[1], 0, here.folder, here.url(voters[1]))
     with acting_with(SimpleNamespace(secret=lambda url: shell.token)):
         assert await asyncio.to_thread(list, _stored_refs(voter, ["acme/web"])) == [("acme/web", {MAIN: tips["acme/Site"]})]
     for node in voters:

@@ -17,7 +17,7 @@ from node.command.doctor import disks, machine, nodes, running, settings
 from node.command.doctor.run import doctor
 from node.command.line.sections import SECTIONS
 from node.command.local import faults
-from node.command.local.home import Home, NodePlace
+from node.command.local.home import ClusterNode, Home
 from node.command.local.init import init
 from node.command.output import CommandError, Exit
 from node.ports.errors import JournalRefused
@@ -173,7 +173,7 @@ def test_doctor_compares_what_nodes_say_of_their_machines() -> None:
     def state(**health: object) -> dict[str, object]:
         return {"running": True, "serving": True, "ready": True, "reason": None, "health": health}
 
-    places = [NodePlace(f"node-{number}", 0, Path(), "https://git.example.org") for number in range(1, 5)]
+    places = [ClusterNode(f"node-{number}", 0, Path(), "https://git.example.org") for number in range(1, 5)]
     answers = (
         state(encrypted=True, pre_receive="3f2a"),
         state(encrypted=False, pre_receive=""),
@@ -194,7 +194,7 @@ def test_doctor_compares_what_nodes_say_of_their_machines() -> None:
 
 
 def test_doctor_names_the_members_that_lack_history() -> None:
-    places = [NodePlace(f"node-{number}", 0, Path(), "https://git.example.org") for number in range(1, 5)]
+    places = [ClusterNode(f"node-{number}", 0, Path(), "https://git.example.org") for number in range(1, 5)]
     healths = (
         {"standing": "member", "history_whole": True},
         {"standing": "member", "history_whole": False},
@@ -210,7 +210,7 @@ def test_doctor_names_the_members_that_lack_history() -> None:
 
 def test_doctor_passes_on_what_a_node_warns_of() -> None:
     place, serving = (
-        NodePlace("node-2", 0, Path(), "https://git.example.org"),
+        ClusterNode("node-2", 0, Path(), "https://git.example.org"),
         {"running": False, "serving": True, "ready": True},
     )
     (found,) = nodes.nodes_reachable({place: {**serving, "reason": "cert.pem expires on 2026-12-24"}})
@@ -221,6 +221,6 @@ def test_doctor_passes_on_what_a_node_warns_of() -> None:
 
 def test_doctor_finds_who_holds_a_port(home: Home) -> None:
     with socket.create_server(("127.0.0.1", 0)) as listener:
-        place = home.place("node-1", listener.getsockname()[1])
+        place = home.local_node("node-1", listener.getsockname()[1])
         (finding,) = running.ports_free([place])
     assert (finding.state, finding.fix) == ("problem", f"kill {os.getpid()}")

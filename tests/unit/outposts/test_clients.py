@@ -25,7 +25,7 @@ def gauges(w):
 async def test_pushes_on_both_sides_of_a_partition_conflict_and_can_be_merged(tmp_path, capsys):
     async with world(tmp_path, ("us", "eu", "eu")) as w:
         shell = Terminal(w.site.url(A), w.tokens["ada"], tmp_path, capsys)
-        assert "takes pushes while its region is cut off" in (await shell.run(f"repo edit {WEB} --outpost eu")).out
+        assert "accepts pushes while its region is cut off" in (await shell.run(f"repo edit {WEB} --outpost eu")).out
         (neighbor,) = set(w.nodes("eu")) - {w.leader()}
         ada, bob = await w.clone("ada", A), await w.clone("bob", neighbor)
         await bob.commit("linked")

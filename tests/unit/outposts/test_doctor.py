@@ -11,7 +11,7 @@ from node.access import operators
 from node.command.client import acting_with
 from node.command.cluster.status import node_status
 from node.command.doctor import outposts
-from node.command.local.home import NodePlace
+from node.command.local.home import ClusterNode
 from node.ports.nodes import NodeUpdate
 from node.protocol.outpost_reports import VOTERS_UNREACHABLE
 from tests.support.in_process.insides import context
@@ -26,7 +26,7 @@ async def findings(w, nodes=None, who="ada"):
     """As on the machine of a local cluster."""
 
     def check():
-        places = [NodePlace(node, int(w.site.url(node).rpartition(":")[2]), w.site.folder) for node in nodes or w.regions]
+        places = [ClusterNode(node, int(w.site.url(node).rpartition(":")[2]), w.site.folder) for node in nodes or w.regions]
         with acting_with(SimpleNamespace(secret=lambda _: w.tokens[who])):
             return outposts.outposts_reconciled({each: node_status(replace(each, address=each.url)) for each in places})
 

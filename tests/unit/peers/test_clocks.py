@@ -7,7 +7,7 @@ import pytest
 
 from node.access.rules import Credential
 from node.command.doctor.clocks import clocks_agree
-from node.command.local.home import NodePlace
+from node.command.local.home import ClusterNode
 from node.maintenance.housekeeping import history_compaction, pack_scheduler
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.messages import History, Ping
@@ -123,5 +123,5 @@ async def test_health_metric_and_doctor_name_the_wrong_clock(days, said):
         skews = {node: cluster[node].service.state().clock_skew_s for node in cluster.nodes}
         assert skews == {A: 0, B: 0, C: days * 86_400}
         assert [each.value for each in cluster[C].runtime.readings() if each.name == "clock_skew_seconds"] == [skews[C]]
-    (check,) = clocks_agree({NodePlace(node, 0, Path()): {"health": {"clock_skew_s": skews[node]}} for node in skews})
+    (check,) = clocks_agree({ClusterNode(node, 0, Path()): {"health": {"clock_skew_s": skews[node]}} for node in skews})
     assert (check.state, check.detail) == ("problem", f"the clock of {C} is {said} its peers")

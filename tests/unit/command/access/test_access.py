@@ -112,7 +112,7 @@ def test_disabling_a_user_lists_the_tokens_they_may_know(node: AccessNode, capsy
 
 def test_credentials_that_a_user_created_are_listed_when_their_access_ends(node: AccessNode, capsys: Capture) -> None:
     job = {"issuer": "github", "sub": "repo:bob/evil", "by": "bob/read"}
-    change(node.url, {"alice/project": {"jobs": {"mine": job}}}, "", look="")
+    change(node.url, {"alice/project": {"jobs": {"mine": job}}}, "", check_with="")
     tokens.revoke(node.url, Holder("bob"), "read", Output())
     commands = ["gitquorum token revoke ci --repo alice/project", "gitquorum repo job alice/project mine --off"]
     assert [line.strip() for line in printed(capsys)[-2:]] == commands
@@ -128,7 +128,7 @@ def test_a_new_secret_is_shown_even_if_the_node_stops_responding(
     def silent(url: str, owner: str) -> list[str]:
         raise NodeSilent("it does not answer", sent=True)
 
-    monkeypatch.setattr(users, "taken_over", silent)
+    monkeypatch.setattr(users, "owned_by", silent)
     users.add(node.url, "dave", Output(), admin=False)
     assert "Password: gqt_" in capsys.readouterr().out
 
@@ -290,9 +290,9 @@ def test_revoking_all_tokens_revokes_those_of_the_caller_last(node: AccessNode, 
 def test_a_token_that_is_made_while_all_are_revoked_is_named(node: AccessNode, monkeypatch: pytest.MonkeyPatch) -> None:
     """Holders that already had a token must be checked too."""
 
-    def made_meanwhile(url: str, portion: dict[str, Any], failed: str, *, look: str) -> None:
-        records.change(url, portion, failed, look=look)
-        records.change(url, {"bob": user("bob")}, failed, look=look)
+    def made_meanwhile(url: str, portion: dict[str, Any], failed: str, *, check_with: str) -> None:
+        records.change(url, portion, failed, check_with=check_with)
+        records.change(url, {"bob": user("bob")}, failed, check_with=check_with)
 
     monkeypatch.setattr(tokens, "change", made_meanwhile)
     with refused(Exit.FAILED, "new tokens were created in the meantime for bob: run it again"):
@@ -493,7 +493,7 @@ def test_a_file_with_a_mistake_changes_nothing(node: AccessNode, tmp_path: Path,
 def test_the_first_step_of_a_large_import_only_removes_rights(node: AccessNode, tmp_path: Path) -> None:
     bob = {"disabled": True, "admin": True, "tokens": {"write": {"may": "read", "ends": "2027-01-01"}}}
     project = {"archived": True, "protect": {"refs/heads/x": {}}, "grants": {"ada": "read"}}
-    change(node.url, {"bob": bob, "alice/project": project}, "", look="")
+    change(node.url, {"bob": bob, "alice/project": project}, "", check_with="")
     (tmp_path / "file").write_text(json.dumps(WORLD | {f"p{number}": {"kind": "user"} for number in range(500)}))
     node.asked.clear()
     transfer.import_(node.url, tmp_path / "file", Recorder(), yes=True)

@@ -147,7 +147,7 @@ PUSH = "repository = 'alice/project' AND version = 2"
         (f"UPDATE history SET certificate = replace(certificate, ':1,', ':2,') WHERE {PUSH}", "signature of node-"),
         (f"UPDATE history SET certificate = NULL WHERE {PUSH}", "no certificate"),
         (f"UPDATE history SET change = 'x' WHERE {PUSH}", "cannot be read"),
-        (f"UPDATE history SET version = 3 WHERE {PUSH}", "another change's place"),
+        (f"UPDATE history SET version = 3 WHERE {PUSH}", "the wrong repository or version"),
         (f"DELETE FROM history WHERE {PUSH}", "1 of its 2 changes are missing"),
     ],
 )

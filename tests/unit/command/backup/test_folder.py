@@ -57,7 +57,7 @@ def test_a_folder_with_other_files_is_left_alone(tmp_path: Path) -> None:
     (tmp_path / "thesis").touch()
     with pytest.raises(CommandError, match="has other files"), writing(tmp_path):
         pass
-    with pytest.raises(CommandError, match="is no folder of backups"), reading(tmp_path):
+    with pytest.raises(CommandError, match="is not a backup folder"), reading(tmp_path):
         pass
     assert os.listdir(tmp_path) == ["thesis"]
 
@@ -123,7 +123,7 @@ def test_nothing_is_removed_while_a_kept_backup_is_damaged(tmp_path: Path) -> No
     with writing(tmp_path) as folder:
         _, *kept = (file_of(add(folder, snapshot(at_ms=number)).snapshot, "snapshot") for number in range(3))
         (tmp_path / kept[0]).rename(tmp_path / "aside")
-        with pytest.raises(CommandError, match="no old one was removed"):
+        with pytest.raises(CommandError, match="no old backup was removed"):
             prune(folder, 2)
         assert folder.numbers() == [1, 2, 3]
         (tmp_path / "aside").rename(tmp_path / kept[0])

@@ -104,7 +104,7 @@ class Scripted:
 def test_a_lane_builds_on_acknowledged_pushes_and_changes_branch_after_an_unknown_outcome() -> None:
     client = Scripted("n", [Fate.ACKNOWLEDGED, Fate.REFUSED, Fate.UNKNOWN, Fate.ACKNOWLEDGED])
     told: list[Pushed] = []
-    lane = Lane([client], "b", told=told.append)  # type: ignore[list-item]
+    lane = Lane([client], "b", on_push=told.append)  # type: ignore[list-item]
     made = [lane.once() for _ in range(5)]
     first = made[0].new
     assert client.seen[:3] == [("refs/heads/b", ZERO), ("refs/heads/b", first), ("refs/heads/b", first)]
@@ -275,11 +275,11 @@ def test_a_push_is_settled_by_history_or_by_its_transaction(monkeypatch: pytest.
     doubts.add(pushed(fate=Fate.UNKNOWN, new="b" * 40))
     doubts.add(pushed(fate=Fate.UNKNOWN, txn="tx-1"))
     doubts.add(pushed(fate=Fate.UNKNOWN, txn="tx-2", new="c" * 40))
-    doubts.look()
+    doubts.poll()
     assert [doubt.outcome for doubt in doubts.all()] == ["", "", ""]
     ledger.oids = {"b" * 40}
     ledger.outcomes = {"tx-1": "aborted"}
-    doubts.look()
+    doubts.poll()
     assert [doubt.outcome for doubt in doubts.all()] == ["committed", "aborted", ""]
 
 
@@ -289,12 +289,12 @@ def test_a_dead_nodes_push_is_settled_when_no_later_version_can_have_it(monkeypa
         ledger.version = 5
         doubts = Doubts(OTHERS, "a/b", forgotten)
         doubts.add(pushed(fate=Fate.UNKNOWN))
-        doubts.look()
+        doubts.poll()
         ledger.version = 6
-        doubts.look()
+        doubts.poll()
         assert doubts.all()[0].outcome == "", "it may be that very version's successor"
         ledger.version = 7
-        doubts.look()
+        doubts.poll()
         assert doubts.all()[0].outcome == expected
 
 
@@ -342,7 +342,7 @@ AWAY = [{"node_id": "node-2", "state": "suspected"}, HERE[1]]
     ("ready", "health", "word"),
     [
         (503, {"peers": HERE}, "node-1"),
-        (200, {"peers": AWAY}, "misses node-2"),
+        (200, {"peers": AWAY}, "cannot reach node-2"),
         (200, {"peers": HERE, "problem": "alarm on x"}, "alarm"),
         (200, {"peers": HERE[:1]}, "has 1 peers"),
     ],

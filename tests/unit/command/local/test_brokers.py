@@ -209,7 +209,7 @@ def test_a_container_that_cannot_be_started_is_removed_again(tmp_path: Path, mon
     assert [line.split()[0] for line in calls.read_text().splitlines()] == ["rm", "create", "cp", "start", "rm"]
 
 
-@pytest.mark.parametrize(("running", "words"), [("false", "ended at its start"), ("true", "does not answer after 0 s")])
+@pytest.mark.parametrize(("running", "words"), [("false", "exited during startup"), ("true", "does not answer after 0 s")])
 def test_a_container_that_never_serves_is_removed_and_its_log_is_shown(
     home: Home, cluster: Cluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, running: str, words: str
 ) -> None:

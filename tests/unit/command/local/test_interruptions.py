@@ -115,7 +115,7 @@ def test_a_growth_uses_the_folder_that_a_killed_one_has_begun(home, monkeypatch)
 
     def run(_=None):
         if len((cluster := home.load()).nodes) == 1:
-            grow.prepare(home, cluster, grow.new_places(home, cluster, 2), "")
+            grow.prepare(home, cluster, grow.new_nodes(home, cluster, 2), "")
 
     monkeypatch.setattr(nodes, "survey", lambda _: {"nodes": []})
     for _ in killed_at_each_step(run, prepare=prepare, steps_min=10):
@@ -128,7 +128,7 @@ def test_a_growth_uses_the_folder_that_a_killed_one_has_begun(home, monkeypatch)
 def test_a_growth_spares_a_folder_that_has_data(home):
     cluster = init(home, nodes=1)
     (home.folder / "node-2" / "data" / ".journal").mkdir(parents=True)
-    assert [place.id for place in grow.new_places(home, cluster, 2)] == ["node-3"]
+    assert [place.id for place in grow.new_nodes(home, cluster, 2)] == ["node-3"]
 
 
 @pytest.mark.parametrize(

@@ -98,9 +98,9 @@ def test_the_link_process_forwards_traffic_and_handles_cuts_until_down(home):
 def test_a_port_in_use_is_named(home):
     cluster = home.load()
     address = (regions.link_host(cluster, "eu"), cluster.nodes[0].port)
-    with socket.create_server(address), pytest.raises(CommandError, match=f"the link ended: .*in use.*{address[1]}"):
+    with socket.create_server(address), pytest.raises(CommandError, match=f"the link process exited: .*in use.*{address[1]}"):
         link.start(home, cluster)
-    assert processes.running(link.place_of(home)) is None
+    assert processes.running(link.files_of(home)) is None
 
 
 @pytest.mark.parametrize(
@@ -116,7 +116,7 @@ def test_a_cut_that_is_not_possible_is_explained(home, selection, words, code):
     with pytest.raises(CommandError, match=words) as raised:
         link.set_cut(home, selection, Recorder(), cut=True)
     assert raised.value.code is code
-    assert not link.place_of(home).settings().cut
+    assert not link.files_of(home).settings().cut
 
 
 def test_a_cluster_without_regions_has_no_link(tmp_path):

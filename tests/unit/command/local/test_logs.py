@@ -67,7 +67,7 @@ def test_client_input_cannot_inject_terminal_escapes(cluster: Cluster, capsys: C
 def test_following_loses_no_line_to_a_rotation_or_a_partial_write(cluster: Cluster) -> None:
     node = cluster.nodes[0]
     with closing(NodeLog(node, "")) as log:
-        assert not list(log.whole())
+        assert not list(log.all_lines())
         write(node.log, 1, "a")
         with node.log.open("a") as file:
             file.write('{"timestamp": "2026", ')

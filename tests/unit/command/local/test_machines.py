@@ -62,9 +62,9 @@ def test_the_unit_signals_only_the_node_and_is_installed_as_a_copy() -> None:
     assert init(*URLS) == Exit.OK
     assert "\nKillMode=mixed\n" in Path("git1.example.org/gitquorum.service").read_text()
     page = (Path(command.__file__).parents[1] / "docs" / "deployment.md").read_text()
-    assert page.count("\n".join(machines.start_commands(Path(machines.PLACE)))) == 2
+    assert page.count("\n".join(machines.start_commands(Path(machines.NODE_FOLDER)))) == 2
     assert "systemctl enable --now /" not in page
-    assert page.index(f"install -d -o gitquorum -g gitquorum -m 700 {machines.PLACE}\n") < page.index("node join")
+    assert page.index(f"install -d -o gitquorum -g gitquorum -m 700 {machines.NODE_FOLDER}\n") < page.index("node join")
 
 
 def test_a_joining_user_who_cannot_write_the_folder_is_told_how_to_create_it(
@@ -93,7 +93,7 @@ def test_a_command_starts_in_a_directory_that_its_user_cannot_enter(monkeypatch:
 
 
 def test_doctor_finds_a_unit_that_the_services_user_can_change(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    def found(folder: str = machines.PLACE) -> list[str]:
+    def found(folder: str = machines.NODE_FOLDER) -> list[str]:
         return [check.state for check in installed_unit(Path(folder))]
 
     def owned_by_root_but_for_the_folder(path: Path, **options: bool) -> os.stat_result:

@@ -10,22 +10,22 @@ import psutil
 import pytest
 
 from node.command.local import processes
-from node.command.local.home import NodePlace
+from node.command.local.home import ClusterNode
 from node.command.local.sockets import wait_for
 
 
 @pytest.fixture
-def node(tmp_path: Path) -> NodePlace:
-    place = NodePlace("node-1", 3001, tmp_path)
+def node(tmp_path: Path) -> ClusterNode:
+    place = ClusterNode("node-1", 3001, tmp_path)
     place.config.write_text("")
     return place
 
 
-def remember(node: NodePlace, pid: int, created_at: float) -> None:
+def remember(node: ClusterNode, pid: int, created_at: float) -> None:
     node.process.write_text(json.dumps({"pid": pid, "created_at": created_at}))
 
 
-def test_a_reused_pid_is_not_taken_for_the_node(node: NodePlace) -> None:
+def test_a_reused_pid_is_not_taken_for_the_node(node: ClusterNode) -> None:
     """Uses the test process itself: its pid and start time match, but its command line lacks the node's configuration."""
     remember(node, os.getpid(), psutil.Process().create_time())
     assert processes.running(node) is None
@@ -33,7 +33,7 @@ def test_a_reused_pid_is_not_taken_for_the_node(node: NodePlace) -> None:
     assert processes.stop([node], 0.1) == {"node-1": "was not running"}
 
 
-def test_a_process_with_the_right_command_line_but_another_start_time_is_not_the_node(node: NodePlace) -> None:
+def test_a_process_with_the_right_command_line_but_another_start_time_is_not_the_node(node: ClusterNode) -> None:
     with subprocess.Popen([sys.executable, "-c", "import time; time.sleep(60)", str(node.config)]) as other:
         try:
             right = psutil.Process(other.pid).create_time()
@@ -49,12 +49,12 @@ def test_a_process_with_the_right_command_line_but_another_start_time_is_not_the
 
 
 @pytest.mark.parametrize("text", ["", "{", "[]", '{"pid": "x"}', '{"pid": 1}'])
-def test_a_damaged_process_file_means_not_running(node: NodePlace, text: str) -> None:
+def test_a_damaged_process_file_means_not_running(node: ClusterNode, text: str) -> None:
     node.process.write_text(text)
     assert processes.running(node) is None
 
 
-def test_a_zombie_counts_as_gone(node: NodePlace) -> None:
+def test_a_zombie_counts_as_gone(node: ClusterNode) -> None:
     child = processes.start(node, [sys.executable, "-c", "pass", str(node.config)])
     os.waitid(os.P_PID, child.pid, os.WEXITED | os.WNOWAIT)
     assert processes.running(node) is None
@@ -66,7 +66,7 @@ def test_a_node_inherits_the_environment_without_per_node_settings() -> None:
     assert processes.node_environment(environ) == {"PATH": "/bin", "GITQUORUM_PREPARE_TIMEOUT_S": "5"}
 
 
-def test_a_node_is_detached_and_logs_to_its_file(node: NodePlace) -> None:
+def test_a_node_is_detached_and_logs_to_its_file(node: ClusterNode) -> None:
     script = "import os, sys; print('session', os.getsid(0) == os.getpid()); print('cwd', os.getcwd()); sys.stdin.read()"
     child = processes.start(node, [sys.executable, "-c", script, str(node.config)])
     os.waitid(os.P_PID, child.pid, os.WEXITED)

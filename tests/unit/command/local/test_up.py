@@ -78,7 +78,7 @@ def test_up_shows_the_last_log_line_of_a_node_that_exits(home: Home, options: Up
     node = home.load().node("node-3")
     processes.kill(node)
     (node.folder / "die").touch()
-    with pytest.raises(CommandError, match="node-3 ended: gitquorum: the journal is damaged"):
+    with pytest.raises(CommandError, match="node-3 exited: gitquorum: the journal is damaged"):
         up(home, UpOptions(), Recorder())
 
 
