@@ -36,7 +36,7 @@ def _http_url(value: str) -> str:
     if parts.scheme not in ("http", "https") or not parts.hostname:
         raise ValueError(f"{value!r} is not an http:// or https:// URL")
     if "@" in parts.netloc or parts.query or parts.fragment:
-        raise ValueError("such a URL has no user, no query and no fragment: it is shown to everybody")
+        raise ValueError("this URL is shown to everybody, so it must have no user, query or fragment")
     try:
         parts.netloc.encode("idna")
         if parts.port == 0:
@@ -44,7 +44,7 @@ def _http_url(value: str) -> str:
         if any(character <= " " or character == "\x7f" for character in value):
             raise ValueError("it has a space or a control character")
     except ValueError as error:
-        raise ValueError(f"{value!r} cannot be connected to: {error}") from error
+        raise ValueError(f"{value!r} is not a usable address: {error}") from error
     return value.rstrip("/")
 
 
@@ -71,12 +71,12 @@ class Member(BaseModel):
     model_config = ConfigDict(frozen=True, extra="forbid")
 
     id: str = Field(description="Node id, for example node-1.")
-    url: str = Field(description="Where its HTTP front end is reached by clients and peers.")
+    url: str = Field(description="URL at which clients and peers reach its HTTP front end.")
     public_keys: tuple[str, ...] = Field(
-        description="Ed25519 public keys, base64. Whatever one of them has signed counts as this member's word."
+        description="Ed25519 public keys, in base64. A signature by any of them is accepted as this member's."
     )
     retired_keys: tuple[str, ...] = Field(
-        default=(), description="Its earlier public keys. They still prove old changes, and sign nothing new."
+        default=(), description="Its earlier public keys. They still verify old changes, but not new ones."
     )
 
     @field_validator("id")
@@ -108,9 +108,9 @@ class Issuer(BaseModel):
 
     model_config = ConfigDict(frozen=True, extra="forbid")
 
-    name: str = Field(description="What records and commands call it.")
-    url: str = Field(description="Exactly what its JWTs have as iss. Its keys are found from there (OpenID Connect Discovery).")
-    audience: str = Field(min_length=1, description="What its JWTs for this cluster have as aud.")
+    name: str = Field(description="Name of the issuer in records and commands.")
+    url: str = Field(description="The exact iss claim of its JWTs. Its keys are fetched from there (OpenID Connect Discovery).")
+    audience: str = Field(min_length=1, description="The aud claim of its JWTs for this cluster.")
 
     @field_validator("name")
     @classmethod
@@ -122,7 +122,7 @@ class Issuer(BaseModel):
     def _url(cls, value: str) -> str:
         _http_url(value)
         if not is_protected(value):
-            raise ValueError(f"{value} has to begin with https://: whoever changes its keys on the way can sign in as anybody")
+            raise ValueError(f"{value} must begin with https://: keys altered in transit would let an attacker sign in")
         return value
 
 
@@ -158,7 +158,9 @@ class Config(BaseSettings):
         description="Initial number of copies of each repository. Unset: all nodes. Change it with gitquorum node replicas.",
     )
     replace_after_s: float = Field(
-        default=900.0, ge=0, description="A node that is silent for this long has its copies made again elsewhere. 0: never."
+        default=900.0,
+        ge=0,
+        description="After a node has been silent for this long, its copies are re-created elsewhere. 0: never.",
     )
     data_dir: Path = Field(description="Folder for repositories and journal. Only one process may use it.")
     private_key: Path = Field(description="File with this node's Ed25519 private key (PEM). Only its owner may have access.")
@@ -185,7 +187,7 @@ class Config(BaseSettings):
     )
 
     ssh_port: int | None = Field(
-        default=None, ge=1, le=65_535, description="Port for git over SSH (docs/ssh.md). Unset, or with open access: none."
+        default=None, ge=1, le=65_535, description="Port for git over SSH (docs/ssh.md). Off if unset, or with open access."
     )
     ssh_host: str | None = Field(default=None, description="Address on which ssh_port listens. Unset: host.")
     public_ssh: str | None = Field(
@@ -200,18 +202,18 @@ class Config(BaseSettings):
     )
 
     metrics_port: int | None = Field(
-        default=None, ge=1, le=65_535, description="Port for /metrics (docs/metrics.md). It asks for no token. Unset: none."
+        default=None, ge=1, le=65_535, description="Port for /metrics (docs/metrics.md). It needs no token. Off if unset."
     )
     metrics_host: str = Field(default="127.0.0.1", description="Address on which metrics_port listens.")
     metrics_names: bool = Field(
         default=False,
-        description="Adds the sizes of the 20 largest repositories to the metrics. Everybody who reaches metrics_port then "
+        description="Adds the sizes of the 20 largest repositories to the metrics. Anyone who can reach metrics_port then "
         "sees their names.",
     )
     otlp_url: str | None = Field(
         default=None,
-        description="Where transactions are sent as spans, by OTLP/HTTP: http://127.0.0.1:4318/v1/traces. They name "
-        "repositories. Unset or empty: nowhere.",
+        description="Where transactions are sent as spans, by OTLP/HTTP: http://127.0.0.1:4318/v1/traces. The spans name "
+        "repositories. Unset or empty: tracing is off.",
     )
     trace_share: float = Field(
         default=0.01,
@@ -228,7 +230,7 @@ class Config(BaseSettings):
 
     plaintext: bool = Field(
         default=False,
-        description="Allows connections with other machines without TLS. For a private network only.",
+        description="Allows connections to other machines without TLS. For a private network only.",
     )
 
     quorum: str = Field(
@@ -279,7 +281,7 @@ class Config(BaseSettings):
 
     pre_receive: Path | None = Field(
         default=None,
-        description="A program that may refuse pushes, called as git calls its hook pre-receive. The same on all nodes.",
+        description="A program that may refuse pushes, called like git's pre-receive hook. The same on all nodes.",
     )
 
     hook_targets: tuple[str, ...] = Field(
@@ -300,7 +302,7 @@ class Config(BaseSettings):
 
     prepare_timeout_s: Positive = Field(
         default=2.0,
-        description="Time in which a write of up to 2,500 refs must get its quorum; a larger one has more, in proportion.",
+        description="Time in which a write of up to 2,500 refs must get its quorum. Larger writes get proportionally more.",
     )
     abort_timeout_s: Positive = Field(
         default=0.6, description="Extra time for the abort. After it, the client is told that the outcome is unknown."
@@ -308,7 +310,7 @@ class Config(BaseSettings):
     read_timeout_s: Positive = Field(
         default=5.0, description="How long a linearizable read waits for a majority, or for a change in doubt."
     )
-    heartbeat_s: Positive = Field(default=0.5, description="Interval between heartbeats; ten times that in an idle cluster.")
+    heartbeat_s: Positive = Field(default=0.5, description="Interval between heartbeats; ten times longer in an idle cluster.")
     suspect_after_s: Positive = Field(default=1.5, description="Silence after which the node no longer waits for a peer.")
     stage_stall_timeout_s: Positive = Field(
         default=10.0, description="The node gives up the transfer of a pack from a peer after this long without progress."
@@ -322,20 +324,20 @@ class Config(BaseSettings):
     push_commands_bytes_max: int = Field(default=4 * 1024**2, ge=4096, description="Largest list of ref updates of a push.")
     fetch_request_bytes_max: int = Field(default=16 * 1024**2, ge=4096, description="Largest want/have list of a fetch.")
     gzip_ratio_max: int = Field(default=200, ge=2, description="Largest compression ratio of a request body.")
-    connections_max: int = Field(default=512, ge=8, description="Client connections at once. More get 503.")
-    pushes_max: int = Field(default=8, ge=1, description="Packs received or indexed at once. More wait, then get 503.")
-    fetches_max: int = Field(default=16, ge=1, description="git upload-pack processes at once. More wait.")
-    writes_max: int = Field(default=128, ge=1, description="Pushes, creations and deletions in progress at once. More wait.")
-    repository_writes_max: int = Field(default=64, ge=1, description="The same for one repository.")
+    connections_max: int = Field(default=512, ge=8, description="Maximum concurrent client connections. Further ones get 503.")
+    pushes_max: int = Field(default=8, ge=1, description="Packs received or indexed at once. Others wait, then get 503.")
+    fetches_max: int = Field(default=16, ge=1, description="Concurrent git upload-pack processes. Further fetches wait.")
+    writes_max: int = Field(default=128, ge=1, description="Concurrent pushes, creations and deletions. Further ones wait.")
+    repository_writes_max: int = Field(default=64, ge=1, description="Like writes_max, for one repository.")
     writes_waiting_max: int = Field(
-        default=256, ge=1, description="Writes that may wait, at most half of them for one repository. More get 503."
+        default=256, ge=1, description="Writes that may wait, at most half of them for one repository. Further ones get 503."
     )
     reads_max: int = Field(
-        default=256, ge=1, description="Reads that ask other nodes or wait for a version, at once. More wait."
+        default=256, ge=1, description="Concurrent reads that query other nodes or wait for a version. Further ones wait."
     )
-    repository_reads_max: int = Field(default=128, ge=1, description="The same for one repository.")
+    repository_reads_max: int = Field(default=128, ge=1, description="Like reads_max, for one repository.")
     reads_waiting_max: int = Field(
-        default=1024, ge=1, description="Reads that may wait, at most half of them for one repository. More get 503."
+        default=1024, ge=1, description="Reads that may wait, at most half of them for one repository. Further ones get 503."
     )
     client_requests_per_s: int = Field(
         default=1000,
@@ -375,10 +377,10 @@ class Config(BaseSettings):
         default=64 * 1024**2, ge=1024**2, description="Rate at which a node receives moved repositories. Halved during writes."
     )
     move_disk_share_max: float = Field(
-        default=0.85, gt=0, le=1, description="A node whose disk is fuller takes no repositories merely for balance."
+        default=0.85, gt=0, le=1, description="Disk usage above which a node accepts no repositories merely for balance."
     )
     history_days: float = Field(
-        default=30.0, gt=0, le=36_500, description="Age from which the journal compresses history. Nothing is deleted."
+        default=30.0, gt=0, le=36_500, description="Age at which the journal compresses history. Nothing is deleted."
     )
 
     join_packs: int = Field(
@@ -562,8 +564,8 @@ class Config(BaseSettings):
         elsewhere = list(self._reached_from_elsewhere())
         if self.access == "open" and elsewhere and not self.open_to_network:
             raise ValueError(
-                f'access = "open" lets everybody do everything, so it is for one machine only, and {elsewhere[0][0]} is not: '
-                'set access = "tokens", or accept that with open_to_network = true'
+                f'access = "open" lets everybody do everything, so it is for one machine only, unlike {elsewhere[0][0]}: '
+                'set access = "tokens", or accept the risk with open_to_network = true'
             )
         unprotected = [what for what, tls in (*elsewhere, *self._brokers_elsewhere(), *self._receiver_elsewhere()) if not tls]
         if unprotected and not self.plaintext:
@@ -574,7 +576,7 @@ class Config(BaseSettings):
         if self.lfs_store and not (self.lfs_access_key and self.lfs_secret_key):
             raise ValueError("lfs_store needs lfs_access_key and lfs_secret_key")
         if self.lfs_store and self.lfs_file_bytes_max > 5 * 1024**3:
-            raise ValueError("a bucket takes 5 GiB at once: lower lfs_file_bytes_max")
+            raise ValueError("a bucket accepts at most 5 GiB per upload: lower lfs_file_bytes_max")
         if self.metrics_port == self.port:
             raise ValueError("metrics_port and port are the same: metrics need a port of their own")
         if self.ssh_port is not None and self.ssh_port in (self.port, self.metrics_port):

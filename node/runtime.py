@@ -80,7 +80,7 @@ log = structlog.get_logger()
 
 DISK_WATCH_S, SHORT_WATCH_S = 5.0, 1.0
 """How often free space is checked: normally, and when it is low. Each write also triggers a check."""
-PLACE_WATCH_S = 2.0
+JOURNAL_WATCH_S = 2.0
 """Interval between checks that the journal's files are still there; each transaction checks too."""
 
 
@@ -264,13 +264,13 @@ class Runtime:
         peers, spawn, supervisor = self._context.peers, self._tasks.spawn, self._supervisor.run
         await peers.outbox.start(self.serving)
         spawn(peers.heartbeats.run())
-        spawn(supervisor("the check of the transport", peers.watch_transport))
-        spawn(supervisor("the keeping of what was seen of peers", peers.epochs.run))
-        spawn(supervisor("the check of access rights", self._access.run))
+        spawn(supervisor("the transport monitor", peers.watch_transport))
+        spawn(supervisor("the saving of peers' epochs", peers.epochs.run))
+        spawn(supervisor("the refresh of access rights", self._access.run))
         spawn(supervisor("the list of repositories", self.service.names.transitions.run))
-        spawn(supervisor("the check of the disk", self._watch_disk))
-        spawn(supervisor("the check of the journal's place", self._watch_place))
-        spawn(supervisor("the check of signs of damage", self.read_repair.run))
+        spawn(supervisor("the disk monitor", self._watch_disk))
+        spawn(supervisor("the journal file monitor", self._watch_journal))
+        spawn(supervisor("read repair", self.read_repair.run))
         spawn(supervisor("the cluster level", self.membership.upgrade.run))
         spawn(supervisor("the vouchers", self.membership.vouchers.run))
         spawn(supervisor("the list of nodes", self._node_list.run))
@@ -279,11 +279,11 @@ class Runtime:
         spawn(supervisor("the download of skipped history", self._backfill.run))
         spawn(supervisor("the compression of old history", self._old_history.run))
         spawn(supervisor("the rebalancer", self.rebalancer.run))
-        spawn(supervisor("the maintenance of packs", self._packing.run))
-        spawn(supervisor("the check of large files", self._reconciler.look))
+        spawn(supervisor("pack maintenance", self._packing.run))
+        spawn(supervisor("the large file check", self._reconciler.look))
         spawn(supervisor("the download of large files", self._reconciler.fetch))
-        spawn(supervisor("the scrub of large files", self._reconciler.scrub))
-        spawn(supervisor("the check of the bucket", self.service.files.check_bucket))
+        spawn(supervisor("the large file scrub", self._reconciler.scrub))
+        spawn(supervisor("the bucket monitor", self.service.files.check_bucket))
         spawn(supervisor("the outposts", self.service.outposts.run))
         spawn(supervisor("the webhooks", self.hooks.run))
         if self._context.config.otlp_url:
@@ -340,10 +340,10 @@ class Runtime:
             await asyncio.sleep(SHORT_WATCH_S if short else DISK_WATCH_S)
         log.error("disk failed", reason=self._disk.failed)
 
-    async def _watch_place(self) -> None:
+    async def _watch_journal(self) -> None:
         journal = self._context.journal
         while not journal.gone:
-            await asyncio.sleep(PLACE_WATCH_S)
+            await asyncio.sleep(JOURNAL_WATCH_S)
             await journal.look()
         if await self.membership.part():
             self.parted.set()

@@ -70,8 +70,8 @@ def split_url(url: str) -> tuple[str, str]:
     found = _URL.fullmatch(url) if len(url) <= URL_LENGTH_MAX else None
     if found is None or int(found["port"] or 0) > 65_535:
         raise ValueError(
-            f"write the URL as https://host:port/path, in at most {URL_LENGTH_MAX} characters of ASCII, "
-            "without user, password, spaces and #"
+            f"write the URL as https://host:port/path, in at most {URL_LENGTH_MAX} ASCII characters, "
+            "with no user, password, spaces or #"
         )
     port = "" if found["port"] in (None, _PORTS[found["scheme"]]) else f":{found['port']}"
     return f"{found['scheme']}://{found['host'].lower()}{port}", found["path"] or "/"

@@ -94,11 +94,11 @@ def _out_of_time(claims: Mapping[str, Any], now_s: int) -> str:
     """Returns why the JWT's times are invalid, or empty. The comparisons are written so that NaN is refused."""
     made, ends, begins = claims["iat"], claims["exp"], claims.get("nbf", claims["iat"])
     if not all(type(time) in (int, float) for time in (made, ends, begins)):
-        return "has times that are no numbers: sign in again"
+        return "has timestamps that are not numbers: sign in again"
     if not max(made, begins) <= now_s + CLOCKS_S:
-        return "is from the future: set the clocks, or try again later"
+        return "is from the future: synchronize the clocks, or try again later"
     if not ends > now_s - CLOCKS_S:
         return "has expired: sign in again"
     if not ends - made <= LIFETIME_S_MAX:
-        return "is valid for more than 24 hours: have the issuer make shorter ones"
+        return "is valid for more than 24 hours: configure the issuer for a shorter lifetime"
     return ""

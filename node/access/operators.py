@@ -38,17 +38,17 @@ def credential(text: str, cluster: str, me: NodeId, now_s: int, verify: Callable
         name, at, to_, signature = urlsafe_b64decode(text.removeprefix(PREFIX)).split(b" ", 3)
         node, at_s, to = check_node_id(name.decode("ascii")), int(at), to_.decode("ascii")
     except (ValueError, NameRefused):
-        return Credential(flaw="this is no operator's secret: copy all of it")
+        return Credential(flaw="this is not a valid operator's secret: copy all of it")
     if not verify(node, _statement(cluster, node, at_s, to), signature):
         return Credential(flaw=f"this operator's secret was not made with a key that {node} has in this cluster")
     if (to == PAGE) != (me == PAGE):
-        return Credential(flaw="an operator signs in to the page with the word of gitquorum open, which works nowhere else")
+        return Credential(flaw="operators sign in to the web UI with the code from gitquorum open, which works nowhere else")
     if to not in ("", me):
         return Credential(flaw=f"this operator's secret is for {to}, and this is {me}: make one with gitquorum token operator")
     if abs(now_s - at_s) > (PAGE_VALID_S if me == PAGE else VALID_S):
         made, here = (datetime.fromtimestamp(time_s, UTC).strftime("%Y-%m-%d %H:%M:%S UTC") for time_s in (at_s, now_s))
         return Credential(
-            flaw=f"this operator's secret was made at {made}, and here it is {here}: make a new one, or set the clocks"
+            flaw=f"this operator's secret was made at {made}, but this node's time is {here}: make a new one, or fix the clocks"
         )
     return Credential(operator=node)
 

@@ -142,10 +142,12 @@ class RepositoryRecord(_Strict, frozen=True):
 
     def __post_init__(self) -> None:
         if len(self.about) > 160:
-            raise ValueError("the description has at most 160 characters")
+            raise ValueError("the description can have at most 160 characters")
         _check_owners(self.grants)
         if len(self.protect) > RULES_MAX:
-            raise ValueError(f"a repository protects {RULES_MAX} patterns at most: use prefixes, such as refs/heads/release/*")
+            raise ValueError(
+                f"a repository can protect at most {RULES_MAX} patterns: use prefixes, such as refs/heads/release/*"
+            )
         for pattern in self.protect:
             _check_pattern(pattern)
         _check_labels(self.tokens, self.keys, self.jobs)
@@ -175,7 +177,7 @@ def name_of(tag: str) -> Name:
     folder, _, name = tag.removeprefix("refs/tags/").partition("/")
     name = PREFIX + name if folder == "hook" else name.replace("/%2E", "/.")
     if tag_of(name) != tag:
-        raise NameRefused(f"{tag} is no record")
+        raise NameRefused(f"{tag} is not a record")
     return check_name(name)
 
 
@@ -305,4 +307,4 @@ def _check_labels(*labels: Iterable[str]) -> None:
 
 def _check_subject(subject: str) -> None:
     if not subject or len(subject) > SUBJECT_MAX or not subject.isprintable():
-        raise ValueError(f"a subject has 1 to {SUBJECT_MAX} printable characters")
+        raise ValueError(f"a subject must have 1 to {SUBJECT_MAX} printable characters")

@@ -10,7 +10,7 @@ LIMIT_PATTERNS_MAX = 20
 def check_limit(patterns: Sequence[str], may: str) -> None:
     """Raises ``ValueError`` unless a token or key with the scope ``may`` can be limited to these refs."""
     if patterns and may != "write":
-        raise ValueError(f"refs limits the scope write, and cannot be combined with the scope {may}")
+        raise ValueError(f"refs applies only to the scope write, and cannot be combined with the scope {may}")
     if len(patterns) > LIMIT_PATTERNS_MAX:
         raise ValueError(f"refs takes at most {LIMIT_PATTERNS_MAX} patterns: use prefixes, such as refs/heads/bot/*")
     for pattern in patterns:

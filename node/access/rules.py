@@ -42,11 +42,11 @@ class Right(IntEnum):
     FETCH = 1
     """Clone, fetch and list refs: what a public repository allows anonymous clients."""
     READ = 2
-    """Also history, which names people and machines."""
+    """Also read the history, which names people and machines."""
     WRITE = 3
     """Push."""
     ADMIN = 4
-    """Settings, grants, tokens, deletion. On an account or a group: new repositories too. On the cluster: everything."""
+    """Manage settings, grants and tokens, and delete. On an owner, also create repositories; on the cluster, everything."""
     OPERATOR = 5
     """Operations that require a node's private key."""
 
@@ -87,7 +87,7 @@ def _closed(access: Snapshot, holder: str, right: Right, on: Name) -> str:
     if right > Right.READ and (on == REGISTER.key or (holder != CLUSTER and (on in RESERVED or on.startswith(f"{SYSTEM}/")))):
         return f"the name {on} is reserved: choose another one"
     if right is Right.WRITE and access.named(on).archived:
-        return f"the repository {on} is archived, and takes no pushes until an admin changes that"
+        return f"the repository {on} is archived, and accepts no pushes until an admin unarchives it"
     return ""
 
 
@@ -123,7 +123,7 @@ class Credential:
     actor: str = ""
     """The ``Who.name`` that an outpost has recorded for a push (H6). A client cannot set this."""
     expired: Token | Key | None = None
-    """With ``actor``: the token or key of that push, if it has expired and was removed or replaced afterwards."""
+    """The token or key of ``actor``'s push, if it has expired and was removed or replaced afterwards."""
     key: str = ""
     """The fingerprint of an SSH key whose signature was verified (S1). Over HTTP only a ticket leads to one."""
     only: tuple[RepoId, Right] | None = None
@@ -263,7 +263,7 @@ def _signed_in(access: Snapshot, login: Login, on: Name, shown: str) -> Who:
     command = f"gitquorum user link NAME {issuer} {quote(subject)}"
     if "/" in on:
         command += f" (for a CI job: gitquorum repo job {shown} NAME {issuer} {quote(subject)})"
-    return Who("unknown", Right.NONE, problem=f"no account here has this login of {issuer}: ask an admin to type {command}")
+    return Who("unknown", Right.NONE, problem=f"no account here has this login of {issuer}: ask an admin to run {command}")
 
 
 # ---------------------------------------------------------------- decisions

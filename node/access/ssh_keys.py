@@ -64,14 +64,14 @@ def fingerprint_of_line(line: str) -> str:
 def public_key(text: str) -> str:
     """The content of a ``.pub`` file without its comment. Raises ``ValueError``, which never repeats the text."""
     if "PRIVATE KEY" in text or text.startswith("PuTTY-User-Key-File"):
-        raise ValueError("this is a private key, which stays with you: give the file whose name ends in .pub")
+        raise ValueError("this is a private key, which you must not share: give the file whose name ends in .pub")
     if "BEGIN SSH2 PUBLIC KEY" in text:
         raise ValueError("this key is in PuTTY's format: convert it with ssh-keygen -i -f FILE")
     words = text.split()
     if len(text) > LENGTH_MAX or len(words) < 2 or not text.strip().replace("\t", " ").isprintable():
         raise ValueError("an SSH key is one line that begins like ssh-ed25519 AAAA: give the file whose name ends in .pub")
     if words[0] not in KINDS:
-        raise ValueError(f"only Ed25519, ECDSA, RSA and security keys are taken, without options or a certificate: {_MAKE}")
+        raise ValueError(f"only Ed25519, ECDSA, RSA and security keys are accepted, without options or a certificate: {_MAKE}")
     line = " ".join(words[:2])
     _check(line)
     return line
@@ -90,6 +90,6 @@ def _check(line: str) -> None:
     except (ValueError, UnsupportedAlgorithm, NotImplementedError):
         whole = False
     if not whole or not fingerprint_of_line(line):
-        raise ValueError("this SSH key is damaged or cut short: copy the whole line again")
+        raise ValueError("this SSH key is damaged or truncated: copy the whole line again")
     if isinstance(key, RSAPublicKey) and not RSA_BITS_MIN <= key.key_size <= RSA_BITS_MAX:
         raise ValueError(f"an RSA key needs {RSA_BITS_MIN} to {RSA_BITS_MAX} bits, and this one has {key.key_size}: {_MAKE}")

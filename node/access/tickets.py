@@ -21,6 +21,6 @@ def issue(by: Credential, repository: RepoId, right: Right, cluster: str, node: 
 
 def credential(ticket: str, cluster: str, now_s: int, verify: Verify) -> Credential:
     if (words := _FORM.open(ticket.removeprefix(PREFIX), cluster, now_s, verify)) is None:
-        return Credential(flaw="this ticket has ended, or is not from this cluster: run the command again")
+        return Credential(flaw="this ticket has expired, or is not from this cluster: run the command again")
     sha256, key, operator, repository, right = words
     return Credential(sha256, NodeId(operator) if operator else None, key=key, only=(RepoId(repository), Right[right]))

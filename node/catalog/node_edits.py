@@ -11,11 +11,11 @@ from node.catalog.nodes import Invitation, NodeList, NodeRecord, NodeStanding
 from node.protocol.model.ids import NodeId
 
 MEMBERS_MAX = 64
-"""Every pair of nodes exchanges heartbeats."""
+"""The cluster size is limited because every pair of nodes exchanges heartbeats."""
 WEIGHT_MIN, WEIGHT_MAX = 0.01, 100.0
 ZONE_PATTERN = r"^[A-Za-z0-9._-]{0,63}$"
 REGION_PATTERN = r"^[a-z][a-z0-9-]{0,31}$"
-"""It has to fit into ref names and repository ids."""
+"""A region's name has to fit into ref names and repository ids."""
 ACTIVE_MIN = 3
 """A drain leaves this many active nodes if ``replicas`` is ``all``."""
 
@@ -38,7 +38,7 @@ def member(nodes: NodeList, node: NodeId) -> NodeRecord:
 
 
 def add(nodes: NodeList, node: NodeId, record: NodeRecord) -> NodeList:
-    """Repeating it with the same address and key changes nothing."""
+    """Lists a node as joining. Repeating it with the same address and key changes nothing."""
     known = nodes.nodes.get(node)
     if known is not None and (known.url, known.public_keys) == (record.url, record.public_keys):
         return nodes
@@ -94,7 +94,7 @@ def stop_draining(nodes: NodeList, node: NodeId) -> NodeList:
 
 
 def remove(nodes: NodeList, node: NodeId) -> NodeList:
-    """The caller has checked that it votes on nothing. A node that never became active leaves no record."""
+    """Removes a node that, as the caller has checked, votes on nothing. One that never became active leaves no record."""
     if node in nodes.invitations or node in nodes.having("joining"):
         return replace(nodes, nodes=_without(nodes.nodes, node), invitations=_without(nodes.invitations, node))
     if node in nodes.having("removed"):
@@ -114,15 +114,15 @@ def update(nodes: NodeList, node: NodeId, record: NodeRecord) -> NodeList:
 
 
 def set_replicas(nodes: NodeList, replicas: int | None) -> NodeList:
-    """More replicas than nodes are allowed: each node then has a copy until the cluster grows."""
+    """Sets the number of replicas. It may exceed the number of nodes: each then has a copy until the cluster grows."""
     if replicas is not None and not 1 <= replicas <= MEMBERS_MAX:
-        raise RecordRefused(f"the number of replicas is between 1 and {MEMBERS_MAX}, or all")
+        raise RecordRefused(f"the number of replicas must be between 1 and {MEMBERS_MAX}, or all")
     return replace(nodes, replicas=replicas)
 
 
 def set_read_replicas(nodes: NodeList, count: int) -> NodeList:
     if not 0 <= count <= MEMBERS_MAX:
-        raise RecordRefused(f"the number of read replicas is between 0 and {MEMBERS_MAX}")
+        raise RecordRefused(f"the number of read replicas must be between 0 and {MEMBERS_MAX}")
     return replace(nodes, read_replicas=count)
 
 
@@ -166,11 +166,11 @@ def _check_new(nodes: NodeList, node: NodeId, record: NodeRecord) -> None:
 
 def _check(nodes: NodeList, node: NodeId, record: NodeRecord) -> None:
     if not re.fullmatch(ZONE_PATTERN, record.zone):
-        raise RecordRefused("a zone's name has up to 63 letters, digits, '.', '_' or '-'")
+        raise RecordRefused("a zone's name can have up to 63 letters, digits, '.', '_' or '-'")
     if record.region:
         _check_region(record.region)
     if not WEIGHT_MIN <= record.weight <= WEIGHT_MAX:
-        raise RecordRefused(f"a weight is between {WEIGHT_MIN:g} and {WEIGHT_MAX:g}")
+        raise RecordRefused(f"a weight must be between {WEIGHT_MIN:g} and {WEIGHT_MAX:g}")
     keys = set(record.public_keys)
     if keys.intersection(record.retired_keys):
         raise NodeChangeRefused("this key is retired; make a new one with: gitquorum node-key FILE")

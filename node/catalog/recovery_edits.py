@@ -1,4 +1,4 @@
-"""What a recovery changes in the list of repositories, as pure functions like those of ``naming.py``.
+"""What a recovery changes in the list of repositories, as pure functions like those of ``repository_edits.py``.
 
 A recovery abandons an ID. If a copy is left, the data continues under a new ID, the *successor*, which takes over the name, the
 former names, the state and the outposts in the same write. ``recovery/recoverer.py`` describes the steps before that write.
@@ -42,7 +42,7 @@ def former_names(lists: Lists, repository: RepoId) -> list[str]:
 
 
 def abandoned(lists: Lists, repositories: Iterable[RepoId]) -> Tags:
-    """An outpost is also taken out of its home's listing."""
+    """Abandons these repositories. An outpost is also removed from its home's listing."""
     tags: Tags = {}
     for repository in repositories:
         now = lists.updated(tags)

@@ -23,6 +23,6 @@ def reference(repository: str, name: str, state: State) -> str:
 
 
 def reference_in(lists: Lists, repository: str) -> str:
-    """An outpost is shown under the name of its home."""
+    """Like ``reference``, from the lists. An outpost is shown under the name of its home."""
     listing = lists.get(repository)
     return reference(repository, lists.name_of(lists.home_id(repository)), listing.state if listing else "live")

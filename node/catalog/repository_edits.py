@@ -59,7 +59,7 @@ def created(access: Snapshot, name: RepositoryName, listing: Listing, suffix: st
 
 
 def renamed(access: Snapshot, repository: RepoId, name: RepositoryName, step: Transition, *, keep_access: bool) -> Tags:
-    """Raises ``NameTaken`` and ``Unfinished``."""
+    """Renames a repository. Raises ``NameTaken`` and ``Unfinished``."""
     before = _settled(access.lists, repository)
     if before.name == str(name):
         return {}
@@ -83,7 +83,7 @@ def deleted(access: Snapshot, repository: RepoId, step: Transition) -> Tags:
     if before.outposts and step.action == "erased":  # their pushes must reach home first (H11)
         regions = ", ".join(each.region for each in before.outposts)
         undelete = "undelete it, and " * (before.state == "trash")
-        raise RecordRefused(f"its outposts ({regions}) may have pushes that are not home: {undelete}remove them first")
+        raise RecordRefused(f"its outposts ({regions}) may have pushes that have not reached home: {undelete}remove them first")
     before = replace(before, outposts=tuple(replace(each, state="removing") for each in before.outposts))
     if step.action == "trashed":
         until_ms = step.at_ms + access.lists.trash_days * DAY_MS

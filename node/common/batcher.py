@@ -15,8 +15,8 @@ class WriteBatch:
     def __init__(self) -> None:
         self.open = 0
         """The number of writes that have no outcome yet."""
-        self.left_at = 0.0
-        self.leaves: asyncio.Event | None = None
+        self.released_at = 0.0
+        self.released: asyncio.Event | None = None
 
 
 class Batcher:
@@ -29,16 +29,16 @@ class Batcher:
         """Returns when the write may be submitted. The caller calls ``ended`` when it has its outcome."""
         loop = asyncio.get_running_loop()
         if self._next is None:
-            batch, due_at = WriteBatch(), self._last.left_at + WAIT_S
+            batch, due_at = WriteBatch(), self._last.released_at + WAIT_S
             if not self._last.open or loop.time() >= due_at:
-                batch.open, batch.left_at, self._last = 1, loop.time(), batch
+                batch.open, batch.released_at, self._last = 1, loop.time(), batch
                 return batch
-            batch.leaves, self._next, self._timer = asyncio.Event(), batch, loop.call_at(due_at, self._leave)
+            batch.released, self._next, self._timer = asyncio.Event(), batch, loop.call_at(due_at, self._release_next)
         batch = self._next
-        assert batch.leaves is not None
+        assert batch.released is not None
         batch.open += 1
         try:
-            await batch.leaves.wait()
+            await batch.released.wait()
         except BaseException:
             self.ended(batch)
             raise
@@ -47,12 +47,12 @@ class Batcher:
     def ended(self, batch: WriteBatch) -> None:
         batch.open -= 1
         if not self._last.open:
-            self._leave()
+            self._release_next()
 
-    def _leave(self) -> None:
+    def _release_next(self) -> None:
         if (batch := self._next) is not None:
-            assert batch.leaves is not None
+            assert batch.released is not None
             assert self._timer is not None
             self._timer.cancel()
-            batch.left_at, self._last, self._next = asyncio.get_running_loop().time(), batch, None
-            batch.leaves.set()
+            batch.released_at, self._last, self._next = asyncio.get_running_loop().time(), batch, None
+            batch.released.set()

@@ -59,7 +59,7 @@ class ConcurrencyLimiter:
         self.refused = 0
 
     def __repr__(self) -> str:
-        return f"<Gate {self._what}: {self._working}/{self._at_once} work, {len(self._waiters)} wait, {self.refused} refused>"
+        return f"<Limiter {self._what}: {self._working}/{self._at_once} run, {len(self._waiters)} wait, {self.refused} refused>"
 
     @property
     def load(self) -> Load:
@@ -70,11 +70,11 @@ class ConcurrencyLimiter:
         if self._free(key):
             return
         if self._waiting_by_key[key] >= self._waiting_each:
-            self._refuse(f"{self._at_once_each} {self._what} of this {self._each} are under way and {self._waiting_each} wait")
+            self._refuse(f"{self._at_once_each} {self._what} of this {self._each} are running and {self._waiting_each} queued")
         if client and self._waits_too_often(key, client):
-            self._refuse(f"too many {self._what} of {client} wait on this node")
+            self._refuse(f"too many {self._what} of {client} are waiting on this node")
         if len(self._waiters) >= self._waiting_max:
-            self._refuse(f"{self._at_once} {self._what} are under way on this node and {self._waiting_max} wait")
+            self._refuse(f"{self._at_once} {self._what} are running on this node and {self._waiting_max} queued")
 
     @asynccontextmanager
     async def turn(self, key: RepoId, client: str = "") -> AsyncIterator[None]:
@@ -83,11 +83,11 @@ class ConcurrencyLimiter:
         Raises:
             Busy: at once if the queue is full, or after waiting for ``wait_s``.
         """
-        await self._take(key, client)
+        await self._acquire(key, client)
         try:
             yield
         finally:
-            self._give_back(key, client)
+            self._release(key, client)
 
     def _free(self, key: RepoId) -> bool:
         return self._working < self._at_once and self._by_key[key] < self._at_once_each
@@ -99,7 +99,7 @@ class ConcurrencyLimiter:
         here = sum(waiter.client == client for waiter in self._waiters if waiter.key == key)
         return here >= share or waits >= self._waiting_each
 
-    async def _take(self, key: RepoId, client: str) -> None:
+    async def _acquire(self, key: RepoId, client: str) -> None:
         self.check(key, client)
         if self._free(key):
             # This jumps no queue: any waiter is blocked by its own repository's share, or it would be running.
@@ -114,7 +114,7 @@ class ConcurrencyLimiter:
                 await waiter.turn
         except TimeoutError:
             self._abandon(waiter)
-            self._refuse(f"no turn came free for {self._wait_s:g} s among the {self._what} of this node")
+            self._refuse(f"waited {self._wait_s:g} s behind other {self._what} on this node")
         except BaseException:
             self._abandon(waiter)
             raise
@@ -122,23 +122,23 @@ class ConcurrencyLimiter:
     def _abandon(self, waiter: _Waiter) -> None:
         """Remove a waiter that gave up. If it got a turn at the same moment, that turn passes to the next waiter."""
         if waiter.turn.done() and not waiter.turn.cancelled():
-            self._give_back(waiter.key, waiter.client)
+            self._release(waiter.key, waiter.client)
         else:
-            self._left(waiter)
+            self._dequeue(waiter)
 
     def _enter(self, key: RepoId, client: str) -> None:
         self._working += 1
         self._by_key[key] += 1
         self._by_client[client] += 1
 
-    def _give_back(self, key: RepoId, client: str) -> None:
+    def _release(self, key: RepoId, client: str) -> None:
         self._working -= 1
-        _less(self._by_key, key)
+        _decrement(self._by_key, key)
         while self._working < self._at_once and (waiter := self._next()) is not None:
-            self._left(waiter)
+            self._dequeue(waiter)
             self._enter(waiter.key, waiter.client)
             waiter.turn.set_result(None)
-        _less(self._by_client, client)  # last, so that this client ranks behind others that now hold equally few
+        _decrement(self._by_client, client)  # last, so that this client ranks behind others that now hold equally few
 
     def _next(self) -> _Waiter | None:
         """The next waiter among those whose repository has room."""
@@ -152,17 +152,17 @@ class ConcurrencyLimiter:
                     break
         return found
 
-    def _left(self, waiter: _Waiter) -> None:
+    def _dequeue(self, waiter: _Waiter) -> None:
         self._waiters.remove(waiter)
-        _less(self._waiting_by_key, waiter.key)
-        _less(self._waiting_by_client, waiter.client)
+        _decrement(self._waiting_by_key, waiter.key)
+        _decrement(self._waiting_by_client, waiter.client)
 
     def _refuse(self, reason: str) -> None:
         self.refused += 1
         raise Busy(f"{reason}; try again in a second")
 
 
-def _less(counts: Counter[Name], name: Name) -> None:
+def _decrement(counts: Counter[Name], name: Name) -> None:
     counts[name] -= 1
     if not counts[name]:
         del counts[name]

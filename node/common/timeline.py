@@ -11,10 +11,10 @@ SLOW_MS = 20.0
 BAR_WIDTH = 30
 
 _SLOW_PHASES = {
-    "judge": "{node} took {ms} ms to check the pack and what protects its refs.",
+    "judge": "{node} took {ms} ms to check the pack and the ref protection rules.",
     "stage": "{node} took {ms} ms to store the pack, and to copy it to a quorum if it is large.",
     "queue": "It waited {ms} ms for its turn at {node}: other changes came first, or {node} had to claim the repository.",
-    "decide": "{node} took {ms} ms to sign the decision: its processor is busy.",
+    "decide": "{node} took {ms} ms to sign the decision: its CPU is busy.",
     "abort": "The abort took {ms} ms.",
 }
 
@@ -80,7 +80,7 @@ def _late(vote: Body, body: Body) -> str:
     """Describes a vote that came after the decision. A quorum decides, and the answer then waits briefly for other votes."""
     if body["outcome"] != "committed":
         return "too late"
-    return "only the answer waited for it" if vote in _waited_for(body) else "decided without it"
+    return "delayed only the answer" if vote in _waited_for(body) else "decided without it"
 
 
 def _waited_for(body: Body) -> list[Body]:
@@ -134,10 +134,10 @@ def _slow_voters(body: Body) -> Iterator[tuple[float, str]]:
 def _cause(vote: Body, body: Body) -> str:
     parts, node = _parts(vote, body), vote["node_id"]
     if not parts:
-        return ", which does not say where its time went"
+        return ", which reported no timing details"
     name, ms = max(parts.items(), key=lambda part: part[1])
     if name == "disk":
         return f": its disk took {ms:.0f} ms"
     if name == "way":
-        return f": the way to {node} and back took {ms:.0f} ms (network, broker, or a node too busy to read its mail)"
-    return f": its own work took {ms:.0f} ms (it was catching up, fetching objects, or short of processor time)"
+        return f": the round trip to {node} took {ms:.0f} ms (network, broker, or a node too busy to read its messages)"
+    return f": its own work took {ms:.0f} ms (it was catching up, fetching objects, or short of CPU time)"

@@ -119,7 +119,7 @@ def read_certificates(path: Path) -> list[x509.Certificate]:
 
 
 def _read_keys(folder: Path) -> bytes:
-    """A node that only serves needs none, and the Helm chart gives it none."""
+    """Returns the CA's keys, if there are any. A node that only serves needs none, and the Helm chart gives it none."""
     try:
         return b"".join(map(private_pem, _keys_in(read_text(folder / CA_KEY, errors="replace").encode())))
     except (OSError, ValueError):

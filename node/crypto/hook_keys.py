@@ -53,7 +53,7 @@ def read_hook_keys(path: Path) -> tuple[bytes, ...]:
 
 
 def write_hook_keys(path: Path, keys: Sequence[bytes]) -> None:
-    """An interruption never loses a key in ``keys``, and never pairs one with an abandoned successor. Raises ``OSError``."""
+    """Writes the keys. An interruption loses none, and never pairs one with an abandoned successor. Raises ``OSError``."""
     successor = successor_of(path)
     if successor.exists() and successor.read_bytes().strip() not in keys:
         remove_file(successor)

@@ -74,7 +74,7 @@ class HostKeys:
         """Why the file is unusable at present. The previous keys stay in use."""
         self._path = path
         self._seen = state_of(path)
-        self._take(read_host_keys(path))
+        self._install(read_host_keys(path))
 
     def look(self) -> bool:
         """Reloads the file if it has changed. Returns whether the keys have changed."""
@@ -82,7 +82,7 @@ class HostKeys:
             return False
         self._seen, before = seen, self.public
         try:
-            self._take(read_host_keys(self._path))
+            self._install(read_host_keys(self._path))
         except KeyRefused as refused:
             self.refusal = str(refused)
         return self.public != before
@@ -95,7 +95,7 @@ class HostKeys:
             return ""
         return f"no other node knows the host keys in {self._path}: give all nodes the same file"
 
-    def _take(self, keys: tuple[HostKey, ...]) -> None:
+    def _install(self, keys: tuple[HostKey, ...]) -> None:
         self.private = tuple(key.private for key in keys)
         self.public = tuple(key.public for key in keys)
         self.fingerprints = tuple(map(fingerprint_of_line, self.public))

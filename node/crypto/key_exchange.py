@@ -58,7 +58,7 @@ class KeyAnswer(msgspec.Struct, frozen=True):
     key_file: tuple[int, int, int] | None
     """The ``state_of`` its private key's file. It tells the node's folder from a copy."""
     members: dict[str, Address]
-    """As a majority confirmed them after the request arrived."""
+    """The members, as a majority confirmed them after the request arrived."""
 
     def seal(self, request: KeyRequest, sign: Sign) -> bytes:
         """Raises ``KeyRefused``."""

@@ -6,7 +6,7 @@ from pathlib import Path
 
 
 def replace_file(path: Path, content: bytes, *, public: bool = False, like: Path | None = None) -> None:
-    """Atomic and durable. A file that is already right is left alone, so its folder may be read-only.
+    """Writes a file atomically and durably. One that is already right is left alone, so its folder may be read-only.
 
     Only the owner can read the file, unless it is ``public``: then it keeps its mode. It keeps its owner, or gets that of
     ``like``, or else that of its folder. Raises ``OSError``.
@@ -30,14 +30,14 @@ def replace_file(path: Path, content: bytes, *, public: bool = False, like: Path
 
 
 def remove_file(path: Path) -> None:
-    """Durable. The file may be missing. Raises ``OSError``."""
+    """Removes a file durably. It may be missing. Raises ``OSError``."""
     if os.path.lexists(path):
         path.unlink()
         _sync(path.parent)
 
 
 def state_of(path: Path) -> tuple[int, int, int] | None:
-    """It changes with the file, and with its owner and mode: a key that could not be read is tried again after a ``chown``."""
+    """Returns a value that changes with the file, its owner or its mode, so an unreadable key is retried after ``chown``."""
     try:
         found = os.stat(path)
     except OSError:

@@ -100,7 +100,7 @@ class KeyFiles:
         return {kind: self._holding(kind) for kind in KINDS if kind != "ca" or has_ca}
 
     def write(self, change: KeyChange) -> None:
-        """Safe to repeat. Raises ``KeyRefused``."""
+        """Applies a change. It is safe to repeat. Raises ``KeyRefused``."""
         path = self.path(change.kind)
         try:
             folder = os.open(path.parent, os.O_RDONLY)

@@ -44,7 +44,7 @@ class ServerCertificate:
         self._seen = self._state()
         self._context, self._ends_at = self._load()
         self._refusal = ""
-        self._looked_at = time.monotonic()
+        self._checked_at = time.monotonic()
 
     @classmethod
     def of(cls, config: Config) -> "ServerCertificate | None":
@@ -56,19 +56,19 @@ class ServerCertificate:
     @property
     def context(self) -> ssl.SSLContext:
         """The TLS context for the next connection."""
-        self._look()
+        self._reload_if_changed()
         return self._context
 
     @property
     def ends_at(self) -> datetime:
         """The expiry time of the certificate that the next connection gets."""
-        self._look()
+        self._reload_if_changed()
         return self._ends_at
 
     @property
     def problem(self) -> str:
         """What the operator has to do about it soon, or empty."""
-        self._look()
+        self._reload_if_changed()
         if self._refusal:
             return f"{self._refusal}; the old certificate is still in use"
         if self.ends_at - datetime.now(UTC) > WARN_BEFORE:
@@ -81,12 +81,12 @@ class ServerCertificate:
         """Whether the certificate has expired. Clients then refuse it, but other nodes do not."""
         return self.ends_at <= datetime.now(UTC)
 
-    def _look(self) -> None:
+    def _reload_if_changed(self) -> None:
         """Reloads the files if they have changed. While only one is new they do not match, and the old pair stays in use."""
         now = time.monotonic()
-        if now - self._looked_at < POLL_S:
+        if now - self._checked_at < POLL_S:
             return
-        self._looked_at = now
+        self._checked_at = now
         seen = self._state()
         if seen == self._seen:
             return

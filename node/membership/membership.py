@@ -89,7 +89,7 @@ class Membership:
         self._heard: dict[NodeId, tuple[str, MemberRecord]] = {}
         self._other_lists: dict[NodeId, tuple[NodeId, ...]] = {}
         """Peers whose ``members`` differ from this node's. A new node founds no cluster with them."""
-        self._asked = False
+        self._peers_queried = False
         self._losing = ""
         """The reason for the mark that is being written, or empty."""
         self._before_learning = False
@@ -99,10 +99,10 @@ class Membership:
         """What a node whose journal is gone waits for."""
         self._deciding = False
         self._rejoined = False
-        self._broke_off = ""
+        self._obstacle = ""
         self._rejoining: Rejoining | None = None
         self._task: asyncio.Task[None] | None = None
-        self._taking = asyncio.Lock()
+        self._operator_lock = asyncio.Lock()
 
     @property
     def _others(self) -> tuple[NodeId, ...]:
@@ -114,7 +114,7 @@ class Membership:
     def refusal(self) -> str:
         """The reason why this node answers nothing for any repository, or empty."""
         unsaid = self._losing or self._context.journal.gone or self._stopped
-        if self._asked and not unsaid and self._epochs.member_record.state is MemberState.MEMBER:
+        if self._peers_queried and not unsaid and self._epochs.member_record.state is MemberState.MEMBER:
             return ""
         view = self.view()
         reason = f": {view.reason}" if view.reason else ""
@@ -128,12 +128,12 @@ class Membership:
         if gone := self._context.journal.gone:
             return View("rejoining", gone, waits_for=self.wants)
         if self._losing:
-            return View("rejoining", self._losing, waits_for="its own disk, to write that down")
+            return View("rejoining", self._losing, waits_for="its own disk, to record that")
         if record.state is MemberState.REJOINING:
-            waits_for = self._broke_off or (self._rejoining.waits_for if self._rejoining else "its turn")
+            waits_for = self._obstacle or (self._rejoining.waits_for if self._rejoining else "the rejoin to begin")
             return View("new" if record.reason == JOINING else "rejoining", record.reason, record.since_ms, waits_for)
-        if not self._asked:
-            return View("starting", "it asks the others what they have seen of it")
+        if not self._peers_queried:
+            return View("starting", "it is asking its peers for the last state that they saw of it")
         if record.state is MemberState.NEW and self._context.nodes.joined:
             return View("new", "it joins an existing cluster", waits_for="a member that has it in its list of nodes")
         if record.state is MemberState.NEW and self._other_lists:
@@ -202,7 +202,7 @@ class Membership:
         self._started()
 
     def _started(self) -> None:
-        self._asked = True
+        self._peers_queried = True
         self._consider()
         self._open()
 
@@ -237,7 +237,7 @@ class Membership:
 
     def _consider(self) -> None:
         """Founds the cluster, or detects that it was founded without this journal."""
-        if self._epochs.member_record.state is not MemberState.NEW or self._deciding or self._losing or not self._asked:
+        if self._epochs.member_record.state is not MemberState.NEW or self._deciding or self._losing or not self._peers_queried:
             return
         nodes = self._context.nodes
         if self._other_lists or (nodes.joined and not (nodes.listed and self._context.config.me in nodes.members)):
@@ -304,7 +304,7 @@ class Membership:
         self._stopped = (
             f"it has rejoined once since its start, and {peer} says again that {reason}: "
             f"another process uses the identity {self._context.config.me} (then stop one of them), "
-            "or this disk was set back once more, or an operator accepted a loss; then start this one again, it rejoins"
+            "or this disk was rolled back again, or an operator accepted a loss; then restart this node, and it rejoins"
         )
         log.error("stopped for good", reason=self._stopped)
         self._tasks.spawn(self._end())
@@ -357,11 +357,11 @@ class Membership:
             raise RejoinRefused(f"{gone}; it waits for {self.wants}")
         member = state is MemberState.MEMBER and not self._losing
         if member and not self._restorer.left:
-            raise RejoinRefused("this node is a member and has lost nothing; there is nothing to take")
+            raise RejoinRefused("this node is a member and has lost nothing; there is nothing to restore")
         if self._before_learning:
-            raise RejoinRefused("its journal is being put right before anything is learned; try again when that is done")
+            raise RejoinRefused("its journal is being repaired before the rejoin begins; try again when that is done")
         if strangers := sources - set(self._others):
-            raise RejoinRefused(f"{', '.join(sorted(strangers))} is no other member of this cluster")
+            raise RejoinRefused(f"{', '.join(sorted(strangers))} is not another member of this cluster")
         if others := sources.intersection(self._identity.conflicts(self._context.clock.now())):
             raise RejoinRefused(f"{', '.join(sorted(others))} belongs to another cluster; gitquorum doctor says what to do")
         if member:
@@ -369,24 +369,24 @@ class Membership:
         members = grantors(self._context)
         majority, voters = members.majority, len(members.nodes)
         if len(sources) >= majority and not (accept_loss and self._context.nodes.listed):  # they may be no voters
-            raise RejoinRefused("these are a majority: the node rejoins from them by itself as soon as they answer")
+            raise RejoinRefused("these nodes are a majority: the node rejoins from them by itself as soon as they answer")
         if not accept_loss:
             raise RejoinRefused(
-                f"{len(sources)} of {voters} members are no majority ({majority}): acknowledged pushes that only others hold "
-                "would be lost for good; if they are gone for good, say so with --accept-loss"
+                f"{len(sources)} of {voters} members are not a majority ({majority}): acknowledged pushes that only others "
+                "hold would be lost permanently; if they will not return, confirm with --accept-loss"
             )
-        taken = f"what {', '.join(sorted(sources))} holds is taken for everything" if sources else "it starts with nothing"
+        taken = f"it restores everything from {', '.join(sorted(sources))}" if sources else "it starts with nothing"
         return f"{me} becomes a member again in a new incarnation; {taken}; whatever only other nodes held is lost"
 
     def _plan_rest(self, sources: frozenset[NodeId], *, accept_loss: bool) -> str:
         waiting = f"{self._context.config.me} waits for {self._restorer.waits_for}"
         if not accept_loss:
             raise RejoinRefused(
-                f"{waiting}: acknowledged pushes that only absent nodes hold would be lost for good; "
-                "if those are gone for good, say so with --accept-loss"
+                f"{waiting}: acknowledged pushes that only absent nodes hold would be lost permanently; "
+                "if those will not return, confirm with --accept-loss"
             )
         named = f", which must include {', '.join(sorted(sources))}" if sources else ""
-        return f"{waiting}; it takes them from the nodes that answer{named}; whatever only other nodes held is lost"
+        return f"{waiting}; it restores them from the nodes that answer{named}; whatever only other nodes held is lost"
 
     async def take(self, sources: frozenset[NodeId]) -> None:
         """Rejoins from the members that an operator chose, however few, and accepts the loss of everything else.
@@ -394,7 +394,7 @@ class Membership:
         Raises:
             RejoinRefused, StorageError: the mark could not be written.
         """
-        async with self._taking:
+        async with self._operator_lock:
             self.plan(sources, accept_loss=True)
             log.warning("operator chose what to rejoin from", sources=sorted(sources))
             if self._epochs.member_record.state is MemberState.MEMBER and not self._losing:
@@ -419,24 +419,24 @@ class Membership:
             raise
 
     def _begin(self, sources: frozenset[NodeId] | None) -> None:
-        self._broke_off = ""
+        self._obstacle = ""
         self._task = asyncio.create_task(self._run(sources))
 
     async def _run(self, sources: frozenset[NodeId] | None) -> None:
         joining = self._epochs.member_record.reason == JOINING
         while not self._identity.founders:
-            self._broke_off = "a heartbeat from a node of its cluster"
+            self._obstacle = "a heartbeat from a node of its cluster"
             await asyncio.sleep(CLUSTER_POLL_S)
-        self._broke_off = ""
+        self._obstacle = ""
         while True:
             self._rejoining = Rejoining(self._context, self._registry, known=lambda: self._known_incarnation, sources=sources)
             try:
                 await self._rejoining.run()
             except Exception as error:
                 log.exception("rejoining failed")  # an interrupted rejoin starts over (R4)
-                self._broke_off = f"its next attempt; the last one ended by an internal error, see this node's log: {error!r}"
+                self._obstacle = f"its next attempt; the last one failed with an internal error, see this node's log: {error!r}"
                 await asyncio.sleep(AGAIN_S)
-                self._broke_off = ""
+                self._obstacle = ""
             else:
                 break
         self._rejoined, self._restorer.sources = not joining, sources

@@ -77,11 +77,11 @@ class NodeListKeeper:
         """Pings all peers now, and omits those that do not answer."""
         peers, pongs = self._context.peers, {}
 
-        async def ask(peer: NodeId) -> None:
+        async def query(peer: NodeId) -> None:
             with suppress(TransportError):
                 pongs[peer] = await peers.ask(peer, peers.heartbeats.ping(peer), timeout_s=ANSWER_S)
 
-        await asyncio.gather(*map(ask, self._nodes.others))
+        await asyncio.gather(*map(query, self._nodes.others))
         return pongs
 
     def obstacle(self, node: NodeId, pongs: Mapping[NodeId, Pong]) -> str:

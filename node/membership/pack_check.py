@@ -24,7 +24,7 @@ async def check_packs(context: Context) -> None:
     """Sets aside each replica that lacks a pack, until a round finds none. The scrub repairs them as soon as the node is a
     member. Raises ``StorageError``."""
     found: set[RepoId] = set()
-    while await _round(context, found):  # noqa: ASYNC110  (no event tells of files that go)
+    while await _round(context, found):  # noqa: ASYNC110  (no event signals a removed file)
         await asyncio.sleep(AGAIN_S)
 
 

@@ -31,7 +31,7 @@ async def survey(
     me, question = context.config.me, AcceptorRecords(incarnation, "", repositories=tuple(first_voters))
     pages: dict[NodeId, AcceptorPage] = {}
 
-    async def ask(node: NodeId) -> None:
+    async def query(node: NodeId) -> None:
         with suppress(TransportError):
             page = await context.peers.ask(node, question, timeout_s=ANSWER_S)
             if isinstance(page, AcceptorPage) and page.granted:
@@ -41,7 +41,7 @@ async def survey(
                 else:
                     log.warning("outdated source skipped", peer=node, kind=type(page).__name__)
 
-    asking = {asyncio.create_task(ask(node)) for node in context.nodes.others if first_voters}
+    asking = {asyncio.create_task(query(node)) for node in context.nodes.others if first_voters}
     try:
         while asking and any(isinstance(decide(me, *each, pages), Wait) for each in first_voters.items()):
             done, asking = await asyncio.wait(asking, return_when=asyncio.FIRST_COMPLETED)

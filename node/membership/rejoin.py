@@ -1,5 +1,4 @@
-"""Drives the state machine of a rejoining node (``protocol/recovery/rejoin.py``): queries, stores, restores, and clears the
-mark.
+"""Drives the state machine of a rejoining node (``protocol/recovery/rejoin.py``), and performs its effects.
 
 One attempt follows another until the machine is done or the task is cancelled. Meanwhile the node answers nothing for any
 repository; ``membership.py`` ensures that. In a cluster with lists this restores only ``gitquorum/access``, and
@@ -42,7 +41,7 @@ from node.replica.registry import Registry
 
 log = structlog.get_logger()
 
-BROKE_OFF = "broke off, see this node's log"
+INTERNAL_ERROR = "internal error, see this node's log"
 """The problem reported after an internal error. The machine needs an event, or it would wait forever; it then starts over."""
 RESTORE_PAUSE_S = 0.5
 """Pause before a repository that could not be learned is tried again."""
@@ -122,7 +121,7 @@ class Rejoining:
     def _perform(self, effect: RejoinEffect) -> None:
         match effect:
             case Ask(to, message):
-                self._spawn(self._ask(to, message))
+                self._spawn(self._request(to, message))
             case Keep(incarnation):
                 self._spawn(self._keep(incarnation))
             case Restore():
@@ -136,7 +135,7 @@ class Rejoining:
             case Note(reason):
                 log.info("still rejoining", reason=reason)
 
-    async def _ask(self, to: NodeId, message: Enrol | AcceptorRecords) -> None:
+    async def _request(self, to: NodeId, message: Enrol | AcceptorRecords) -> None:
         try:
             answer = await self._context.peers.ask(to, message, timeout_s=ANSWER_S)
         except TransportError as error:
@@ -169,7 +168,7 @@ class Rejoining:
         return False
 
     async def _keep(self, incarnation: int) -> None:
-        epoch, problem = "", BROKE_OFF
+        epoch, problem = "", INTERNAL_ERROR
         try:
             await self._end_restores()
             epoch = str(self._context.entropy.txn_id())
@@ -193,7 +192,7 @@ class Rejoining:
                 self._context, wanted, self._context.nodes.founders, lossy=self._sources is not None
             ).restore()
         except Exception:
-            await self._restored(wanted, BROKE_OFF)
+            await self._restored(wanted, INTERNAL_ERROR)
             raise
         await self._restored(wanted, problem)  # not after a cancellation: its attempt is over
 
@@ -203,7 +202,7 @@ class Rejoining:
         self._events.put_nowait(Restored(wanted.repository, problem))
 
     async def _clear(self, effect: Clear) -> None:
-        context, problem = self._context, BROKE_OFF
+        context, problem = self._context, INTERNAL_ERROR
         try:
             listed = effect.by_repository or await may_be_complete(context)
             if listed and (failure := await restore_lists(context, effect.incarnation, self._sources)):

@@ -52,7 +52,7 @@ class Restoring:
                 await self._keep_copy()
             await self._learn_history(loaded.synced)
             self._notify_maintenance()
-            return await self._take_over()
+            return await self._adopt_record()
         except HistoryRefused as error:
             if not error.divergent:
                 return str(error)
@@ -106,7 +106,7 @@ class Restoring:
             raise HistoryRefused(f"version {here.version} is {here} here and {committed} elsewhere", divergent=True)
         if here.version > committed.version > 0 and self._has_replaced_voters:
             raise HistoryRefused(
-                f"version {here.version} here has other voters than {committed.version} elsewhere", divergent=True
+                f"version {here.version} here has different voters than {committed.version} elsewhere", divergent=True
             )
         while (version := self._register.position.version) < committed.version:
             holders = tuple(dict.fromkeys(self._peers))
@@ -119,9 +119,7 @@ class Restoring:
             except TakeSnapshot:
                 if version and not self._register.voters.number and self._has_replaced_voters:
                     # A snapshot would overwrite the refs before anything shows whether these voters went on alone.
-                    raise HistoryRefused(
-                        "it is from before its first handover, and too old to compare", divergent=True
-                    ) from None
+                    raise HistoryRefused("it predates its first handover, and is too old to compare", divergent=True) from None
                 await self._skip(holders)
             if self._register.position.version == version:
                 raise CatchUpFailed(f"no history after version {version}")
@@ -169,7 +167,7 @@ class Restoring:
         ]
         for step, (verdict, _) in zip(steps, await asyncio.gather(*writes), strict=True):
             if verdict not in (WriteVerdict.DONE, WriteVerdict.REPEATED):
-                raise StorageError(f"version {step.change.position.version} was not taken: {verdict.value}")
+                raise StorageError(f"version {step.change.position.version} was not written: {verdict.value}")
             self._register = self._register.applied(step.change)
 
     async def _skip(self, holders: tuple[NodeId, ...]) -> None:
@@ -184,10 +182,10 @@ class Restoring:
             packs=context.store.inline(register.needs(here.position.version).packs),
         )
         if verdict not in (WriteVerdict.DONE, WriteVerdict.REPEATED):
-            raise StorageError(f"the snapshot of version {register.position.version} was not taken: {verdict.value}")
+            raise StorageError(f"the snapshot of version {register.position.version} was not written: {verdict.value}")
         self._register = register
 
-    async def _take_over(self) -> str:
+    async def _adopt_record(self) -> str:
         """Take over ``promised`` and ``accepted``, with their ballots. No vote is sent for them."""
         context, wanted = self._context, self._wanted
         if context.config.me not in wanted.voters.nodes:
@@ -204,7 +202,7 @@ class Restoring:
         verdict, _ = await context.journal.write(op, at_ms=context.clock.wall_ms(), packs=packs)
         if verdict is WriteVerdict.DIVERGENT:
             return await self._set_aside("one ballot or one version has two values")
-        return f"history is shorter than what was accepted on it ({verdict.value})" if verdict is WriteVerdict.MOVED else ""
+        return f"history ends before the base of the accepted change ({verdict.value})" if verdict is WriteVerdict.MOVED else ""
 
     async def _start_over(self, reason: str) -> str:
         """Hides this node's divergent copy from clients, and relearns the repository. A divergent copy is never newer."""
@@ -219,7 +217,7 @@ class Restoring:
             raise
         await context.journal.epochs.forget(self._repository)
         log.error("divergent history kept aside", repository=self._repository, reason=reason, kept=kept)
-        return f"{reason}; what was here is kept in {kept}, and it is learned from nothing"
+        return f"{reason}; the local copy is kept in {kept}, and the repository is downloaded again"
 
     async def _set_aside(self, reason: str) -> str:
         """Sets this divergent replica aside, since it never counts as newer. The node rejoins with its other replicas."""

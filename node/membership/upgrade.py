@@ -63,7 +63,7 @@ class Upgrade:
         await self._advance(own.merged(Levels(level, level, level, level)) if first else own)
 
     async def survey(self) -> UpgradeState:
-        peers = await asyncio.gather(*map(self._ask, self._reports))
+        peers = await asyncio.gather(*map(self._query_levels, self._reports))
         context, own = self._context, self._store.current
         me = MemberLevels(context.config.me, VERSION, own, context.fence.refusal)
         return UpgradeState(own, tuple(sorted((me, *peers), key=lambda member: member.node)))
@@ -85,7 +85,7 @@ class Upgrade:
             state = await self.survey()
         return state
 
-    async def _ask(self, peer: NodeId) -> MemberLevels:
+    async def _query_levels(self, peer: NodeId) -> MemberLevels:
         peers = self._context.peers
         try:
             pong = await peers.ask(peer, peers.heartbeats.ping(peer), timeout_s=ANSWER_S)

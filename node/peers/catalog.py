@@ -29,7 +29,7 @@ T = TypeVar("T")
 
 
 class Source(Protocol):
-    """Loads and refreshes the lists. ``service.access.Access`` implements it."""
+    """Loads and refreshes the lists. ``service/access/authorizer.py`` implements it."""
 
     @property
     def known(self) -> bool: ...
@@ -40,7 +40,7 @@ class Source(Protocol):
 
 
 class Writer(Protocol):
-    """Writes the lists. ``service.lists.ListWriter`` implements it."""
+    """Writes the lists. ``service/admin/lists.py`` implements it."""
 
     async def update(self, actor: str, edit: Edit) -> None: ...
 
@@ -179,7 +179,9 @@ class Catalog:
         if isinstance(name, Resolved):
             asked, repository = name.asked, repository if name.outpost else name.key
             if name.unconfirmed:
-                raise ReadUnavailable(f"this node cannot ask the others for the name {asked}; try again, or ask another node")
+                raise ReadUnavailable(
+                    f"this node cannot confirm the name {asked} with the other nodes; try again, or ask another node"
+                )
             if self.lists.id_of(asked.key) != repository:
                 raise ReadUnavailable(f"the name {asked} has just passed to another repository; try again")
         if not self.lists.is_live(repository):

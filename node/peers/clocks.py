@@ -27,11 +27,11 @@ class ClockQuorum:
         others = peers.others.difference(peers.nodes.current.having("joining"))
         self._majority = majority(len(others) + 1)
         responsive = others - peers.silent
-        self._asked = set(responsive if len(responsive) + 1 >= self._majority else others)
+        self._candidates = set(responsive if len(responsive) + 1 >= self._majority else others)
 
     async def now_ms(self) -> int:
         """The latest time that a majority of the clocks has reached. Raises ``ReadUnavailable`` without a majority."""
-        replies = await self._ask(self._peers.heartbeats.ping, self._asked)
+        replies = await self._query(self._peers.heartbeats.ping, self._candidates)
         times = [self._clock.wall_ms(), *(reply.at_ms for reply in replies if isinstance(reply, Pong))]
         if len(times) < self._majority:
             raise ReadUnavailable(f"checking the age of data needs the clocks of {self._majority} nodes; {len(times)} answered")
@@ -47,21 +47,21 @@ class ClockQuorum:
             return False
         change = entry.change
         question = History(change.repository, change.base.version, limit=1, with_packs=False)
-        replies = await self._ask(lambda _: question, self._asked.intersection(voters.nodes))
+        replies = await self._query(lambda _: question, self._candidates.intersection(voters.nodes))
         entries = [entry, *(reply.entries[0] for reply in replies if isinstance(reply, HistoryPage) and reply.entries)]
         times = [each.committed_at_ms for each in entries if each.change.position == change.position]
         old = [at_ms for at_ms in times if at_ms <= cutoff_ms]
         return len(old) >= len(voters.nodes) or len(set(old)) >= voters.majority
 
-    async def _ask(self, request_for: Callable[[NodeId], DirectRequest], peers: set[NodeId]) -> list[DirectReply | None]:
-        async def ask(peer: NodeId) -> DirectReply | None:
+    async def _query(self, request_for: Callable[[NodeId], DirectRequest], peers: set[NodeId]) -> list[DirectReply | None]:
+        async def query(peer: NodeId) -> DirectReply | None:
             try:
                 return await self._peers.ask(peer, request_for(peer), timeout_s=TIMEOUT_S)
             except TransportError:
-                self._asked.discard(peer)
+                self._candidates.discard(peer)
                 return None
 
-        return await asyncio.gather(*map(ask, sorted(peers)))
+        return await asyncio.gather(*map(query, sorted(peers)))
 
 
 def clock_skew_s(peers: Peers, clock: Clock) -> float:

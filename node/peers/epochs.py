@@ -30,7 +30,7 @@ class SeenEpochs:
         self._epochs = epochs
         self._seen = dict(epochs.seen)
         self._unkept: set[NodeId] = set()
-        self._told: Incarnations = ()
+        self._reported: Incarnations = ()
         self._admitted: dict[NodeId, tuple[str, bool]] = {}
         """The journal in each peer's last heartbeat, and whether it belongs to this cluster."""
         self._numbers = count(1)
@@ -53,7 +53,7 @@ class SeenEpochs:
 
     def counts(self, node: NodeId, origin: Origin) -> bool:
         if origin.incarnations:
-            self._told = merged(self._told, origin.incarnations)
+            self._reported = merged(self._reported, origin.incarnations)
         return self.accept(node, origin.epoch)
 
     def next_id(self) -> str:
@@ -63,7 +63,7 @@ class SeenEpochs:
     def incarnations(self) -> Incarnations:
         """The newest incarnation of each node that this node has granted or learned of. It determines which answers count."""
         own = self._epochs.incarnations
-        return merged(own, self._told) if self._told else own
+        return merged(own, self._reported) if self._reported else own
 
     # ------------------------------------------------------------ what was seen
 

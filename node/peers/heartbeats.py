@@ -43,7 +43,7 @@ OVERDUE_S = 0.2
 log = structlog.get_logger()
 
 
-class _Stopped(Exception):
+class _Suspended(Exception):
     """The ping was sent before this process was suspended."""
 
 
@@ -228,9 +228,9 @@ class Heartbeats:
     async def _watch(self, node: NodeId) -> None:
         while True:
             try:
-                await self._ask(node)
+                await self._send_ping(node)
             except Exception as error:  # an internal error: whether the peer is alive is unknown
-                self._unheard(self._table[node], f"it could not be asked: {error!r}")
+                self._unheard(self._table[node], f"it could not be queried: {error!r}")
                 raise
             if node not in self._table:  # its own answer brought the list that removes it
                 return
@@ -244,14 +244,14 @@ class Heartbeats:
                 continue
             await asyncio.sleep(0.05)  # at most 20 pings a second, however many doubts are raised
 
-    async def _ask(self, node: NodeId) -> None:
+    async def _send_ping(self, node: NodeId) -> None:
         try:
-            await self._ask_once(node)
-        except _Stopped:
+            await self._ping_once(node)
+        except _Suspended:
             log.info("process was suspended", peer=node)
-            await self._ask_once(node, again=True)
+            await self._ping_once(node, again=True)
 
-    async def _ask_once(self, node: NodeId, *, again: bool = False) -> None:
+    async def _ping_once(self, node: NodeId, *, again: bool = False) -> None:
         peer, began_at = self._table[node], self._clock.now()
         ping, self.sent = self.ping(node), self.sent + 1
         if ping.nodes_version:
@@ -261,7 +261,7 @@ class Heartbeats:
         except TransportError as error:
             # After SIGSTOP, or on a machine that was suspended, a timeout says nothing about the peer.
             if not again and self._clock.now() - began_at > self._suspect_after_s + OVERDUE_S:
-                raise _Stopped from error
+                raise _Suspended from error
             self._not_answered(peer, error)
             return
         if not isinstance(pong, Pong) or node not in self._table:

@@ -73,7 +73,7 @@ class ClusterIdentity:
         return foreign(self.founders, founders)
 
     async def join(self, founders: Founders) -> None:
-        """Does nothing if this node belongs to another cluster. Raises ``StorageError``."""
+        """Joins the founders' cluster, unless this node belongs to another. Raises ``StorageError``."""
         async with self._joining:
             if not foreign(self.founders, founders):
                 await self._epochs.add_founders(founders)

@@ -19,7 +19,7 @@ from node.protocol.location_queries import LOCATIONS_MAX, Locate, Location, Loca
 from node.protocol.model.ids import NodeId, RepoId
 from node.protocol.model.quorum import VoterSet
 
-ASK_TIMEOUT_S = 2.0
+QUERY_TIMEOUT_S = 2.0
 KNOWN_MAX = 16_384
 
 
@@ -56,7 +56,7 @@ class Locator:
             return found[repository]
         voters = self.known.get(repository)
         named = f" ({', '.join(voters.nodes)})" if voters else ""
-        raise ReadUnavailable(f"too few of the nodes that store this repository{named} answer; try again")
+        raise ReadUnavailable(f"too few of the nodes that store this repository{named} are answering; try again")
 
     async def find_all(
         self, repositories: Sequence[RepoId], *, fresh: bool = False, sizes: bool = False
@@ -72,7 +72,7 @@ class Locator:
         asked: dict[RepoId, set[NodeId]] = {repository: set() for repository in repositories}
         while questions := self._next_round(asked, found):
             answers = await asyncio.gather(
-                *(self._ask(node, Locate(tuple(ids), fresh, sizes)) for node, ids in questions.items())
+                *(self._query(node, Locate(tuple(ids), fresh, sizes)) for node, ids in questions.items())
             )
             for node, locations in zip(questions, answers, strict=True):
                 for location in locations:
@@ -106,8 +106,8 @@ class Locator:
                 yield from self._catalog.wanted(repository)
                 yield from self._nodes.others
 
-    async def _ask(self, node: NodeId, question: Locate) -> Sequence[Location]:
-        timeout_s = ASK_TIMEOUT_S + question.fresh * self._config.read_timeout_s
+    async def _query(self, node: NodeId, question: Locate) -> Sequence[Location]:
+        timeout_s = QUERY_TIMEOUT_S + question.fresh * self._config.read_timeout_s
         try:
             if node == self._config.me:
                 return (await self.answer(question)).found

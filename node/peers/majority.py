@@ -84,7 +84,7 @@ class Majority:
             while (missing := voters.majority - len(answers)) > 0 and (waiting or left):
                 if left and (missing > len(waiting) or self._clock.now() >= hedge_at):
                     count = len(left) if asked else missing
-                    asking = {asyncio.create_task(self._ask(peer, own, voters)): peer for peer in left[:count]}
+                    asking = {asyncio.create_task(self._query(peer, own, voters)): peer for peer in left[:count]}
                     left = left[count:]
                     asked |= asking
                     waiting |= asking.keys()
@@ -101,7 +101,7 @@ class Majority:
                         heard[asked[task]] = status
                 answers = fresh(heard, self._peers.epochs.incarnations)
         finally:
-            self._let_come(waiting)
+            self._keep_receiving(waiting)
         if behind and len(answers) < voters.majority:
             raise VotersChanged
         return answers
@@ -130,14 +130,14 @@ class Majority:
         first = self._turn % len(peers) if peers else 0
         return peers[first:] + peers[:first]
 
-    def _let_come(self, tasks: Iterable[asyncio.Task[Status | None]]) -> None:
+    def _keep_receiving(self, tasks: Iterable[asyncio.Task[Status | None]]) -> None:
         for task in tasks:
             if len(self._late) >= LATE_MAX:
                 task.cancel()
             self._late.add(task)
             task.add_done_callback(self._late.discard)
 
-    async def _ask(self, peer: NodeId, own: Status, voters: VoterSet) -> Status | None:
+    async def _query(self, peer: NodeId, own: Status, voters: VoterSet) -> Status | None:
         if peer not in self._queries:
             self._queries[peer] = SharedQueries(self._peers, peer, ASK_TIMEOUT_S)
         try:

@@ -111,7 +111,7 @@ class Outbox:
         self._timer: asyncio.TimerHandle | None = None
 
     def __repr__(self) -> str:
-        return f"<Mail {len(self._waiting)} replies due, {len(self._owed)} owed>"
+        return f"<Outbox {len(self._waiting)} replies due, {len(self._owed)} owed>"
 
     async def start(self, handler: MessageHandler) -> None:
         self._handler = handler
@@ -129,7 +129,7 @@ class Outbox:
                 log.info("requests of peers not answered", count=len(self._owed))
         if self._timer is not None:
             self._timer.cancel()
-        self._empty()
+        self._flush()
         await self._router.stop()
 
     # ------------------------------------------------------------ sending
@@ -172,10 +172,10 @@ class Outbox:
     def _put(self, boxes: dict[NodeId, list[TaggedMessage]], to: NodeId, tagged: TaggedMessage) -> None:
         if not (self._requests or self._replies):
             self._heartbeats.mark_active()
-            asyncio.get_running_loop().call_soon(self._empty)
+            asyncio.get_running_loop().call_soon(self._flush)
         boxes.setdefault(to, []).append(tagged)
 
-    def _empty(self) -> None:
+    def _flush(self) -> None:
         """Flushes all queues (M2). It calls no replica: an unreachable peer is reported in the next iteration (M4)."""
         requests, self._requests = self._requests, {}
         replies, self._replies = self._replies, {}
@@ -251,9 +251,9 @@ class Outbox:
 
     def _watch(self) -> None:
         if self._timer is None and self._waiting:
-            self._timer = asyncio.get_running_loop().call_later(POLL_S, self._look)
+            self._timer = asyncio.get_running_loop().call_later(POLL_S, self._check_overdue)
 
-    def _look(self) -> None:
+    def _check_overdue(self) -> None:
         """Pings peers that are silent while a reply is due, and abandons overdue requests."""
         self._timer, now = None, self._clock.now()
         for number, request in list(self._waiting.items()):

@@ -60,7 +60,7 @@ class OutpostView:
         return away
 
     def nearest(self, name: RepositoryName) -> RepositoryName:
-        """See ``ports.AccessControl``."""
+        """Implements ``AccessControl.nearest``."""
         if not (isinstance(name, Resolved) and name.has_outposts):
             return name
         listing, request = self._catalog.get(name.key), current()
@@ -75,7 +75,7 @@ class OutpostView:
         return replace(name, id=outpost.id, outpost=outpost)
 
     def in_use(self, home: RepoId, outpost: Outpost) -> bool:
-        """Whether clients use it. With ``cut-off``: while home's majority is cut off, and until those pushes are home."""
+        """Whether clients use it: with ``cut-off``, while home's majority is unreachable and until their pushes arrive."""
         if outpost.state != "active" or outpost.writes == "always":
             return outpost.state == "active"
         voters = self._catalog.wanted(home)

@@ -322,7 +322,7 @@ class Peers:
 
     def _check(self, to: NodeId) -> None:
         if not self._breakers.admits(to):
-            raise PeerUnreachable(f"{to} is not asked now: {self._breakers.reason(to) or 'it is on trial'}")
+            raise PeerUnreachable(f"{to} is skipped for now: {self._breakers.reason(to) or 'its circuit breaker is half-open'}")
 
     @contextmanager
     def _watched(self, to: NodeId, *, quick: bool, ping: bool) -> Iterator[None]:

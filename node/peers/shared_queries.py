@@ -43,13 +43,13 @@ class SharedQueries:
     async def ask(self, query: Query) -> DirectReply:
         """Queries the peer. A query that is left out of a shared answer is repeated alone, in the rest of its time."""
         if not self._under_way:
-            return await self._ask_alone(query, self._timeout_s)
+            return await self._query_alone(query, self._timeout_s)
         loop = asyncio.get_running_loop()
         ends_at, group = loop.time() + self._timeout_s, self._join(query)
         if query in (answers := await _result(group.answers)):
             return answers[query]
         if query not in group.again:
-            group.again[query] = self._spawn(self._ask_alone(query, max(0.0, ends_at - loop.time())))
+            group.again[query] = self._spawn(self._query_alone(query, max(0.0, ends_at - loop.time())))
         return await _result(group.again[query])
 
     async def close(self) -> None:
@@ -76,7 +76,7 @@ class SharedQueries:
         finally:
             self._ended()
 
-    async def _ask_alone(self, query: Query, timeout_s: float) -> DirectReply:
+    async def _query_alone(self, query: Query, timeout_s: float) -> DirectReply:
         self._under_way += 1
         try:
             return await self._peers.ask(self._to, query, timeout_s=timeout_s)

@@ -36,7 +36,7 @@ class Followed(Protocol):
 
 
 class Tree(Protocol):
-    """The hash tree over all committed positions (``protocol.hash_tree``). Every method may raise ``StorageError``."""
+    """The hash tree over all committed positions (``hash_tree.py``). Every method may raise ``StorageError``."""
 
     per_peer: bool
     """Whether there is one tree for each peer instead, over the repositories that both vote on. ``peer`` selects it."""

@@ -9,10 +9,10 @@ NodeError
 │   ├── UnsupportedEnvironment  the system, Python, SQLite or git is not what a node needs
 │   ├── JournalRefused          it belongs to another node or cluster, or is damaged
 │   │   ├── MembersChanged      the ``members`` setting contradicts the data
-│   │   └── JournalDamaged      a row is not what was written, and which
+│   │   └── JournalDamaged      a row differs from what was written
 │   ├── BucketFailed            the bucket for large files does not answer, or refuses
 │   │   └── BucketUnavailable   a retry may succeed
-│   └── DiskRefused             full, or failing: nothing was promised
+│   └── DiskRefused             it is full or failing; nothing was promised
 │       ├── DiskFull            it works again once there is space
 │       ├── DiskFailed          what was written before may be lost as well
 │       ├── OutOfResources      no memory, descriptors or processes are left
@@ -25,7 +25,7 @@ NodeError
 ├── FetchBroke                  git could not answer a fetch
 │   └── FetchRefused            because of what the client asked for
 ├── Busy                        a stated bound is reached
-│   ├── ShortOfMemory           git processes took too much together
+│   ├── ShortOfMemory           git processes used too much memory in total
 │   └── TooSlow                 a reader lost its turn
 ├── AccessRefused               the caller may not do this
 └── ReadRefused                 a read of one repository; has this node's position, if it is known

@@ -29,7 +29,7 @@ class Cleanup(Protocol):
         ...
 
     async def trash(self, name: str) -> None:
-        """Moves a deleted repository to the trash folder; ``sweep`` removes it."""
+        """Moves a deleted repository to the trash folder, which ``remove_leftovers`` empties."""
         ...
 
     async def rescue(self, register: Register, label: str) -> str:

@@ -22,7 +22,7 @@ class OutpostState:
     report: OutpostReport | None
     """Its latest report, or ``None`` if none of its voters answers this node."""
     oldest_s: float
-    """The age of the oldest push that is not home."""
+    """The age of the oldest push that has not reached home."""
     in_use: bool
     """Whether this node sends its clients there now."""
     failing_s: float = 0.0

@@ -98,13 +98,13 @@ class NodeState:
     ready: bool
     """Whether the node has replayed its journal, removed leftovers, and is serving."""
     write_ready: bool
-    """A quorum is reachable."""
+    """Whether a quorum is reachable."""
     problem: str = ""
     """Why the node is not ready, in one line."""
     failed: bool = False
     """The disk has failed: this node neither votes nor learns until it is restarted."""
     standing: Literal["member", "new", "starting", "rejoining", "stopped"] = "member"
-    """member, new, starting, rejoining or stopped (R4)."""
+    """The node's membership state (R4)."""
     standing_reason: str = ""
     standing_since_ms: int = 0
     """When the standing began, by this node's clock, or 0 if unknown."""

@@ -1,4 +1,4 @@
-"""What a backup reads of a node. Nothing here checks rights: the caller has."""
+"""What a backup reads of a node. Nothing here checks rights; the caller must do so."""
 
 from collections.abc import AsyncIterator, Mapping
 from dataclasses import dataclass
@@ -12,7 +12,7 @@ from node.protocol.model.register import Register
 from node.protocol.recovery.snapshot import Snapshot
 
 LISTED = "list"
-"""``SummaryPage.journal`` of a page from the list of repositories, which is complete by itself."""
+"""The ``SummaryPage.journal`` of a page that comes from the list of repositories, and so needs no other member's page."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -32,13 +32,13 @@ class Copy:
     name: str
     state: State
     position: Position
-    """Version 0: this node has no copy."""
+    """Its position, which is version 0 if this node has no copy."""
     voters: VoterSet
-    """The newest that this node knows."""
+    """The newest voter set that this node knows."""
     unrestored: bool
-    """P6: this node may have forgotten what it stored."""
+    """Whether this node may have forgotten what it stored (P6)."""
     history_missing: bool = False
-    """K10: this node has skipped a part of the history, and its last attempt to download that has failed."""
+    """Whether this node has skipped a part of the history, and its last attempt to download that has failed (K10)."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -52,7 +52,7 @@ class Snapshots(Protocol):
     def signers(self) -> Signers: ...
 
     async def copies(self, after: str, *, name: str = "", fresh: bool = False) -> CopyPage | None:
-        """By id; or only the one that ``name`` leads to. Only ``fresh`` needs a majority. ``None``: there is no list."""
+        """Returns a page by id, or only the copy of ``name``; ``None`` if there is no list. Only ``fresh`` needs a majority."""
         ...
 
     async def stored(self, repository: RepoId) -> Register:
@@ -69,9 +69,9 @@ class Snapshots(Protocol):
         ...
 
     async def proof(self, register: Register) -> Snapshot:
-        """With the last change and its certificate. Raises ``ReadUnavailable``."""
+        """Returns the value with its last change and certificate. Raises ``ReadUnavailable``."""
         ...
 
     async def pack(self, repository: RepoId, name: str) -> AsyncIterator[bytes] | None:
-        """The pack, then its index. ``None``: the repository does not list it any more."""
+        """Streams the pack, then its index. Returns ``None`` if the repository no longer lists it."""
         ...

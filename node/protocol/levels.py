@@ -57,7 +57,7 @@ class Levels:
 UNAWARE = Levels()
 """The levels assumed for a member that has not reported its own."""
 INITIAL = Levels(HIGHEST)
-"""A new journal starts here, because it may belong to a cluster of older programs."""
+"""A new journal starts at the lowest level, because it may belong to a cluster of older programs."""
 FINAL = Levels(HIGHEST, HIGHEST, HIGHEST, HIGHEST)
 
 

@@ -20,7 +20,7 @@ class Locate:
 
     def __post_init__(self) -> None:
         if not 0 < len(self.repositories) <= LOCATIONS_MAX:
-            raise ValueError(f"1 to {LOCATIONS_MAX} repositories are located at once")
+            raise ValueError(f"1 to {LOCATIONS_MAX} repositories can be located at once")
         for repository in self.repositories:
             check_repo_id(repository)
 

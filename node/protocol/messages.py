@@ -2,10 +2,9 @@
 
 The envelope identifies the sender, its journal epoch, and the incarnations that it knows (R4).
 
-Claim, prepare, abort and commit travel over the transport (AMQP or direct HTTP), as do their replies: promise, refused, vote
-and acknowledged. Stage, ping, query, history, snapshot, summaries, transaction and download always use direct HTTP, as do their
-replies, so reads and catch-up work while the broker is down. Enrol, acceptor-records, hook-marks, stage-file, download-file and
-uploads also use direct HTTP.
+Claim, prepare, abort and commit travel over the transport (AMQP or direct HTTP), as do their replies: promise, refused and
+vote. All other requests (``DirectRequest``) and their replies always use direct HTTP, so reads and catch-up work while the
+broker is down.
 """
 
 from dataclasses import dataclass
@@ -133,7 +132,7 @@ class Prepare:
     def __post_init__(self) -> None:
         check_repo_id(self.repository)
         if self.change.repository != self.repository:
-            raise ValueError("the change is another repository's")
+            raise ValueError("the change belongs to another repository")
 
 
 @dataclass(frozen=True, slots=True)
@@ -428,7 +427,7 @@ class Enrol:
 
     def __post_init__(self) -> None:
         if self.incarnation < 0 or len(self.life) > 64:
-            raise ValueError("an incarnation is not negative, a life's name short")
+            raise ValueError("the incarnation is negative, or the attempt's ID is too long")
 
 
 @dataclass(frozen=True, slots=True)
@@ -572,7 +571,7 @@ class SnapshotWanted:
     def __post_init__(self) -> None:
         check_repo_id(self.repository)
         if min(self.since, self.version, self.page) < 0:
-            raise ValueError("versions and pages are not negative")
+            raise ValueError("versions and pages cannot be negative")
 
 
 @dataclass(frozen=True, slots=True)
@@ -614,7 +613,7 @@ class TreeHashes:
 
     def __post_init__(self) -> None:
         if not 0 < len(self.prefixes) <= PREFIXES_MAX:
-            raise ValueError(f"1 to {PREFIXES_MAX} subtrees are asked for at once")
+            raise ValueError(f"1 to {PREFIXES_MAX} subtrees can be requested at once")
         for prefix in self.prefixes:
             check_prefix(prefix)
 
@@ -656,7 +655,7 @@ class Download:
     def __post_init__(self) -> None:
         check_repo_id(self.repository)
         if self.offset < 0:
-            raise ValueError("an offset is not negative")
+            raise ValueError("an offset cannot be negative")
 
     @property
     def name(self) -> str:
@@ -677,7 +676,7 @@ class DownloadFile:
 
     def __post_init__(self) -> None:
         if not 0 <= self.offset <= self.file.size_bytes:
-            raise ValueError("an offset is within the file")
+            raise ValueError("the offset must be within the file")
 
     @property
     def name(self) -> str:

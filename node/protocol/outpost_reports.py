@@ -19,7 +19,7 @@ class OutpostReport:
     unsent: int = 0
     """Refs whose value home does not have."""
     oldest_ms: int = 0
-    """When the oldest push that is not home was taken; 0 if there is none."""
+    """When the oldest push that has not reached home was accepted; 0 if there is none."""
     conflicts: int = 0
     problem: str = ""
     """Why the last attempt to reconcile failed."""

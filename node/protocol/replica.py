@@ -64,27 +64,27 @@ class Replica:
         voter, coordinator = self._halves
         match event:
             case Requested():
-                self._tell(voter, event, now)
+                self._deliver(voter, event, now)
             case Submitted() | Received() | SettleNow() | Ready():
-                self._tell(coordinator, event, now)
+                self._deliver(coordinator, event, now)
             case Tick():
                 self._wakes_at = math.inf
                 for half in self._halves:
                     if half.wakes_at <= now:
                         half.wakes_at = math.inf
-                        self._tell(half, event, now)
+                        self._deliver(half, event, now)
             case SetAside():
                 self._set_aside(event, now)
             case Decided():
                 self._decided(event, now)
             case Written(CommitOp(change=change), WriteVerdict.DONE) if change.base == self.register.position:
                 self._commit(change, event.certificate, now)
-                self._tell_both(event, now)
+                self._deliver_to_both(event, now)
             case Written(SnapshotOp() as op, WriteVerdict.DONE) if op.change.base.version >= self.register.position.version:
                 self._skip(op, event.certificate, now)
-                self._tell_both(event, now)
+                self._deliver_to_both(event, now)
             case _:
-                self._tell_both(event, now)
+                self._deliver_to_both(event, now)
         while self._decisions:
             self._decided(self._decisions.pop(0), now)
         wakes_at = min(voter.wakes_at, coordinator.wakes_at)
@@ -112,19 +112,19 @@ class Replica:
         if change.value and change.value != self.register.value and self.aside is None:  # a quorum has another value (K6)
             self._alarm(SetAside(Cause.INTERNAL_ERROR, f"its value is not that of version {change.position.version}"), now)
         self._out.append(Apply(change, self.register, certificate))
-        self._tell_both(Committed(change, self.register, certificate), now)
+        self._deliver_to_both(Committed(change, self.register, certificate), now)
 
     def _skip(self, op: SnapshotOp, certificate: Certificate | None, now: float) -> None:
         """Jump to a snapshot's value, skipping the versions in between (K9)."""
         self.register = op.register
         self._out.append(Apply(op.change, op.register, certificate, snapshot=True))
-        self._tell_both(Committed(op.change, op.register, certificate), now)
+        self._deliver_to_both(Committed(op.change, op.register, certificate), now)
 
-    def _tell_both(self, event: Event, now: float) -> None:
+    def _deliver_to_both(self, event: Event, now: float) -> None:
         for half in self._halves:
-            self._tell(half, event, now)
+            self._deliver(half, event, now)
 
-    def _tell(self, half: "_Half", event: Event, now: float) -> None:
+    def _deliver(self, half: "_Half", event: Event, now: float) -> None:
         if half.broken:
             return
         try:
@@ -153,7 +153,7 @@ class Replica:
     def _set_aside(self, aside: SetAside, now: float) -> None:
         if self.aside is None:
             self.aside = aside
-            self._tell_both(aside, now)
+            self._deliver_to_both(aside, now)
 
 
 class _Half:

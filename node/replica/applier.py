@@ -1,11 +1,11 @@
-"""Writes committed changes to the repository on disk, in order. A change is *applied*, then *placed*, then *synced* (V6).
+"""Writes committed changes to the repository on disk, in order. A change is *applied*, *written out*, then *synced* (V6).
 
-    applied    reads see its refs, from memory. This happens at once
-    placed     its files are written. This waits a second to batch many changes, or less if git needs the files (F2)
-    synced     its files are durable. Until then the journal keeps its small packs (F3)
+    applied      reads see its refs, from memory. This happens at once
+    written out  its files exist. This waits a second to batch many changes, or less if git needs the files (F2)
+    synced       its files are durable. Until then the journal keeps its small packs (F3)
 
-The journal is authoritative, and the repository follows it. Only objects are placed before their commit is in the journal (F1).
-While writing a change fails, reads see the placed value, which git can serve.
+The journal is authoritative, and the repository follows it. Only objects reach it before their commit is in the journal (F1).
+While writing a change fails, reads see the value on disk, which git can serve.
 
 A *gap* is the part of history that was committed before this object was created and may not be on stable storage: its objects
 were missing during replay, its replica was reloaded halfway, or its last sync failed. A snapshot also opens a gap (K9). The gap
@@ -38,10 +38,10 @@ from node.replica.transfer.packs import Packs
 log = structlog.get_logger()
 
 RUN_MAX = 128
-"""The maximum number of changes that are placed together."""
+"""The maximum number of changes that are written out together."""
 
 SYNC_DELAY_S, SYNC_PAUSE_S_MAX = 1.0, 60.0
-"""Changes are placed and synced after this delay. It doubles while syncs fail."""
+"""Changes are written out and synced after this delay. It doubles while syncs fail."""
 
 APPLY_TRIES = 5
 APPLY_PAUSE_S, APPLY_PAUSE_S_MAX = 0.2, 5.0
@@ -60,8 +60,8 @@ def unwritten(commit: Writing) -> str:
     return "" if verdict in (WriteVerdict.DONE, WriteVerdict.REPEATED) else f"the journal says {verdict.value}"
 
 
-class NotHere(NodeError):
-    """A committed change cannot be placed yet: no reachable node has its objects, or the journal is busy."""
+class NotReady(NodeError):
+    """A committed change cannot be written out yet: no reachable node has its objects, or the journal is busy."""
 
 
 class Owner(Protocol):
@@ -78,7 +78,7 @@ class Applier:
     def __init__(self, context: Context, replica: Owner, loaded: Loaded, packs: Packs, tasks: Tasks) -> None:
         self.register = self.placed_register = loaded.register
         """The value that reads see, and the value of the repository on disk."""
-        self.applied = self._placed = loaded.synced
+        self.applied = self._disk_version = loaded.synced
         """The versions of those two values, or lower ones while there is a gap."""
         self._gap = loaded.synced < loaded.register.position.version and not loaded.aside
         """Whether part of the loaded value may not be on stable storage. A replica that is set aside is repaired instead."""
@@ -91,29 +91,29 @@ class Applier:
         self._replica = replica
         self._set_aside = bool(loaded.aside)
         self._waiting: deque[tuple[Change, Register]] = deque()
-        """Changes that are not placed yet, each with the value after it."""
+        """Changes that are not written out yet, each with the value after it."""
         self._skipped: list[Change] = []
         """Changes that were waiting when a gap opened. Their packs stay staged until it is closed."""
         self._wanted = 0
-        """The version up to which changes must be placed without further delay."""
+        """The version up to which changes must be written out without further delay."""
         self._objects = 0
-        """The version up to which the waiting changes' packs are already placed."""
-        self._unwritten: deque[tuple[int, Writing]] = deque()
+        """The version up to which the waiting changes' packs are already written out."""
+        self._pending_commits: deque[tuple[int, Writing]] = deque()
         """The version and journal write of each waiting change that took effect before its commit was written (J1)."""
         self._changed: asyncio.Event | None = None
         self._disk = asyncio.Lock()
         """Held while the repository on disk is changed, or compared with ``placed_register``."""
-        self._placing = False
+        self._writing = False
         self._refusals = 0
-        """The number of consecutive failures to place a change."""
+        """The number of consecutive failures to write out a change."""
         self._denied = ""
         self._gave_up = False
         self._loaded = loaded.register
         """The value at the end of the gap."""
         self._syncing = False
-        self._place_first = False
+        self._rewrite_first = False
         """Whether the last sync failed: its changes are then written again, into new files, before the next one."""
-        self._synced = self._placed
+        self._synced = self._disk_version
         """Version that is known to be on stable storage."""
         self._want(0)
 
@@ -126,20 +126,20 @@ class Applier:
         return self._synced
 
     def packs_needed(self) -> set[str] | None:
-        """Return the packs of the placed value and of the waiting changes, or ``None`` while there is a gap (K4)."""
+        """Return the packs of the value on disk and of the waiting changes, or ``None`` while there is a gap (K4)."""
         waiting = (pack.name for change, _ in self._waiting for pack in change.packs)
         return None if self._gap else {*self.placed_register.packs, *waiting}
 
     def unwritten(self, version: int, commit: Writing) -> None:
         """Record that the commit of the next change to be added is not in the journal yet."""
-        self._unwritten.append((version, commit))
+        self._pending_commits.append((version, commit))
 
     def add(self, change: Change, after: Register) -> None:
-        """Queue a committed change that leads to ``after``. Calls must be in order. Placing is delayed for batching, except
+        """Queue a committed change that leads to ``after``. Calls must be in order. Writing is delayed for batching, except
         for history from another node, a deletion, or a change with a large pack or many refs, which take up much space."""
         self._waiting.append((change, after))
         version = after.position.version
-        accepted_here = self._unwritten and self._unwritten[-1][0] == version
+        accepted_here = self._pending_commits and self._pending_commits[-1][0] == version
         small = change.kind is not ChangeKind.DELETE and len(self._context.store.inline(change.packs)) == len(change.packs)
         room = len(self._waiting) < RUN_MAX and change.update_count <= SMALL_MAX
         if not (accepted_here and small and room) or self._gap or self._refusals:
@@ -155,7 +155,7 @@ class Applier:
 
     @asynccontextmanager
     async def still(self) -> AsyncIterator[Register | None]:
-        """Pause placing within the context, and yield the placed value, or ``None`` while there is a gap."""
+        """Pause writing within the context, and yield the value on disk, or ``None`` while there is a gap."""
         async with self._disk:
             yield None if self._gap else self.placed_register
 
@@ -176,32 +176,32 @@ class Applier:
         return self.applied >= version
 
     async def place(self, version: int, timeout_s: float, *, patient: bool = False) -> bool:
-        """Place the changes up to ``version`` now, for git (F2). Return whether that succeeded within ``timeout_s``. Only a
+        """Write out the changes up to ``version`` now, for git (F2). Return whether that was done within ``timeout_s``. Only a
         ``patient`` caller keeps waiting after a write has failed."""
-        if self._placed < version:
+        if self._disk_version < version:
             self._want(version)
             await self._until(
-                lambda: self._placed >= version or not self.busy or (self._refusals > 0 and not patient), timeout_s
+                lambda: self._disk_version >= version or not self.busy or (self._refusals > 0 and not patient), timeout_s
             )
-        return self._placed >= version
+        return self._disk_version >= version
 
     def place_soon(self) -> None:
-        """Start placing the waiting changes, because a git process will probably need them (F2)."""
+        """Start writing out the waiting changes, because a git process will probably need them (F2)."""
         self._want(self.applied)
 
     async def place_objects(self, timeout_s: float) -> int:
-        """Place the objects of all waiting changes, for git (F2). The changes are decided, so their commits need not be in the
-        journal yet (F1). Return the version up to which objects are placed."""
+        """Write out the objects of all waiting changes, for git (F2). The changes are decided, so their commits need not be in
+        the journal yet (F1). Return the version up to which objects are written out."""
         if self._waiting and self._objects < (version := self._waiting[-1][1].position.version):
             with suppress(TimeoutError):
                 async with asyncio.timeout(timeout_s if self._disk.locked() else None):
-                    placed = not (self._gap or self._refusals) and await self._place_small()
-                if not placed:
+                    done = not (self._gap or self._refusals) and await self._write_small_packs()
+                if not done:
                     await self.place(version, timeout_s)
-        return max(self._objects, self._placed)
+        return max(self._objects, self._disk_version)
 
-    async def _place_small(self) -> bool:
-        """Place the waiting changes' small packs from memory. Return False if more is needed, or if the write fails."""
+    async def _write_small_packs(self) -> bool:
+        """Write out the waiting changes' small packs from memory. Return False if more is needed, or if the write fails."""
         store = self._context.store
         async with self._disk:
             changes = [change for change, after in self._waiting if after.position.version > self._objects]
@@ -232,23 +232,23 @@ class Applier:
             self.register = self._waiting[-1][1]
             self.applied = self.register.position.version
         else:
-            self.register, self.applied = self.placed_register, self._placed
+            self.register, self.applied = self.placed_register, self._disk_version
         if self._changed is not None:
             changed, self._changed = self._changed, None
             changed.set()
 
     def _want(self, version: int) -> None:
         self._wanted = max(self._wanted, version)
-        if self._due and not (self._placing or self._gave_up):
-            self._placing = True
-            self._tasks.spawn(self._place())
+        if self._due and not (self._writing or self._gave_up):
+            self._writing = True
+            self._tasks.spawn(self._write_due())
 
     @property
     def _due(self) -> bool:
         return self._gap or (bool(self._waiting) and self._waiting[0][1].position.version <= self._wanted)
 
-    async def _place(self) -> None:
-        """Place the due changes in order (V6). After a failure, retry them one at a time. If writes keep failing, the replica
+    async def _write_due(self) -> None:
+        """Write the due changes in order (V6). After a failure, retry them one at a time. If writes keep failing, the replica
         is set aside until the node restarts and replays, since the fault is in the disk and not in the journal."""
         try:
             while self._due:
@@ -256,11 +256,11 @@ class Applier:
                     if self._refusals:
                         self._skip_replaced()
                     if not self._gap:
-                        await self._written()
+                        await self._wait_for_journal()
                         if self._refusals:
                             await self._stage_again()
                     async with self._disk:
-                        await (self._close_gap() if self._gap else self._some(self._next_run()))
+                        await (self._close_gap() if self._gap else self._write_run(self._next_run()))
                     self._refusals = 0
                     self._show()
                     self._sync_soon()
@@ -272,24 +272,24 @@ class Applier:
                         self._show()
                         break
         finally:
-            self._placing = False
+            self._writing = False
 
-    async def _written(self) -> None:
+    async def _wait_for_journal(self) -> None:
         """Wait until the journal has the next change's commit, and if possible those of all due changes (F1).
 
         Raises:
-            NotHere: the journal does not have it yet.
+            NotReady: the journal does not have it yet.
             StorageError: the journal will never have it.
         """
-        if any(version <= self._wanted and not commit.done() for version, commit in self._unwritten):
+        if any(version <= self._wanted and not commit.done() for version, commit in self._pending_commits):
             try:
                 await self._context.journal.flush()
             except StorageError as error:  # unless the journal has failed, the commit stays in its queue (J2)
-                raise NotHere(f"its commit is not in the journal: {error}") from error
-        while self._unwritten and self._unwritten[0][1].done() and not unwritten(self._unwritten[0][1]):
-            self._unwritten.popleft()
+                raise NotReady(f"its commit is not in the journal: {error}") from error
+        while self._pending_commits and self._pending_commits[0][1].done() and not unwritten(self._pending_commits[0][1]):
+            self._pending_commits.popleft()
         if not self._next_run():
-            raise StorageError(f"its commit is not in the journal: {unwritten(self._unwritten[0][1])}")
+            raise StorageError(f"its commit is not in the journal: {unwritten(self._pending_commits[0][1])}")
 
     def _sync_soon(self) -> None:
         """Schedule a sync, even while more changes are waiting: a long catch-up must not delay the sync until its end."""
@@ -298,10 +298,10 @@ class Applier:
             self._tasks.spawn(self._sync())
 
     def _next_run(self) -> list[tuple[Change, Register]]:
-        """The next changes that can be placed together. A deletion, and what it removed, is placed separately."""
+        """The next changes that can be written out together. A deletion, and what it removed, is written out separately."""
         run: list[tuple[Change, Register]] = []
         for change, after in islice(self._waiting, 1 if self._refusals else RUN_MAX):
-            if self._unwritten and after.position.version >= self._unwritten[0][0]:
+            if self._pending_commits and after.position.version >= self._pending_commits[0][0]:
                 break
             if run and (ChangeKind.DELETE in (change.kind, run[-1][0].kind) or self._gone(after) != self._gone(run[-1][1])):
                 break
@@ -313,13 +313,13 @@ class Applier:
         return after.position.version <= self.deleted_at_version
 
     async def _refused(self, error: Exception, tries: int) -> bool:
-        """Handle a failure to place a change. Return True to give up, or False after a pause to retry."""
-        version, ours = self._placed + 1, not isinstance(error, NodeError | OSError | ObjectsMissing)
+        """Handle a failure to write out a change. Return True to give up, or False after a pause to retry."""
+        version, ours = self._disk_version + 1, not isinstance(error, NodeError | OSError | ObjectsMissing)
         said = repr(error) if ours else str(error)
         log.error("change not applied", repository=self._repository, version=version, tries=tries, error=said, exc_info=ours)
-        if self._context.journal.failed and self._unwritten:
+        if self._context.journal.failed and self._pending_commits:
             return True  # the next start replays
-        if isinstance(error, DiskFull | OutOfResources | NotHere | ObjectsMissing):
+        if isinstance(error, DiskFull | OutOfResources | NotReady | ObjectsMissing):
             pass  # space, memory, a peer or the journal is missing; nothing is wrong with the replica
         elif isinstance(error, PermissionDenied):
             self._report_denied(error)
@@ -342,22 +342,24 @@ class Applier:
         """Stage the next change's packs again after a failure. They may be gone from the stage, but another node has them.
 
         Raises:
-            NotHere: no reachable node has them; the caller tries again.
+            NotReady: no reachable node has them; the caller tries again.
         """
         self._deletion_pending()
         change, after = self._waiting[0]
         if not self._gone(after) and (problem := await self._packs.stage_change(change, ())):
-            raise NotHere(problem)
+            raise NotReady(problem)
 
     def _deletion_pending(self) -> bool:
-        """Whether a deletion is waiting to be placed. It makes the objects of all earlier changes unnecessary."""
+        """Whether a deletion is waiting to be written out. It makes the objects of all earlier changes unnecessary."""
         deletions = [after.position.version for change, after in self._waiting if change.kind is ChangeKind.DELETE]
         self.deleted_at_version = max(self.deleted_at_version, *deletions[-1:], 0)
         return bool(deletions)
 
     def _skip_replaced(self) -> None:
         """After a failure, skip to a waiting change that replaces packs, because no node may still have a replaced pack."""
-        written = min((version for version, commit in self._unwritten if not commit.done() or unwritten(commit)), default=inf)
+        written = min(
+            (version for version, commit in self._pending_commits if not commit.done() or unwritten(commit)), default=inf
+        )
         for change, after in self._waiting:
             if change.kind in REPLACING and self._loaded.position.version < after.position.version < written:
                 self._gap, self._loaded = True, after
@@ -366,28 +368,28 @@ class Applier:
         """Write the value at the end of the gap to disk, as at startup. A later committed deletion makes that unnecessary.
 
         Raises:
-            NotHere: no reachable node has the missing objects; the caller tries again.
+            NotReady: no reachable node has the missing objects; the caller tries again.
         """
         context, loaded = self._context, self._loaded
         while self._waiting and self._waiting[0][1].position.version <= loaded.position.version:
             self._skipped.append(self._waiting.popleft()[0])
         if not (self._deletion_pending() or (loaded.exists and self._gone(loaded))):
             try:
-                await place(context.journal, context.store, loaded, self._placed)
+                await place(context.journal, context.store, loaded, self._disk_version)
             except ObjectsMissing as error:
                 if problem := await self._packs.stage(error.packs, ()):
-                    raise NotHere(problem) from error
-                await place(context.journal, context.store, loaded, self._placed)
-            self.placed_register, self._placed = loaded, loaded.position.version
+                    raise NotReady(problem) from error
+                await place(context.journal, context.store, loaded, self._disk_version)
+            self.placed_register, self._disk_version = loaded, loaded.position.version
         self._gap = self._loaded is not loaded  # another snapshot may have arrived meanwhile
         while self._skipped:
             await context.store.discard(self._skipped.pop())
 
-    async def _some(self, run: list[tuple[Change, Register]]) -> None:
+    async def _write_run(self, run: list[tuple[Change, Register]]) -> None:
         context = self._context
         changes, after = [change for change, _ in run], run[-1][1]
-        supervisor = (ChangeKind.CREATE, ChangeKind.DELETE)
-        wanted = [change for change in changes if change.kind in supervisor or not self._gone(after)]
+        always = (ChangeKind.CREATE, ChangeKind.DELETE)
+        wanted = [change for change in changes if change.kind in always or not self._gone(after)]
         if not after.exists:  # a handover or a label must not bring the folder back
             wanted = [change for change in wanted if change.kind not in ADMINISTRATIVE]
         if wanted:
@@ -395,10 +397,10 @@ class Applier:
             await context.store.apply(wanted, after, packs)
         for _ in changes:
             self._waiting.popleft()
-        self.placed_register, self._placed = after, after.position.version
+        self.placed_register, self._disk_version = after, after.position.version
 
     async def _sync(self) -> None:
-        """Place the waiting changes, sync them, then let the journal drop its copies of small packs.
+        """Write out the waiting changes, sync them, then let the journal drop its copies of small packs.
 
         A failed fsync is never just repeated: the next one would succeed and prove nothing. If the disk fails, this node stops
         voting until it is restarted and replays. If the disk was full, everything since the last sync is written again.
@@ -416,12 +418,12 @@ class Applier:
                 await self.place(self._waiting[-1][1].position.version, SYNC_DELAY_S)
             if self._context.journal.failed:
                 return  # nothing can be recorded any more; the next start replays
-            if self._placed == self._synced and not self._place_first:
-                return  # the next placed change schedules another sync
+            if self._disk_version == self._synced and not self._rewrite_first:
+                return  # the next change that is written out schedules another sync
             try:
-                if self._place_first and not await self._place_again():
+                if self._rewrite_first and not await self._rewrite():
                     continue
-                version, register = self._placed, self.placed_register
+                version, register = self._disk_version, self.placed_register
                 if register.name and (said := await self._context.store.sync(register.name)):
                     self._context.damage_signs.tell(register, said)
                 await self._context.journal.mark_synced(self._repository, version)
@@ -438,32 +440,32 @@ class Applier:
                 log.error("sync failed", repository=self._repository, error=repr(error) if ours else str(error), exc_info=ours)
                 if isinstance(error, PermissionDenied):
                     self._report_denied(error)
-                pause_s, self._place_first = min(pause_s * 2, SYNC_PAUSE_S_MAX), True
+                pause_s, self._rewrite_first = min(pause_s * 2, SYNC_PAUSE_S_MAX), True
                 continue
-            pause_s, self._place_first, self._synced = SYNC_DELAY_S, False, version
+            pause_s, self._rewrite_first, self._synced = SYNC_DELAY_S, False, version
             if self._denied and not self._refusals:
                 self._context.alarms.withdraw(self._repository, self._denied)
                 self._denied = ""
-            if self._placed == version and not self._waiting:
+            if self._disk_version == version and not self._waiting:
                 return
 
-    async def _place_again(self) -> bool:
-        """Write what was placed since the last sync again, into new files. False if changes are being placed now."""
-        if self._placing:
+    async def _rewrite(self) -> bool:
+        """Rewrite everything since the last sync, into new files. False if changes are being written out now."""
+        if self._writing:
             return False
-        self._placing = True
+        self._writing = True
         try:
             async with self._disk:
                 since = max(self._synced, self.placed_register.deleted_at_version)
                 await place(self._context.journal, self._context.store, self.placed_register, since)
         finally:
-            self._placing = False
+            self._writing = False
             self._want(0)
         return True
 
     def _reopen(self) -> None:
-        """Reopen the gap, so that placed objects that have vanished from this disk are downloaded again."""
+        """Reopen the gap, so that objects that have vanished from this disk are downloaded again."""
         self._loaded = self._loaded if self._gap else self.placed_register
-        self._gap, self._placed, self._place_first = True, self._synced, False
+        self._gap, self._disk_version, self._rewrite_first = True, self._synced, False
         self._show()
         self._want(0)

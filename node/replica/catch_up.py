@@ -1,6 +1,6 @@
 """Catch-up (R2): learns history that this node lacks from its peers, page by page, objects first.
 
-The chain and its certificates prove history (``protocol.catch_up``), so any peer that has it will do. Small packs come with the
+The chain and certificates prove history (``recovery/catch_up.py``), so any peer that has it will do. Small packs come with the
 page; others are downloaded, a few at once. Many changes are committed together and share the journal's fsyncs. So a node that
 was down catches up faster than new pushes arrive. One that is far behind, or whose history names packs that are gone, takes a
 snapshot (``snapshots.py``).
@@ -43,7 +43,7 @@ LEARN_BYTES_MAX = 64 * 1024**2
 """Total size of the packs that are staged before their changes are committed. A larger page is learned in several parts."""
 
 APPLY_BEHIND_MAX = 256
-"""The most changes that may be committed but not yet placed. Each is kept in memory, with the value after it."""
+"""The most changes that may be committed but not yet written out. Each is kept in memory, with the value after it."""
 
 APPLY_WAIT_S = 60.0
 DIGEST_TIMEOUT_S = 5.0
@@ -274,7 +274,7 @@ async def _pages(
                 if page.committed.version > question.since:
                     yield holder, page
                 else:
-                    failures.append(f"{holder}: knows no more")
+                    failures.append(f"{holder}: has no newer version")
     finally:
         for task in asked:
             task.cancel()
@@ -295,7 +295,7 @@ async def _staged(
     """Yields changes only after their packs are staged. If a change's packs are unavailable, yields only the changes before it,
     or raises ``CatchUpFailed`` if there are none."""
     found = False
-    for some in _goes(proved):
+    for some in _batches(proved):
         problems = await _stage_all(packs, some, deleted_at_version, holders, lossy)
         whole = next((number for number, problem in enumerate(problems) if problem), len(some))
         if whole:
@@ -330,7 +330,7 @@ async def _stage_all(
     return [task.result() for task in tasks]
 
 
-def _goes(proved: Sequence[Step]) -> Iterator[Sequence[Step]]:
+def _batches(proved: Sequence[Step]) -> Iterator[Sequence[Step]]:
     """Groups of consecutive steps whose packs together are not much larger than ``LEARN_BYTES_MAX``."""
     some: list[Step] = []
     size = 0

@@ -53,11 +53,13 @@ class Commits:
             if certificate.ballot.node == me:
                 context.faults.hit(FaultPoint.BEFORE_COMMIT_SENT)
                 if change.repository == REGISTER.key:
-                    self._tell(context.peers.others, certificate, effect.register.voters)
+                    self._send_to_followers(context.peers.others, certificate, effect.register.voters)
                 elif read_replicas := context.catalog.read_replicas(change.repository):
-                    self._tell(context.peers.others.intersection(read_replicas), certificate, effect.register.voters)
+                    self._send_to_followers(
+                        context.peers.others.intersection(read_replicas), certificate, effect.register.voters
+                    )
         if effect.snapshot or change.kind is not ChangeKind.UPDATE:
-            self._tell_files(effect)
+            self._update_large_files(effect)
             if effect.snapshot or change.kind in (ChangeKind.CREATE, ChangeKind.DELETE, ChangeKind.HANDOVER):
                 context.transfers.changed.set()
             if change.kind is ChangeKind.HANDOVER:
@@ -96,13 +98,13 @@ class Commits:
                 if handover and not certificate.flaw(handover.old, self._context.signer.verify_history):
                     await self.check_history(certificate)
 
-    def _tell(self, followers: frozenset[NodeId], certificate: Certificate, voters: VoterSet) -> None:
+    def _send_to_followers(self, followers: frozenset[NodeId], certificate: Certificate, voters: VoterSet) -> None:
         """Send the commit to non-voters, so they need not wait for the next heartbeat. Every node follows the access rights."""
         peers = self._context.peers
         for node in sorted(followers.difference(voters.nodes, peers.silent)):
             peers.outbox.tell(node, Commit(self._host.repository, certificate.voters, certificate.position, certificate))
 
-    def _tell_files(self, effect: Apply) -> None:
+    def _update_large_files(self, effect: Apply) -> None:
         before, after = self._applier.register.files, effect.register.files
         if effect.change.kind is ChangeKind.UPLOAD and not effect.snapshot:
             self._context.files.committed(effect.change)

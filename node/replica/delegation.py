@@ -50,10 +50,10 @@ async def delegate(context: Context, register: Register, submitted: Submitted, r
             continue
         voters = later.voters if (later := moved(voters, status)) else voters
         if peer not in voters.nodes:
-            problems[peer] = "no voter"
+            problems[peer] = "is not a voter"
             continue
         try:
-            reply = await _ask(context, peer, message)
+            reply = await _send(context, peer, message)
         except TransportError as error:
             return replace(refusal, kind=OutcomeKind.UNKNOWN, sent=True, reason=f"it was passed to {peer}: {error}")
         if reply.outcome is not None:
@@ -63,7 +63,7 @@ async def delegate(context: Context, register: Register, submitted: Submitted, r
     return replace(refusal, reason=f"no voter took the request ({said}); nothing was voted on")
 
 
-async def _ask(context: Context, peer: NodeId, message: Delegate) -> Delegated:
+async def _send(context: Context, peer: NodeId, message: Delegate) -> Delegated:
     """Send the request. Once a push's usual time has passed, keep waiting only while the voter answers heartbeats."""
     timing = context.config.timing.of(message.request)
     usual_s = 2 * timing.prepare_s + timing.abort_s
@@ -71,7 +71,7 @@ async def _ask(context: Context, peer: NodeId, message: Delegate) -> Delegated:
     try:
         while not (await asyncio.wait([asking], timeout=usual_s))[0]:
             if peer in context.peers.heartbeats.unanswering:
-                raise NoAnswer("it has fallen silent")
+                raise NoAnswer("it stopped answering heartbeats")
         return asking.result()
     finally:
         asking.cancel()

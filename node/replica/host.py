@@ -1,7 +1,7 @@
 """One repository on this node: feeds events to its machine (``protocol/replica.py``) and dispatches the effects.
 
 Everything runs on the event loop. The results of writes, staging and catch-up are events again; a small push needs no task. A
-caller that needs a version waits until it is applied, git until it is placed (``applier.py``).
+caller that needs a version waits until it is applied, git until it is written out (``applier.py``).
 
     messaging.py         requests and replies of voters     journal_writer.py   writes to the journal
     staging.py         objects for a vote                 commits.py          what follows a commit
@@ -199,7 +199,7 @@ class ReplicaHost:
             self._context.peers.outbox.refuse(sender, number, message, str(self.aside))
             return
         if isinstance(message, Commit) and (flaw := self._flaw(message)):
-            self.alarm(f"a commit of {sender} carries a worthless certificate: {flaw}", set_aside=False)
+            self.alarm(f"a commit of {sender} carries an invalid certificate: {flaw}", set_aside=False)
             return
         request = self._messaging.receive(sender, number, message)
         try:
@@ -247,7 +247,7 @@ class ReplicaHost:
 
     def set_aside(self, aside: SetAside) -> None:
         """End votes and reads from this object. Nothing is written: the caller does that, or the next start replays."""
-        self._tell_alarm(str(aside), set_aside=True)
+        self._report_alarm(str(aside), set_aside=True)
         self.feed(aside)
         self._applier.set_aside()
 
@@ -261,20 +261,20 @@ class ReplicaHost:
         if set_aside:
             self.set_aside_durably(SetAside(Cause.HISTORY, reason))
         else:
-            self._tell_alarm(reason, set_aside=False)
+            self._report_alarm(reason, set_aside=False)
 
     def _keep_aside(self, aside: SetAside) -> None:
         """Writes the reason to the journal even if already set aside, because a repair clears only the reason that it knew."""
-        self._tell_alarm(str(aside), set_aside=True)
+        self._report_alarm(str(aside), set_aside=True)
         self._alarms.spawn(self._context.journal.set_aside(self.repository, aside))
         self._applier.set_aside()
 
-    def _tell_alarm(self, reason: str, *, set_aside: bool) -> None:
+    def _report_alarm(self, reason: str, *, set_aside: bool) -> None:
         log.error("alarm", repository=self.repository, reason=reason, set_aside=set_aside)
         self._context.alarms.tell(self.repository, reason)
 
     def still(self) -> AbstractAsyncContextManager[Register | None]:
-        """Pauses placing within the context, and yields the placed value. See ``Applier.still``."""
+        """Pauses writing within the context, and yields the value on disk. See ``Applier.still``."""
         return self._applier.still()
 
     def suspect(self, nodes: frozenset[NodeId]) -> None:
@@ -335,7 +335,7 @@ class ReplicaHost:
         return needed.union(self.register.packs, (pack.name for pack in (accepted.packs if accepted else ())))
 
     async def is_swept(self) -> bool:
-        """Calls ``Packs.is_swept`` with the placed value."""
+        """Calls ``Packs.is_swept`` with the value on disk."""
         return await self.packs.is_swept(self.placed_register, lambda: self.register)
 
     def place_soon(self) -> None:
@@ -348,7 +348,7 @@ class ReplicaHost:
         )
 
     async def place_objects(self) -> bool:
-        """Places objects for the git process that validates a push (F2). Returns False if git may miss committed ones."""
+        """Writes out objects for the git process that validates a push (F2). Returns False if git may miss committed ones."""
         return self.register.position.version <= await self._applier.place_objects(PLACE_S)
 
     async def read_blobs(self, register: Register, oids: Collection[Oid]) -> Mapping[Oid, bytes]:
@@ -395,7 +395,7 @@ class ReplicaHost:
         while self._next:
             self.feed(self._next.popleft())
 
-    def _broke(self, error: Exception) -> None:
+    def _on_crash(self, error: Exception) -> None:
         """The machine's effects are lost, so the waiting requests are answered here. Peers are refused, as by any replica that
         is set aside. Clients get what the machine still answers within their time, or ``unknown``."""
         log.error("machine failed", repository=self.repository, exc_info=error)
@@ -447,7 +447,7 @@ class ReplicaHost:
             case KeepAside(aside):
                 self._keep_aside(aside)
             case Broke(error):
-                self._broke(error)
+                self._on_crash(error)
             case Note(reason):
                 log.debug("nothing done", repository=self.repository, reason=reason)
 
@@ -469,9 +469,9 @@ class ReplicaHost:
             if self._timer is not None:
                 self._timer.cancel()
             self._timer_at = at
-            self._timer = asyncio.get_running_loop().call_later(max(0.0, at - self._context.clock.now()), self._ring)
+            self._timer = asyncio.get_running_loop().call_later(max(0.0, at - self._context.clock.now()), self._on_timer)
 
-    def _ring(self) -> None:
+    def _on_timer(self) -> None:
         self._timer, self._timer_at = None, math.inf
         self.feed(Tick())
 

@@ -15,7 +15,7 @@ from node.protocol.model.lfs import LargeFile
 from node.protocol.model.register import Register
 from node.replica.context import Context
 
-PLACE_S = 2.0
+WAIT_S = 2.0
 
 
 class Copy(Protocol):
@@ -35,7 +35,7 @@ async def shortfall(context: Context, copy: Copy, version: int, lost: Lost) -> s
 
     The objects of an applied change are in the journal, on the stage or in the repository. Raises ``StorageError``.
     """
-    if not await copy.wait_applied(version, PLACE_S) or copy.aside:
+    if not await copy.wait_applied(version, WAIT_S) or copy.aside:
         return str(copy.aside or f"it does not have version {version} yet")
     register = copy.register
     await context.journal.flush()  # the commit may still be queued (J1)
@@ -64,13 +64,13 @@ async def ask_ready(context: Context, copy: Copy, effect: AskReady, feed: Callab
     """Query the new voters, and feed ``Ready`` for each one that has everything up to the base (P3)."""
     question = CheckCopy(copy.register.repository, effect.base, lost=await lost_here(context, copy.register))
 
-    async def ask(node: NodeId) -> None:
+    async def query(node: NodeId) -> None:
         with suppress(NodeError):
             if node == context.config.me:
                 missing = await shortfall(context, copy, effect.base.version, question.lost)
             else:
-                missing = (await context.peers.ask(node, question, timeout_s=2 * PLACE_S)).missing
+                missing = (await context.peers.ask(node, question, timeout_s=2 * WAIT_S)).missing
             if not missing:
                 feed(Ready(node, effect.base))
 
-    await asyncio.gather(*map(ask, effect.voters.nodes))
+    await asyncio.gather(*map(query, effect.voters.nodes))

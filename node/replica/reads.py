@@ -146,7 +146,7 @@ class _Read:
     def _unknown(self, wall: Barrier) -> VersionNotReached:
         return VersionNotReached(
             f"version {self._at_least} of this repository is not known to a majority, {wall.applied} is the newest; "
-            "check where that number comes from, or try again"
+            "check the version number, or try again"
         )
 
     def _prefetch(self, wall: Barrier, answers: Mapping[NodeId, Status]) -> None:

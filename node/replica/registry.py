@@ -40,7 +40,7 @@ class Registry:
         self._closing: set[asyncio.Task[None]] = set()
         self._drops = 0
         self._tasks = Tasks()
-        self._placed = False
+        self._replayed = False
         self._provisional: set[RepoId] = set()
         """Replicas loaded at version 0 before the repository list was complete. Their first voters may still change (N2)."""
 
@@ -90,9 +90,9 @@ class Registry:
 
     async def place_all(self) -> None:
         """Replay the journal to disk. This runs only once per process; after that, each replica applies its own commits."""
-        if not self._placed:
+        if not self._replayed:
             await replay(self._context.config, self._journal, self._context.store)
-            self._placed = True
+            self._replayed = True
 
     def enter(self) -> None:
         self._tasks.spawn(self._load_doubts())
@@ -109,8 +109,8 @@ class Registry:
     async def _load_doubts(self) -> None:
         """Load repositories with changes in doubt or missing objects: once in memory, they settle and download them."""
         await self._journal.flush()
-        unplaced = [repository for repository, _ in await self._journal.unsynced()]
-        for repository in dict.fromkeys((*await self._journal.in_doubt(), *unplaced)):
+        unsynced = [repository for repository, _ in await self._journal.unsynced()]
+        for repository in dict.fromkeys((*await self._journal.in_doubt(), *unsynced)):
             try:
                 await self.get(repository)
             except Exception as error:

@@ -78,7 +78,7 @@ async def _aside_if_damaged(journal: Journal, repository: RepoId) -> AsyncIterat
 
 
 async def _rewrite_early_packs(config: Config, journal: Journal, store: ObjectStore, repository: RepoId) -> None:
-    """Rewrite torn packs of the change in doubt. It may have been decided, and its packs placed for git but not synced (F4)."""
+    """Rewrite torn packs of the change in doubt. If it was decided, they may have been written for git but not synced (F4)."""
     loaded = await journal.load(repository, config.voters)
     if (change := loaded.record.in_doubt) is not None and loaded.register.exists:
         small = [(pack, inline) for pack in change.packs if (inline := await journal.inline_pack(pack)) is not None]

@@ -68,7 +68,7 @@ async def snapshot_pages(context: Context, here: Register, holder: NodeId) -> li
     while len(pages) < PAGES_MAX:
         pages.append(page := await context.peers.ask(holder, question, timeout_s=PAGE_TIMEOUT_S))
         if not page.version:
-            raise NoSnapshot("it has no snapshot to give")
+            raise NoSnapshot("it has no snapshot to offer")
         if not page.more:
             return pages
         question = replace(question, version=page.version, page=len(pages))
@@ -82,9 +82,9 @@ async def _proved(context: Context, here: Register, pages: Sequence[SnapshotPage
     work = partial(proved, here.repository, pages, flaw, frozenset(known))
     snapshot = await asyncio.to_thread(work) if len(pages) > 1 and (pages[1].refs or pages[1].files) else work()
     if snapshot.register.position.version <= here.position.version:
-        raise NoSnapshot("it knows no more")
+        raise NoSnapshot("it has no newer version")
     if here.position.version and not snapshot.register.voters.may_follow(here.voters):
-        raise HistoryRefused("its snapshot has other voters")
+        raise HistoryRefused("its snapshot has different voters")
     return snapshot
 
 

@@ -47,11 +47,11 @@ class WaitingClients:
         """Answer a client, once its committed change is visible to reads. The wait for that is limited, because a failing
         disk must not delay a decision."""
         if outcome.position is not None and self._applier.applied < outcome.position.version:
-            self._tasks.spawn(self._tell_later(txn, outcome, outcome.position.version))
+            self._tasks.spawn(self._answer_later(txn, outcome, outcome.position.version))
         else:
             self.answer(txn, outcome)
 
-    async def _tell_later(self, txn: TxnId, outcome: Outcome, version: int) -> None:
+    async def _answer_later(self, txn: TxnId, outcome: Outcome, version: int) -> None:
         await self._applier.wait(version, self._context.config.abort_timeout_s)
         self.answer(txn, outcome)
 
@@ -90,5 +90,5 @@ class WaitingClients:
         )
 
     def _unknown(self, txn: TxnId, reason: str, voters: VoterSet) -> Outcome:
-        told = f"{reason}; the transaction is settled by the others, or when it is back"
+        told = f"{reason}; the other nodes will settle the transaction, or this one when it is back"
         return Outcome(OutcomeKind.UNKNOWN, txn, voters.quorum(self._context.config.quorum), len(voters.nodes), reason=told)

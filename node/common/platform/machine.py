@@ -48,10 +48,8 @@ class Sampler:
         """Take the first sample, then go on in the background."""
         if self._task is not None:
             return
-        self.last = await asyncio.to_thread(take, self._config)
-        self._task = asyncio.create_task(
-            Supervisor(SystemClock()).run("the sampling of this machine", self._run), name="health-sampler"
-        )
+        self.last = await asyncio.to_thread(read_sample, self._config)
+        self._task = asyncio.create_task(Supervisor(SystemClock()).run("the load sampler", self._run), name="health-sampler")
 
     async def stop(self) -> None:
         task, self._task = self._task, None
@@ -62,10 +60,10 @@ class Sampler:
     async def _run(self) -> None:
         while True:
             await asyncio.sleep(self._interval_s)
-            self.last = await asyncio.to_thread(take, self._config)
+            self.last = await asyncio.to_thread(read_sample, self._config)
 
 
-def take(config: Config) -> Sample:
+def read_sample(config: Config) -> Sample:
     """Takes one sample. CPU usage is the mean since the previous sample, and 0 in a process's first one."""
     return Sample(
         cpu_percent=min(100.0, max(0.0, psutil.cpu_percent(interval=None))),

@@ -45,7 +45,7 @@ class IncomingCopies:
         self._context.transfers.touch(repository)
         if (task := self._copying.get(repository)) is None:
             if len(self._copying) >= WAITING_MAX:
-                return _state(await self._registry.get(repository), "too many copies wait")
+                return _state(await self._registry.get(repository), "too many copies are queued")
             task = self._copying[repository] = self._tasks.spawn(self._copy(message))
             task.add_done_callback(lambda _: self._copying.pop(repository))
         await asyncio.wait([task], timeout=ANSWER_S)
@@ -124,7 +124,7 @@ class IncomingCopies:
                 return missing
             await asyncio.sleep(pause_s)
             pause_s = min(2 * pause_s, POLL_S_MAX)
-        return "" if await self._copy_marks(message.holders) else "it lacks the marks of webhooks"
+        return "" if await self._copy_marks(message.holders) else "it lacks the webhook delivery marks"
 
 
 def _state(replica: ReplicaHost, missing: str, *, copying: bool = False) -> CopyState:

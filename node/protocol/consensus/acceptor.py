@@ -25,7 +25,7 @@ class Accepted:
 
     def __post_init__(self) -> None:
         if self.change is not None and self.change.base != self.base:
-            raise ValueError("an accepted change stands on the accepted base")
+            raise ValueError("an accepted change must have the accepted base")
 
 
 @dataclass(frozen=True, slots=True)

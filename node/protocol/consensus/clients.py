@@ -90,7 +90,7 @@ class Clients:
 
     def add(self, pending: Pending) -> list[Answer]:
         if len(self._queue) >= QUEUE_MAX:
-            return [self.refuse(pending, f"{QUEUE_MAX} requests wait for this repository already")]
+            return [self.refuse(pending, f"{QUEUE_MAX} requests are already waiting for this repository")]
         self._queue.append(pending)
         return []
 
@@ -169,8 +169,8 @@ class Clients:
     def _skipped(self, doubt: Doubt) -> list[Answer]:
         """Answers ``unknown``: a snapshot skipped the deciding version (K9), and no later "no change" reveals the outcome."""
         self.doubt = None
-        reason = f"this node has skipped version {doubt.change.position.version}, which tells the outcome"
-        return [self._tell(OutcomeKind.UNKNOWN, each, doubt.proposal, reason) for each in doubt.pendings if not each.answered]
+        reason = f"this node has skipped version {doubt.change.position.version}, which determines the outcome"
+        return [self._answer(OutcomeKind.UNKNOWN, each, doubt.proposal, reason) for each in doubt.pendings if not each.answered]
 
     def _grant_time(self, pendings: list[Pending], now: float) -> None:
         """Restarts the deadlines, up to each client's limit: a change was decided, so the quorum works and these requests are
@@ -197,7 +197,7 @@ class Clients:
         hopeful = not doubt.fruitless or (refused_by_vote and len(doubt.pendings) > 1)
         again, over = _split(doubt.pendings, lambda each: hopeful and not each.answered and each.submitted.deadline_at > now)
         self._queue = [pending.again(alone=refused_by_vote) for pending in again] + self._queue
-        return [self._tell(OutcomeKind.ABORTED, each, doubt.proposal, doubt.reason) for each in over] + self.fail_fast()
+        return [self._answer(OutcomeKind.ABORTED, each, doubt.proposal, doubt.reason) for each in over] + self.fail_fast()
 
     # ------------------------------------------------------------ time
 
@@ -224,7 +224,7 @@ class Clients:
     def _answer_decided(self, now: float) -> list[Answer]:
         due, self._pending_answers = _split(self._pending_answers, lambda answer: answer.due(self._reach, now))
         return [
-            self._tell(OutcomeKind.COMMITTED, pending, answer.proposal, "", answer.certificate)
+            self._answer(OutcomeKind.COMMITTED, pending, answer.proposal, "", answer.certificate)
             for answer in due
             for pending in answer.pendings
         ]
@@ -241,10 +241,10 @@ class Clients:
                 if not pending.answered and now >= pending.submitted.deadline_at + self._timing.abort_s:
                     pending.answered = True
                     reason = self.doubt.reason or shortfall(self.doubt.proposal, self._reach)
-                    answers.append(self._tell(OutcomeKind.UNKNOWN, pending, self.doubt.proposal, reason))
+                    answers.append(self._answer(OutcomeKind.UNKNOWN, pending, self.doubt.proposal, reason))
         return answers
 
-    def _tell(
+    def _answer(
         self, kind: OutcomeKind, pending: Pending, proposal: Proposal, reason: str, certificate: Certificate | None = None
     ) -> Answer:
         told = outcome(kind, pending, proposal, self._reach, reason=reason, certificate=certificate)

@@ -284,7 +284,7 @@ class Coordinator:
     def _on_received(self, event: Received, now: float) -> None:
         sender = event.sender
         if sender not in self.register.voters.others(self.me):
-            self._note(f"{sender} is no other voter of this repository")
+            self._note(f"{sender} is not another voter of this repository")
             return
         match event.message:
             case Promise() as promise:
@@ -327,7 +327,7 @@ class Coordinator:
             pass
         elif vote.kind is VoteKind.YES:
             if vote.position != proposal.position or vote.quorum != proposal.quorum:
-                self._out.append(Alarm(f"{sender} voted for something else at {vote.ballot}"))
+                self._out.append(Alarm(f"{sender} voted for a different proposal at {vote.ballot}"))
                 return
             proposal.yes[sender] = vote
             self._count(now)
@@ -549,7 +549,7 @@ class Coordinator:
     def _why_queued(self) -> str:
         promised, needed = len(self._promises), self.register.voters.majority
         if self.state is State.CLAIMING:
-            return f"no majority promised this node the repository ({promised}/{needed}); nothing was sent"
+            return f"this node could not claim the repository from a majority ({promised}/{needed}); nothing was sent"
         return "waited too long for other changes of this repository, or for another node's turn; nothing was sent"
 
     def _wake(self, now: float) -> None:

@@ -20,7 +20,7 @@ class Reach:
 
     @property
     def quorum(self) -> int:
-        """Yes votes that a change needs."""
+        """The number of yes votes that a change needs."""
         return self.voters.quorum(self.quorum_rule)
 
     @property

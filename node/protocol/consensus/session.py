@@ -42,7 +42,7 @@ class VoterTrigger(Enum):
     INFER = "base proves own change"
     STAGE = "objects not staged"
     ACCEPT = "everything checked"
-    LOOK_AGAIN = "something moved"
+    RECHECK = "something moved"
     ANSWER = "answered"
 
 
@@ -58,11 +58,11 @@ TRANSITIONS: Mapping[Phase, Mapping[VoterTrigger, Phase]] = {
     },
     Phase.HELD: {VoterTrigger.PROMISE: Phase.PROMISING, VoterTrigger.ANSWER: Phase.ANSWERED},
     Phase.PROMISING: {VoterTrigger.ANSWER: Phase.ANSWERED},
-    Phase.CATCHING_UP: {VoterTrigger.LOOK_AGAIN: Phase.ARRIVED, VoterTrigger.ANSWER: Phase.ANSWERED},
-    Phase.INFERRING: {VoterTrigger.LOOK_AGAIN: Phase.ARRIVED, VoterTrigger.ANSWER: Phase.ANSWERED},
-    Phase.STAGING: {VoterTrigger.LOOK_AGAIN: Phase.ARRIVED, VoterTrigger.ANSWER: Phase.ANSWERED},
+    Phase.CATCHING_UP: {VoterTrigger.RECHECK: Phase.ARRIVED, VoterTrigger.ANSWER: Phase.ANSWERED},
+    Phase.INFERRING: {VoterTrigger.RECHECK: Phase.ARRIVED, VoterTrigger.ANSWER: Phase.ANSWERED},
+    Phase.STAGING: {VoterTrigger.RECHECK: Phase.ARRIVED, VoterTrigger.ANSWER: Phase.ANSWERED},
     Phase.ACCEPTING: {
-        VoterTrigger.LOOK_AGAIN: Phase.ARRIVED,
+        VoterTrigger.RECHECK: Phase.ARRIVED,
         VoterTrigger.LAG: Phase.CATCHING_UP,
         VoterTrigger.ANSWER: Phase.ANSWERED,
     },

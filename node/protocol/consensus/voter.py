@@ -149,11 +149,11 @@ class Voter:
         if self.aside:
             self._refuse(session, f"set aside: {self.aside}")
         elif len(self._sessions) > SESSIONS_MAX and not isinstance(message, Claim):
-            self._too_late(session, "too many requests wait here")
+            self._too_late(session, "too many requests are waiting on this node")
         else:
-            self._look(session, now)
+            self._examine(session, now)
 
-    def _look(self, session: VoterSession, now: float) -> None:
+    def _examine(self, session: VoterSession, now: float) -> None:
         if session.message.voters != self.register.voters.digest:
             self._check_other_set(session)
             return
@@ -186,7 +186,7 @@ class Voter:
             self._lag(session, committed)
             self._end(session)
         elif len(self._sessions) > SESSIONS_MAX:
-            self._too_late(session, "too many requests wait here")
+            self._too_late(session, "too many requests are waiting on this node")
         else:
             self._grow(session, committed)
 
@@ -265,7 +265,7 @@ class Voter:
     def _objection(self, change: Change, quorum: int) -> str | None:
         voters = self.register.voters
         if not voters.majority <= quorum <= len(voters.nodes):
-            return f"a quorum of {quorum} is no majority of {len(voters.nodes)}"
+            return f"a quorum of {quorum} is not a majority of {len(voters.nodes)}"
         return self.register.refuses(change)
 
     def _repeat(self, session: VoterSession, base: Position, change: Change | None) -> None:
@@ -422,11 +422,11 @@ class Voter:
         return [session for session in self._sessions.values() if session.phase in phases] if self._sessions else []
 
     def _again(self, session: VoterSession, now: float) -> None:
-        session.move(VoterTrigger.LOOK_AGAIN)
+        session.move(VoterTrigger.RECHECK)
         if self.aside:
             self._refuse(session, f"set aside: {self.aside}")
         else:
-            self._look(session, now)
+            self._examine(session, now)
 
     def _answer(self, session: VoterSession, reply: TransportReply) -> None:
         self._end(session)

@@ -81,14 +81,14 @@ class Certificate:
         if self.voters != voters.digest:
             return "it names another voter set"
         if not voters.majority <= self.quorum <= len(voters.nodes):
-            return f"a quorum of {self.quorum} is no majority"
+            return f"a quorum of {self.quorum} is not a majority"
         if self.decision.node != self.ballot.node:
             return "its decision is not signed by the ballot's owner"
         signers = {vote.node for vote in self.votes}
         if len(signers) != len(self.votes) or not signers <= set(voters.nodes):
-            return "it counts a vote twice, or one of a stranger"
+            return "it counts a vote twice, or the vote of a non-voter"
         if len(signers) < self.quorum:
-            return f"it holds {len(signers)} votes of a quorum of {self.quorum}"
+            return f"it has {len(signers)} votes, but the quorum is {self.quorum}"
         signed = [(StatementKind.YES_CHANGE, vote) for vote in self.votes] + [(StatementKind.DECISION, self.decision)]
         for kind, vote in signed:
             if not verify(vote.node, self.statement(kind, vote.incarnation).encode(), vote.signature):

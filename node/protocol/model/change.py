@@ -106,7 +106,7 @@ class PackRef:
         check_digest(self.sha256)
         check_digest(self.index_sha256)
         if self.size_bytes < 32 or self.index_size_bytes < 32:
-            raise ValueError("a pack and its index are never that small")
+            raise ValueError("the pack or its index is too small")
 
 
 @dataclass(frozen=True, slots=True)
@@ -128,7 +128,7 @@ class Request:
 
     txn: TxnId
     actor: str
-    """The user; ``anonymous`` until accounts exist."""
+    """The user; ``anonymous`` with open access."""
     node: NodeId
     """The node that received the request."""
     at_ms: int
@@ -163,7 +163,7 @@ class Request:
         if len(self.updates) > UPDATES_PER_REQUEST_MAX or len(self.packs) > PACKS_PER_REQUEST_MAX:
             raise ValueError("too many ref updates or packs in one request")
         if self.replaces and (self.updates or self.head or not self.packs or len(self.replaces) > REPLACED_MAX):
-            raise ValueError("a bounded number of packs is replaced by at least one, and no ref moves")
+            raise ValueError(f"a repack must add a pack, replace at most {REPLACED_MAX}, and move no ref")
         if self.lfs and (self.updates or self.head or self.packs):
             raise ValueError("a request for large files or locks changes neither refs nor packs")
         if self.parent:
@@ -211,25 +211,27 @@ class Change(_Remembered):
     def __post_init__(self) -> None:
         check_repo_id(self.repository)
         if not 1 <= len(self.requests) <= REQUESTS_PER_CHANGE_MAX:
-            raise ValueError("a change carries at least one request, and a bounded number")
+            raise ValueError(f"a change must have 1 to {REQUESTS_PER_CHANGE_MAX} requests")
         creates = self.kind is ChangeKind.CREATE
         if creates != (self.voters is not None) or creates != bool(self.name):
-            raise ValueError("a creation, and nothing else, carries a name and a voter set")
+            raise ValueError("a creation must have a name and a voter set, and no other change may")
         if creates and RepositoryName.parse(self.name).key != self.repository:
             raise ValueError("the name belongs to another register")
         replacing, marks = self.kind in REPLACING, self.kind is ChangeKind.MARK
         for request in self.requests:
             if replacing != bool(request.replaces) or ((replacing or marks) and len(self.requests) > 1):
-                raise ValueError("a join or a sweep, and nothing else, replaces packs; like a mark, it has one request")
+                raise ValueError(
+                    "a repack or sweep must replace packs, and no other change may; like a mark, it has one request"
+                )
             if marks != (request.keeps_from > 0) or (marks and (request.updates or request.head or request.packs)):
-                raise ValueError("a mark, and nothing else, says what is kept; it changes neither refs nor packs")
+                raise ValueError("a mark must set keeps_from, and no other change may; a mark changes neither refs nor packs")
             if (request.lfs or self.kind in LFS) and _kind_of(request.lfs) is not self.kind:
-                raise ValueError("the kind of a change says what it does to large files and locks")
+                raise ValueError("the change's kind does not match its update of large files or locks")
             if request.lfs and not request.lfs.adds and len(self.requests) > 1:
                 raise ValueError("a drop or a lock has one request")
             hands_over, labels = request.handover is not UNSET, request.label is not UNSET
             if hands_over != (self.kind is ChangeKind.HANDOVER) or labels != (self.kind is ChangeKind.LABEL):
-                raise ValueError("the kind of a change says whether it carries a handover or a label")
+                raise ValueError("the change's kind does not match its handover or label")
             if (hands_over or labels) and (len(self.requests) > 1 or request.updates or request.head or request.packs):
                 raise ValueError("a handover or a label has one request, and changes neither refs nor packs")
 

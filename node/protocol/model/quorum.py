@@ -127,7 +127,7 @@ def quorum(voters: int, rule: str) -> int:
     wanted = int(rule)
     if wanted < least:
         raise QuorumRefused(
-            f"a quorum of {wanted} of {voters} is no majority: two halves could both commit; use at least {least}"
+            f"a quorum of {wanted} of {voters} is not a majority: two halves could both commit; use at least {least}"
         )
     if wanted > voters:
         raise QuorumRefused(f"a quorum of {wanted} can never be reached by {voters} voters")

@@ -86,7 +86,7 @@ class Draft:
         """Return why HEAD cannot point to ``head``, or ``None``. HEAD may name a missing branch only while there are none."""
         if head is None or (self._get(head) and head.startswith("refs/heads/")):
             return None
-        return f"{head} is no branch here: push it first"
+        return f"{head} is not a branch here: push it first"
 
     def point_head(self, head: RefName | None) -> None:
         """Move HEAD, if the request says so."""

@@ -92,7 +92,7 @@ class Register:
     def applied(self, change: Change) -> "Register":
         """The value after ``change``, whose base must be this position."""
         if change.base != self.position:
-            raise ValueError(f"{change.base} is not where {self.repository} stands ({self.position})")
+            raise ValueError(f"{change.base} is not the position of {self.repository} ({self.position})")
         return self._after(change, change.position)
 
     def value_after(self, change: Change) -> Digest:
@@ -186,9 +186,9 @@ class Register:
         if not update.drops:
             return None
         if any(each.version > update.searched for each in self.packs.values()):
-            return "a pack has come that was not searched for pointers"
+            return "a pack was added that was not searched for pointers"
         if any(name not in self.files or self.files[name].version > update.searched for name in update.drops):
-            return "a file has come or gone since the search for pointers"
+            return "a file was added or removed since the search for pointers"
         return None
 
     def _refuses_maintenance(self, kind: ChangeKind, request: Request) -> str | None:
@@ -196,12 +196,12 @@ class Register:
             return MARKED_MEANWHILE
         if kind is ChangeKind.MARK:
             if not self.deleted_at_version < request.keeps_from <= self.position.version:
-                return f"{request.keeps_from} is no version of this repository"
+                return f"{request.keeps_from} is not a version of this repository"
             return f"it has more than {REPLACED_MAX} packs: wait for a repack" if len(self.packs) > REPLACED_MAX else None
         if kind is ChangeKind.SWEEP:
-            return None if request.replaces == self.marked_packs else "other packs wait for the sweep by now"
+            return None if request.replaces == self.marked_packs else "the packs that wait for the sweep have changed"
         if gone := [name for name in request.replaces if name not in self.packs]:
-            return f"{gone[0]} is no pack of this repository any more"
+            return f"{gone[0]} is no longer a pack of this repository"
         waiting = [name for name in request.replaces if self.packs[name].version < self.marked]
         return f"{waiting[0]} waits for the sweep" if waiting else None
 

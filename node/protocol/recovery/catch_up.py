@@ -55,14 +55,14 @@ def steps(
             continue
         if entry.change.base != position:
             divergent = entry.change.base.version == position.version
-            raise HistoryRefused(f"a peer's change stands on {entry.change.base}, not on {position}", divergent=divergent)
+            raise HistoryRefused(f"a peer's change is based on {entry.change.base}, not on {position}", divergent=divergent)
         position = entry.change.position
         out.append(Step(entry.change, entry.certificate, position.version > page.deleted_at_version))
         if entry.certificate is not None:
             if entry.certificate.position != position:
                 raise HistoryRefused(f"the certificate of version {position.version} names another digest", divergent=True)
             if reason := flaw(entry.change, entry.certificate):
-                raise HistoryRefused(f"the certificate of version {position.version} is worthless: {reason}")
+                raise HistoryRefused(f"the certificate of version {position.version} is invalid: {reason}")
             proved = len(out)
         elif position in known_committed:
             proved = len(out)

@@ -161,7 +161,7 @@ class HashTree:
 def check_prefix(prefix: str) -> str:
     """Return ``prefix``. Raises ``ValueError`` unless it names a subtree."""
     if len(prefix) > DEPTH or set(prefix) - set(DIGITS):
-        raise ValueError(f"{prefix!r} is no subtree of the tree")
+        raise ValueError(f"{prefix!r} is not a subtree prefix")
     return prefix
 
 

@@ -171,7 +171,7 @@ class Rejoin:
         self._out = []
         match event:
             case Begin() if self.step is RejoinStep.WAITING:
-                self._ask(now)
+                self._start_attempt(now)
             case Answered(sender, message) if sender in self._others:
                 self._on_answer(sender, message, now)
             case Kept() if self.step is RejoinStep.KEEPING and event.incarnation == self.incarnation:
@@ -199,14 +199,14 @@ class Rejoin:
                     ", ".join(open_) or "nobody"
                 )
             case RejoinStep.LISTING:
-                return f"what {', '.join(sorted(self._cursor))} holds"
+                return f"the records of {', '.join(sorted(self._cursor))}"
             case RejoinStep.LEARNING:
                 left = len(self._to_restore) + len(self._restoring)
                 return f"{left} of {left + self._learned} repositories"
             case RejoinStep.DONE:
                 return ""
             case RejoinStep.WAITING if self._ended:
-                return f"its next attempt; the last one ended {self._ended}"
+                return f"its next attempt; the last one failed: {self._ended}"
             case _:
                 return f"the next step ({self.step.value})"
 
@@ -215,11 +215,11 @@ class Rejoin:
 
     # ------------------------------------------------------------ 1: a new incarnation
 
-    def _ask(self, now: float) -> None:
+    def _start_attempt(self, now: float) -> None:
         self._attempts += 1
         self._move(RejoinTrigger.RESUME)
         self._answered = set()
-        self._patience(now)
+        self._restart_timers(now)
         self._out += (Ask(node, Enrol(0, "")) for node in self._others)
         self._go_on(now)
 
@@ -264,7 +264,7 @@ class Rejoin:
         self._move(RejoinTrigger.KEPT)
         self._epoch = kept.epoch
         self._answered = set()
-        self._patience(now)
+        self._restart_timers(now)
         self._out += (Ask(node, Enrol(self.incarnation, self._epoch)) for node in self._others)
         self._go_on(now)
 
@@ -275,7 +275,7 @@ class Rejoin:
         self._pages = {}
         self._held = {node: {} for node in sorted(sources)}
         self._cursor = dict.fromkeys(sorted(sources), "")
-        self._patience(now)
+        self._restart_timers(now)
         self._out += (self._page_after(node) for node in self._cursor)
         self._listed(now)
 
@@ -291,7 +291,7 @@ class Rejoin:
             return  # a repeated page
         self._pages[sender] = page
         self._held[sender].update((record.repository, record) for record in page.records)
-        self._patience(now)
+        self._restart_timers(now)
         if page.more and page.records:
             self._cursor[sender] = page.records[-1].repository
             self._out.append(self._page_after(sender))
@@ -306,7 +306,7 @@ class Rejoin:
             self._again(f"{', '.join(sorted(stale))} answered in an older incarnation", now)
             return
         if self._sources is None and (behind := self._behind()):
-            self._again(f"{', '.join(sorted(behind))} answered in an older life than another member has seen", now)
+            self._again(f"{', '.join(sorted(behind))} answered from an older epoch than another member has seen", now)
             return
         restores = [] if self._by_repository else [self._gathered(repository) for repository in self._repositories()]
         if missing := self._uncovered(restores):
@@ -378,7 +378,7 @@ class Rejoin:
 
     def _on_time(self, now: float) -> None:
         if self.step is RejoinStep.WAITING and self._attempts and now >= self._until:
-            self._ask(now)
+            self._start_attempt(now)
         if self.step in (RejoinStep.ASKING, RejoinStep.ENROLLING) and now >= self._until:
             self._go_on(now, late=True)
         if self.step not in (RejoinStep.ASKING, RejoinStep.ENROLLING, RejoinStep.LISTING):
@@ -396,7 +396,7 @@ class Rejoin:
         message = Enrol(0, "") if self.step is RejoinStep.ASKING else Enrol(self.incarnation, self._epoch)
         return [Ask(node, message) for node in self._others if node not in self._answered]
 
-    def _patience(self, now: float) -> None:
+    def _restart_timers(self, now: float) -> None:
         self._until = now + ANSWER_S
         self._resend_at = now + RESEND_S
 

@@ -55,7 +55,7 @@ def _missing(me: NodeId, voters: VoterSet, pages: Mapping[NodeId, AcceptorPage])
     if len(sources) >= voters.majority:
         return ""
     absent = ", ".join(node for node in voters.others(me) if node not in sources)
-    return f"no usable answer from {absent}" if absent else "its other voters are no majority"
+    return f"no usable answer from {absent}" if absent else "its other voters are not a majority"
 
 
 def _overtaken(found: Restore) -> bool:

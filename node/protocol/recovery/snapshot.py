@@ -82,15 +82,15 @@ def proved(
     """
     outline = pages[0].outline
     if outline is None or outline.entry.change.repository != repository:
-        raise HistoryRefused(f"it is no snapshot of {repository}")
+        raise HistoryRefused(f"it is not a snapshot of {repository}")
     change, certificate = outline.entry.change, outline.entry.certificate
     position = change.position
     if certificate is None and position not in known_committed:
         raise HistoryRefused(f"nothing proves version {position.version}")
     if certificate is not None:
         foreign = (certificate.repository, certificate.position) != (repository, position)
-        if reason := "it is of another change" if foreign else flaw(change.voters_before(outline.voters), certificate):
-            raise HistoryRefused(f"the certificate of version {position.version} is worthless: {reason}")
+        if reason := "it belongs to another change" if foreign else flaw(change.voters_before(outline.voters), certificate):
+            raise HistoryRefused(f"the certificate of version {position.version} is invalid: {reason}")
     try:
         refs = RefTable({check_stored_ref(name): Ref(oid, peeled) for page in pages for name, oid, peeled in page.refs})
     except ValueError as error:

@@ -20,13 +20,13 @@ from node.protocol.model.ids import NodeId, TxnId
 from node.replica.context import Context
 from node.replica.transactions.recorder import certain, first_try, from_history
 
-ASK_TIMEOUT_S = 1.0
+QUERY_TIMEOUT_S = 1.0
 
 Shown = Callable[[TransactionRecord], Awaitable[bool]]
 
 _FORGOTTEN: Mapping[str, Any] = {
     "outcome": OutcomeKind.UNKNOWN,
-    "reason": "its node stopped before it was decided; what is still to be found of it is settled, else it never was sent",
+    "reason": "its node stopped before it was decided; if it reached a voter it will be settled, otherwise it was never sent",
 }
 """Overrides for a transaction that was undecided when this node stopped. Another voter may have it, so it is unknown (C6)."""
 
@@ -94,7 +94,7 @@ class Records:
 
     async def _of_peer(self, peer: NodeId, txn: TxnId) -> TransactionRecord | None:
         with suppress(TransportError, msgspec.MsgspecError):
-            report = await self._peers.ask(peer, Transaction(txn), timeout_s=ASK_TIMEOUT_S)
+            report = await self._peers.ask(peer, Transaction(txn), timeout_s=QUERY_TIMEOUT_S)
             if report.record:
                 return msgspec.json.decode(report.record, type=TransactionRecord)
         return None

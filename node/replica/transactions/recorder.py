@@ -204,7 +204,7 @@ class Transactions:
                 record = _record(change.repository, change.kind, request)
             if record is None or certain(record):
                 continue
-            told = self._told(record, change, kind, by, entry)
+            told = self._settled(record, change, kind, by, entry)
             self._keep(told)
             if submitted != request.txn and first is not None and not certain(first):
                 reason = f"{kind.value}; tried again as {request.txn}"
@@ -217,7 +217,7 @@ class Transactions:
         except StorageError as error:
             log.warning("outcome of a transaction not recorded", transaction=record.txn, error=str(error))
 
-    def _told(
+    def _settled(
         self, record: TransactionRecord, change: Change, kind: OutcomeKind, by: str, entry: HistoryEntry | None
     ) -> TransactionRecord:
         certificate = entry.certificate if entry else None

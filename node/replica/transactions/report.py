@@ -69,7 +69,7 @@ class Report:
     @contextmanager
     def packing(self, repository: str, *, sweeps: bool) -> Iterator[None]:
         """Record, within the context, that this node is building or checking a replacement pack."""
-        self._packing.append(work := f"{repository} is being swept" if sweeps else f"packs of {repository} are being joined")
+        self._packing.append(work := f"{repository} is being swept" if sweeps else f"packs of {repository} are being repacked")
         try:
             yield
         finally:
@@ -78,7 +78,7 @@ class Report:
     @property
     def maintenance(self) -> str:
         """A one-line summary of maintenance for /health, or "" if there was none."""
-        counts = (self.joins, "join"), (self.sweeps, "sweep")
+        counts = (self.joins, "repack"), (self.sweeps, "sweep")
         done = " and ".join(f"{count:,} {what}{'s' * (count > 1)}" for count, what in counts if count)
         old = f"old packs are deleted after replaced_packs_keep_s (10 minutes): {self.packs_deleted:,} so far"
         saved = f"saved {self.bytes_saved // 1000:,} kB; {old}"

@@ -64,7 +64,7 @@ class Settling:
         except ReadUnavailable as error:
             return Fate(OutcomeKind.UNKNOWN, f"this node cannot tell now: {error}")
         except TimeoutError:
-            return Fate(OutcomeKind.UNKNOWN, f"what follows version {base} is not settled yet; ask again")
+            return Fate(OutcomeKind.UNKNOWN, f"the change after version {base} is not settled yet; ask again")
         finally:
             replica.readers -= 1
 
@@ -74,7 +74,7 @@ class Settling:
             if (await self._reader.linearizable(replica, base)).position.version > base:
                 break
             if not may_settle:
-                return Fate(OutcomeKind.UNKNOWN, f"version {base} is still the last one; ask with a token that may write")
+                return Fate(OutcomeKind.UNKNOWN, f"version {base} is still the latest; ask with a token that may write")
             voters = replica.voters
             try:
                 answers = await self._context.majority.answers(voters, replica.status())

@@ -77,7 +77,7 @@ class FileCopies:
     async def _follow(self, holder: NodeId, message: StageFile) -> str:
         """Download the file even if this node already has it, because that copy may be corrupt."""
         try:
-            return await self._from_anybody(message.file, holder, message.upload)
+            return await self._from_any_peer(message.file, holder, message.upload)
         finally:
             self.came.set()
 
@@ -124,14 +124,14 @@ class FileCopies:
         return await asyncio.shield(self._fetch(file, first))
 
     def _fetch(self, file: LargeFile, first: tuple[NodeId, ...]) -> asyncio.Task[str]:
-        return self._fetches.get(file) or self._share(file, self._tasks.spawn(self._from_anybody(file, first=first)))
+        return self._fetches.get(file) or self._share(file, self._tasks.spawn(self._from_any_peer(file, first=first)))
 
     def _share(self, file: LargeFile, task: asyncio.Task[str]) -> asyncio.Task[str]:
         self._fetches[file] = task
         task.add_done_callback(lambda _: self._fetches.pop(file))
         return task
 
-    async def _from_anybody(
+    async def _from_any_peer(
         self, file: LargeFile, uploader: NodeId | None = None, upload: str = "", first: tuple[NodeId, ...] = ()
     ) -> str:
         """Download a file, resuming from the next peer on failure. If a resumed copy is bad, retry that peer from byte 0."""
@@ -144,7 +144,7 @@ class FileCopies:
                 arriving = arriving or await self._store.begin(file)
                 question = DownloadFile(file, arriving.size_bytes, upload if holder == uploader else "")
                 try:
-                    await self._take(arriving, holder, question)
+                    await self._download(arriving, holder, question)
                 except TransportError as error:
                     failures[holder] = str(error)
                 except FileRefused as error:
@@ -165,7 +165,7 @@ class FileCopies:
     def _holders(self) -> list[NodeId]:
         return sorted(self._peers.others - self._peers.silent)
 
-    async def _take(self, arriving: IncomingFile, holder: NodeId, question: DownloadFile) -> None:
+    async def _download(self, arriving: IncomingFile, holder: NodeId, question: DownloadFile) -> None:
         """Download from one holder. An upload stalls whenever its client does, so heartbeats decide if its node is down."""
         stall_s = self._config.stage_stall_timeout_s
         stall_s += self._config.body_timeout_s + stall_s if question.upload else 0

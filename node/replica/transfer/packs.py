@@ -14,7 +14,7 @@ from node.protocol.model.register import Register
 from node.replica.context import Context
 
 
-class NobodyHasIt(NodeError):
+class PackUnavailable(NodeError):
     """No reachable node could provide a pack."""
 
 
@@ -29,11 +29,11 @@ class Packs:
         self._swept = 0
         """The last mark after which the folder was seen without marked packs."""
 
-    async def is_swept(self, placed: Register, committed: Callable[[], Register]) -> bool:
+    async def is_swept(self, on_disk: Register, committed: Callable[[], Register]) -> bool:
         """Whether a git process started now would see no object that a sweep removes (K3). Raises ``StorageError``."""
-        marked, obsolete_packs = placed.marked, self._context.store.obsolete_packs
-        if marked not in (0, self._swept) and obsolete_packs is not None and not placed.marked_packs:
-            shown = (await obsolete_packs.survey(placed.name)).shown
+        marked, obsolete_packs = on_disk.marked, self._context.store.obsolete_packs
+        if marked not in (0, self._swept) and obsolete_packs is not None and not on_disk.marked_packs:
+            shown = (await obsolete_packs.survey(on_disk.name)).shown
             if committed().marked == marked and all(name in committed().packs for name in shown):
                 self._swept = marked
         return committed().marked == marked and marked in (0, self._swept)
@@ -113,7 +113,7 @@ class Packs:
         return packs
 
     async def _download(self, packs: tuple[PackRef, ...], holders: tuple[NodeId, ...], source: RepoId) -> None:
-        """Raises ``NobodyHasIt``, and ``PackRefused`` or ``StorageError`` if a pack is wrong or cannot be stored."""
+        """Raises ``PackUnavailable``, and ``PackRefused`` or ``StorageError`` if a pack is wrong or cannot be stored."""
         others = [node for node in holders if node in self._context.peers.others]
         for pack in packs:
             await self._download_one(pack, others, source)
@@ -134,4 +134,4 @@ class Packs:
                 failures.append(f"{holder}: {error}")
             else:
                 return
-        raise NobodyHasIt(f"{pack.name} cannot be downloaded ({'; '.join(failures) or 'nobody has it'})")
+        raise PackUnavailable(f"{pack.name} cannot be downloaded ({'; '.join(failures) or 'nobody has it'})")

@@ -83,8 +83,8 @@ class Relays:
             relay = self._relays[upload] = _Relay(file, arriving, peers, me in voters.nodes, context.quorum(repository, voters))
             try:
                 for peer in relay.sent:
-                    asking.spawn(self._ask(relay, peer, StageFile(repository, file, upload)))
-                await self._take(relay, pieces)
+                    asking.spawn(self._stage_on(relay, peer, StageFile(repository, file, upload)))
+                await self._receive(relay, pieces)
             except BaseException:
                 relay.broken = True
                 relay.move()
@@ -94,7 +94,7 @@ class Relays:
                 context.files.came.set()
                 await asking.end()
 
-    async def _take(self, relay: _Relay, pieces: AsyncIterator[bytes]) -> None:
+    async def _receive(self, relay: _Relay, pieces: AsyncIterator[bytes]) -> None:
         arriving = relay.arriving
         async for piece in gathered(pieces):
             await arriving.append(piece)
@@ -113,11 +113,11 @@ class Relays:
         try:
             await relay.until(lambda: not sum(map(holds, relay.sent)) < needed <= len(relay.sent), stall_s)
         except TimeoutError:
-            relay.problems += (f"{peer} took nothing for {stall_s:.0f} s" for peer in relay.sent if not holds(peer))
+            relay.problems += (f"{peer} received nothing for {stall_s:.0f} s" for peer in relay.sent if not holds(peer))
         if (count := sum(map(holds, relay.sent))) < needed:
             raise NoQuorum(f"quorum not reached ({relay.own + count}/{relay.quorum}): {', '.join(relay.problems)}")
 
-    async def _ask(self, relay: _Relay, peer: NodeId, message: StageFile) -> None:
+    async def _stage_on(self, relay: _Relay, peer: NodeId, message: StageFile) -> None:
         try:
             reply = await self._context.peers.ask(peer, message, timeout_s=UPLOAD_S_MAX)
             problem = "" if reply.ok else f"{peer} could not store it: {reply.reason}"

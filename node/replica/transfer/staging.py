@@ -39,7 +39,7 @@ class Staging:
     async def _stage_slowly(self, change: Change, holders: tuple[NodeId, ...], packs: tuple[InlinePack, ...]) -> None:
         digest = change.position.digest
         lock = self._staging.setdefault(digest, asyncio.Lock())
-        problem = "staging broke off"
+        problem = "staging was interrupted"
         try:
             async with lock:
                 problem = await self._packs.stage_change(change, holders, packs) or await self._context.files.for_vote(
