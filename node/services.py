@@ -1,5 +1,5 @@
 """Implements ``ports.Service``, the node's interface for the API. Fetches and repository status are handled here, and most of
-the rest in ``read.py``, ``write.py`` and ``push.py``."""
+the rest in ``node/service``."""
 
 import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator, Mapping, Sequence
@@ -178,7 +178,7 @@ class ClientService:
         for voter in locator.ranked(repository, found.voters.others(self._context.config.me)):
             with suppress(TransportError):
                 return (await self._context.peers.ask(voter, question, timeout_s=2.0)).entries
-        raise ReadUnavailable("no node that stores this repository answers; try again")
+        raise ReadUnavailable("no node that stores this repository is reachable; try again")
 
     async def _deleted_at(self, repository: RepoId) -> int:
         """Returns the version of the last deletion. Earlier history belongs to another repository."""

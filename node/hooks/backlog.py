@@ -64,7 +64,7 @@ class Backlog:
         self._resting: dict[RepoId, float] = {}
         self._failing: Failing | None = None
         self._away = False
-        self._place = 0
+        self._cursor = 0
 
     @property
     def fails(self) -> bool:
@@ -117,9 +117,9 @@ class Backlog:
 
     def _next(self, limit: int) -> list[tuple[RepoId, Waiting]]:
         """Returns the next page of the queue. It continues where the last call ended, and wraps around."""
-        first = self._place if len(self.waiting) > max(limit, self._place) else 0
-        self._place = first + limit
-        return list(islice(self.waiting.items(), first, self._place))
+        first = self._cursor if len(self.waiting) > max(limit, self._cursor) else 0
+        self._cursor = first + limit
+        return list(islice(self.waiting.items(), first, self._cursor))
 
     def next_turn(self) -> tuple[RepoId, int] | None:
         """Returns the next event to send. The caller sends it, and then removes it from ``sending``."""
@@ -129,7 +129,7 @@ class Backlog:
         self.sending.add(turn[0])
         return turn
 
-    def taken(self) -> None:
+    def accepted(self) -> None:
         """Records that the receiver accepted an event."""
         self._failing, self._away = None, False
 

@@ -17,7 +17,7 @@ from node.common.bounded_dict import BoundedDict
 from node.crypto.hook_keys import fingerprint
 from node.hooks import commits, github, signatures, slack
 from node.hooks.backlog import id_of
-from node.hooks.events import NAMES_MAX, Movement, Past
+from node.hooks.events import NAMES_MAX, EventHistory, Movement
 from node.ports.errors import ReadUnavailable
 from node.ports.hooks import HookEdges, Reception
 from node.ports.service import AccessControl
@@ -27,11 +27,11 @@ from node.replica.context import Context
 from node.replica.reads import Reader
 from node.replica.registry import Registry
 
-PLACE_S = 10.0
+WRITE_OUT_S = 10.0
 DELIVERED_MAX = 10_000
 
 
-class Told(NamedTuple):
+class DeliveryResult(NamedTuple):
     """The receiver's response to the changes up to ``version``."""
 
     reception: Reception
@@ -74,7 +74,7 @@ class Delivery:
         access = self._access
         return rules.decide(access.snapshot, Credential(maker=hook.by), access.now, Right.READ, RepoId(on)).answer
 
-    async def tell(self, name: str, hook: Hook, repository: RepoId, taken: int, version: int) -> Told | None:
+    async def tell(self, name: str, hook: Hook, repository: RepoId, taken: int, version: int) -> DeliveryResult | None:
         """Sends the changes after ``taken`` (0: since the hook was created). Returns ``None`` if there is nothing to send.
 
         The caller has read the access rights from a majority after this node had ``version``. The repository is then read from
@@ -84,7 +84,7 @@ class Delivery:
         Raises:
             Overtaken, NodeError: nothing was sent.
         """
-        past = Past(self._context.journal, repository)
+        past = EventHistory(self._context.journal, repository)
         start = taken or await past.version_at(hook.since, version)
         if start >= version or not self._may_read(hook, repository):
             return None
@@ -97,7 +97,7 @@ class Delivery:
             return None
         moved = await past.movement(start if taken or start >= deleted_at else 0, end, deleted_at)
         if not self._context.catalog.lists.is_live(repository):
-            if not await self._tells_deletion(past, repository, moved):
+            if not await self._reports_deletion(past, repository, moved):
                 return None
             moved.exists, moved.refs, moved.changes_left_out = False, {}, 0
         if self._access.snapshot.hooks.get(name) != hook:
@@ -105,14 +105,14 @@ class Delivery:
         if not moved.is_event or not self._may_read(hook, repository):
             return None
         if hook.format == "github":  # this format cannot say that changes are left out, so they follow
-            return Told(await self._send_each_ref(name, hook, register, moved), version - moved.changes_left_out)
+            return DeliveryResult(await self._send_each_ref(name, hook, register, moved), version - moved.changes_left_out)
         shown, url = self._context.catalog.lists.shown(register), self._context.config.client_url
         body = (
             slack.message(slack.line(moved, shown, url))
             if hook.format == "slack"
             else moved.body(repository, shown, url, len(register.refs))
         )
-        return Told(await self._send(name, hook, f"{register.name} {moved.start} {moved.end}", body), version)
+        return DeliveryResult(await self._send(name, hook, f"{register.name} {moved.start} {moved.end}", body), version)
 
     async def test(self, name: str, hook: Hook) -> Reception:
         match hook.format:
@@ -124,7 +124,7 @@ class Delivery:
                 body = msgspec.json.encode({"type": "hook.test", "data": {"hook": name.removeprefix(PREFIX)}})
         return await self._post(name, hook, "ping", secrets.token_hex(16), body)
 
-    async def _tells_deletion(self, past: Past, repository: RepoId, moved: Movement) -> bool:
+    async def _reports_deletion(self, past: EventHistory, repository: RepoId, moved: Movement) -> bool:
         """Whether to report a deletion: only once, and not if the name is reused, or receivers would discard its new holder."""
         listing = self._context.catalog.get(repository)
         if listing is None or self._context.catalog.lists.holder(listing.name):
@@ -151,7 +151,7 @@ class Delivery:
             event = f"{key} {moved.start} {ref} {new} {at_ms}"
             if (id_of(name, hook), event) in self._delivered:
                 continue
-            if not await (await self._registry.get(key)).place(register.position.version, PLACE_S, patient=True):
+            if not await (await self._registry.get(key)).place(register.position.version, WRITE_OUT_S, patient=True):
                 raise ReadUnavailable(f"this node cannot write the files of {key} now")
             base = register.refs[head].oid if ref != head and head in register.refs else ZERO_OID
             added = await commits.added(self._context.store.reader, register.name, old, new, base)

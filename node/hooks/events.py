@@ -47,7 +47,7 @@ class Movement:
         """Whether there is anything to report: a change of refs, name or existence."""
         return bool(self.refs or self.deleted or self.previous or self.trashed or self.changes_left_out)
 
-    def take(self, change: Change) -> None:
+    def apply(self, change: Change) -> None:
         self.created |= change.kind is ChangeKind.CREATE
         if change.kind in (ChangeKind.CREATE, ChangeKind.DELETE):
             self.exists = change.kind is ChangeKind.CREATE
@@ -94,7 +94,7 @@ class Movement:
         return msgspec.json.encode({"type": "repository.changed", "data": data})
 
 
-class Past:
+class EventHistory:
     """The history of one repository on this node. Methods raise ``NodeError`` if it cannot be read."""
 
     def __init__(self, journal: Journal, repository: RepoId) -> None:
@@ -107,7 +107,7 @@ class Past:
         early = await self._search(at_ms - DISORDER_MS, newest)
         found = newest if early == newest else await self._search(at_ms, newest)
         async for change in self._changes(max(early, found - PAGE), found):
-            if _asked_ms(change) >= at_ms:
+            if _requested_ms(change) >= at_ms:
                 return change.base.version
         return found
 
@@ -116,16 +116,16 @@ class Past:
         low, high, tried = 0, newest, newest
         while low < high:
             (change,) = await self._page(tried - 1, 1)
-            low, high = (tried, high) if _asked_ms(change) < at_ms else (low, tried - 1)
+            low, high = (tried, high) if _requested_ms(change) < at_ms else (low, tried - 1)
             tried = (low + high + 1) // 2
         return low
 
     async def movement(self, start: int, end: int, deleted_at: int) -> Movement:
-        """``deleted_at``, the version of the last deletion, is at most ``end``."""
+        """Returns what changed between two versions. ``deleted_at``, the version of the last deletion, is at most ``end``."""
         moved, updates = Movement(start, end, deleted=start < deleted_at), 0
         after = end - 1 if deleted_at == end else max(start, deleted_at)
         async for change in self._changes(after, min(end, after + CHANGES_MAX)):
-            moved.take(change)
+            moved.apply(change)
             moved.changes_left_out = end - change.position.version
             if (updates := updates + change.update_count) >= UPDATES_MAX:
                 break
@@ -140,9 +140,9 @@ class Past:
     async def _page(self, after: int, limit: int) -> list[Change]:
         changes = [entry.change for entry in await self._journal.history(self._repository, after, limit)]
         if not changes or (changes[0].base.version, changes[-1].position.version) != (after, after + len(changes)):
-            raise ReadUnavailable(f"history after version {after} is not whole on this node")
+            raise ReadUnavailable(f"this node's history is incomplete after version {after}")
         return changes
 
 
-def _asked_ms(change: Change) -> int:
+def _requested_ms(change: Change) -> int:
     return max(request.at_ms for request in change.requests)

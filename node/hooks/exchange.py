@@ -13,7 +13,7 @@ from node.protocol.messages import HookMark, HookMarkPage, HookMarks, HookPause
 from node.protocol.model.ids import NodeId, RepoId
 from node.protocol.unset import UNSET
 
-ASK_S = 2.0
+QUERY_TIMEOUT_S = 2.0
 
 log = structlog.get_logger()
 
@@ -21,13 +21,13 @@ log = structlog.get_logger()
 class Exchange:
     """Follows every peer's marks from the last one that was read."""
 
-    def __init__(self, peers: Peers, take: Callable[[Iterable[HookMark]], None], pause: Callable[[HookPause], None]) -> None:
+    def __init__(self, peers: Peers, merge: Callable[[Iterable[HookMark]], None], pause: Callable[[HookPause], None]) -> None:
         self.versions: dict[NodeId, str] = {}
         """The version that each peer last reported. Versions without webhooks report none."""
         self.troubles: dict[NodeId, dict[str, str]] = {}
         """Why events fail on the peers that answered last, by hook."""
         self._peers = peers
-        self._take = take
+        self._merge = merge
         self._pause = pause
         self._next: dict[NodeId, HookMarks] = {}
 
@@ -45,26 +45,26 @@ class Exchange:
         """Rereads all marks from the start, because marks of hooks that this node did not know have been ignored."""
         self._next.clear()
 
-    async def ask(self, peers: Collection[NodeId], hooks: str) -> set[NodeId]:
+    async def fetch_marks(self, peers: Collection[NodeId], hooks: str) -> set[NodeId]:
         """Returns the peers that answered and know the same hooks. A node that has just started has loaded no marks yet."""
         self.troubles = {peer: troubles for peer, troubles in self.troubles.items() if peer in peers}
-        pages = await asyncio.gather(*map(self._ask, peers))
+        pages = await asyncio.gather(*map(self._fetch, peers))
         return {peer for peer, page in zip(peers, pages, strict=True) if page and page.hooks == hooks}
 
     async def waiting(self) -> list[tuple[str, RepoId, float]]:
         """Collects ``HookMarkPage.waiting`` from all live peers. It needs level 2."""
-        pages = await asyncio.gather(*(self._ask(peer, with_waiting=True) for peer in self.able - self._peers.silent))
+        pages = await asyncio.gather(*(self._fetch(peer, with_waiting=True) for peer in self.able - self._peers.silent))
         return [each for page in pages if page for each in page.waiting or ()]
 
-    async def _ask(self, peer: NodeId, *, with_waiting: bool = False) -> HookMarkPage | None:
+    async def _fetch(self, peer: NodeId, *, with_waiting: bool = False) -> HookMarkPage | None:
         while True:
             question = replace(self._next.get(peer, HookMarks()), with_waiting=with_waiting or UNSET)
             try:
-                page = await self._peers.ask(peer, question, timeout_s=ASK_S)
+                page = await self._peers.ask(peer, question, timeout_s=QUERY_TIMEOUT_S)
             except TransportError as error:
                 log.debug("asked for hook marks again in the next round", peer=peer, error=str(error))
                 return None
-            self._take(page.marks)
+            self._merge(page.marks)
             for pause in page.pauses:
                 self._pause(pause)
             self._next[peer], self.troubles[peer] = HookMarks(page.run, page.reached), dict(page.troubles)

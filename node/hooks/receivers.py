@@ -58,14 +58,14 @@ class HttpReceivers:
             case TimeoutError():
                 return f"the receiver did not answer within {self._answer_s:g} s"
             case aiohttp.ClientConnectorCertificateError():
-                return "the receiver's certificate is not accepted; on the nodes SSL_CERT_FILE can name an authority"
+                return "the receiver's certificate is not trusted; set SSL_CERT_FILE on the nodes to trust its CA"
             case aiohttp.ClientSSLError():
                 return "TLS with the receiver failed"
             case aiohttp.ClientConnectorDNSError():
-                return "the receiver's name is not known"
+                return "the receiver's host name cannot be resolved"
             case aiohttp.ClientConnectorError() | ValueError():
-                return "the receiver cannot be connected to"
-        return "the receiver gave no HTTP answer"
+                return "the connection to the receiver failed"
+        return "the receiver did not send an HTTP response"
 
 
 def _retry_after_s(headers: Mapping[str, str]) -> float:

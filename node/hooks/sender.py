@@ -39,7 +39,7 @@ ROUND_S = 0.5
 AT_ONCE, FAILING_AT_ONCE = 16, 8
 """Limits on concurrent events: for all hooks, and for failing hooks, so that hanging receivers leave room for the others."""
 SUMMARY_PAGE = 256
-LOOKED_AT_MAX = 1000
+EXAMINED_MAX = 1000
 """The most waiting repositories that one round examines across all hooks, so that it does not block the event loop."""
 COUNTED_MAX, COUNTED_TOTAL_MAX = 100, 10_000
 """The most waiting repositories that a list of hooks counts: per hook, and in total."""
@@ -123,9 +123,9 @@ class Sender:
         live = self.exchange.able.intersection(voters) - self._context.peers.silent
         if not self._access.snapshot.hooks:
             return True
-        told = await self.exchange.ask(live, self._marks.hooks_digest)
+        answered = await self.exchange.fetch_marks(live, self._marks.hooks_digest)
         await self._marks.save()
-        return bool(told)
+        return bool(answered)
 
     async def test(self, name: str, hook: Hook) -> Reception:
         """Sends a test event, also to a paused hook. Success ends the pause."""
@@ -206,24 +206,24 @@ class Sender:
             self._voters.clear()
             return
         alive = self.exchange.able - self._context.peers.heartbeats.unanswering
-        due = self._due(alive, await self.exchange.ask(alive, self._marks.hooks_digest))
+        due = self._due(alive, await self.exchange.fetch_marks(alive, self._marks.hooks_digest))
         if any(due.values()) and await self._access.ask():  # after the journal was read: see ``Delivery.tell``
             for backlog, turns in due.items():
                 backlog.turns.extend(turns)
             self._start()
 
-    def _due(self, alive: frozenset[NodeId], told: set[NodeId]) -> dict[Backlog, list[tuple[RepoId, int]]]:
+    def _due(self, alive: frozenset[NodeId], answered: set[NodeId]) -> dict[Backlog, list[tuple[RepoId, int]]]:
         me, now = self._context.config.me, self._context.clock.now()
 
         def mine(repository: RepoId) -> bool:
             voters = self._voters[repository]
             return (
-                len(told.intersection(voters.nodes)) + 1 >= voters.majority
+                len(answered.intersection(voters.nodes)) + 1 >= voters.majority
                 and preferred(repository, voters, (me, *alive)) == me
             )
 
         busy = [backlog for backlog in self.backlogs.values() if backlog.waiting and not self.delivery.obstacle(backlog.hook)]
-        return {backlog: backlog.due(mine, now, LOOKED_AT_MAX // len(busy)) for backlog in busy if not self.paused(backlog)}
+        return {backlog: backlog.due(mine, now, EXAMINED_MAX // len(busy)) for backlog in busy if not self.paused(backlog)}
 
     def _start(self) -> None:
         """Starts deliveries up to the limits, rotating among the hooks."""
@@ -236,9 +236,9 @@ class Sender:
                 return
             self.backlogs[backlog.id] = self.backlogs.pop(backlog.id)
             self._sending += 1
-            self._tasks.spawn(self._take_turn(backlog, *turn))
+            self._tasks.spawn(self._run_turn(backlog, *turn))
 
-    async def _take_turn(self, backlog: Backlog, repository: RepoId, version: int) -> None:
+    async def _run_turn(self, backlog: Backlog, repository: RepoId, version: int) -> None:
         try:
             await self._send(backlog, repository, version)
         except Overtaken:
@@ -248,7 +248,7 @@ class Sender:
             if ours or not backlog.trouble:
                 log.warning("hook event not made", hook=backlog.name, repository=repository, error=str(error), exc_info=ours)
             backlog.failed(
-                repository, f"{self._context.config.me} cannot make an event; see its log", self._context.clock.now()
+                repository, f"{self._context.config.me} cannot build an event; see its log", self._context.clock.now()
             )
         finally:
             backlog.sending.discard(repository)
@@ -257,12 +257,12 @@ class Sender:
 
     async def _send(self, backlog: Backlog, repository: RepoId, version: int) -> None:
         taken = self._marks.of(backlog.id, repository).taken
-        told = await self.delivery.tell(backlog.name, backlog.hook, repository, taken, version)
-        if told is None:
+        result = await self.delivery.tell(backlog.name, backlog.hook, repository, taken, version)
+        if result is None:
             self._mark([HookMark(backlog.id, repository, taken, version)])
-        elif (reception := told.reception).ok:
-            backlog.taken()
-            self._mark([HookMark(backlog.id, repository, told.version, told.version)])
+        elif (reception := result.reception).ok:
+            backlog.accepted()
+            self._mark([HookMark(backlog.id, repository, result.version, result.version)])
         else:
             if not backlog.trouble:
                 log.warning("hook event not taken", hook=backlog.name, repository=repository, reason=reception.said)

@@ -12,7 +12,7 @@ LISTED_MAX = 5
 
 
 def message(text: str) -> bytes:
-    """Escaped and without markup, so that a branch named ``<!channel>`` notifies nobody."""
+    """Returns the body, escaped and without markup, so that a branch named ``<!channel>`` notifies nobody."""
     return msgspec.json.encode({"text": escape(text, quote=False), "mrkdwn": False, "unfurl_links": False})
 
 

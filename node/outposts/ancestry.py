@@ -27,7 +27,7 @@ class Verdicts:
         try:
             self._facts.move_to_end((commit, ancestor))
         except KeyError:
-            raise _Unasked(commit, ancestor) from None
+            raise _NotCached(commit, ancestor) from None
         return self._facts[commit, ancestor]
 
     async def _verdict(self, ends: Ends, ref: RefName) -> Verdict | None:
@@ -37,10 +37,10 @@ class Verdicts:
             try:
                 verdict = compare(values, self.contains)
                 return None if verdict is Verdict.FOLLOW and ends.holds(values, self.contains) else verdict
-            except _Unasked as unasked:
-                await self._carrier.place(ends.home, ends.outpost)
+            except _NotCached as missing:
+                await self._carrier.write_out(ends.home, ends.outpost)
                 reader = self._context.store.reader
-                self._facts[unasked.pair] = await reader.contains(ends.home.name, ends.outpost.name, *unasked.pair)
+                self._facts[missing.pair] = await reader.contains(ends.home.name, ends.outpost.name, *missing.pair)
 
     async def select(self, ends: Ends, refs: Iterable[RefName], limit: int, *wanted: Verdict) -> list[RefName]:
         """Returns up to ``limit`` of the refs that have one of the ``wanted`` verdicts."""
@@ -57,7 +57,7 @@ class Verdicts:
         return page
 
 
-class _Unasked(Exception):
+class _NotCached(Exception):
     """git has not been asked about this pair yet."""
 
     def __init__(self, commit: Oid, ancestor: Oid) -> None:

@@ -85,7 +85,7 @@ class Carrier:
         commands = [Command(update.ref, update.old, update.new) for update in push.updates]
         async with aclosing(self._pack(push, source, target)) as pack:
             request = PushRequest(RepositoryName.parse(target.repository), commands, pack, atomic=True, options=options)
-            return await self._pushes.take(request, _Checked(actor, always, checked))
+            return await self._pushes.run(request, _Checked(actor, always, checked))
 
     async def _pack(self, push: Push, source: Register, target: Register) -> AsyncGenerator[bytes, None]:
         def lacking() -> tuple[set[Oid], set[Oid]]:
@@ -99,13 +99,13 @@ class Carrier:
         if not tips:
             yield packed([push.receipt.content])[0] if push.receipt else EMPTY_PACK
             return
-        await self.place(source, target)
+        await self.write_out(source, target)
         pack = self._context.store.reader.pack_between(source.name, target.name, tips, known)
         async with aclosing(pack), aclosing(with_blob(pack, push.receipt.content) if push.receipt else pack) as pieces:
             async for piece in pieces:
                 yield piece
 
-    async def place(self, *registers: Register) -> None:
+    async def write_out(self, *registers: Register) -> None:
         """Waits until the registers' objects are on disk, because git is about to read them (F2)."""
         for register in registers:
             replica = await self._registry.get(register.repository)
@@ -117,7 +117,7 @@ class Carrier:
         packs = tuple(pack for pack in source.needs(0).packs if pack.name not in target.packs)
         if not 0 < len(packs) <= PACKS_PER_REQUEST_MAX:
             return
-        await self.place(source)
+        await self.write_out(source)
         own = (await self._registry.get(target.repository)).packs
         problem = await own.stage(await own.link(packs, source.repository), (), source=source.repository)
         if problem := problem or await self._distributor.on_peers(target, packs, lambda _: None, parent=source.repository):

@@ -1,4 +1,4 @@
-"""H6: finds out from the history of ``gitquorum/access`` what has become of the credential that an outpost accepted for a push.
+"""Traces the credential that an outpost accepted for a push through the history of ``gitquorum/access`` (H6).
 
 It still exists, it has expired, or it was revoked. ``access/succession.py`` decides that for each change of its holder's
 record. Methods raise ``NodeError``.
@@ -37,7 +37,7 @@ class Credentials:
         self._home = home
 
     async def of(self, admission: Admission) -> Credential:
-        """What ``rules.decide`` needs for this push. If history shows no credential with its label, the present one counts."""
+        """Returns the push's credential for ``rules.decide``. If history has none with its label, the current one is used."""
         recorded, _, label = admission.actor.rpartition("/")
         if self._access.open or recorded in ("", "operator"):
             return Credential(actor=admission.actor)
@@ -59,7 +59,7 @@ class Credentials:
         return Credential(actor=f"{holder}/{credential.label if credential else label}")
 
     async def _changes(self, tag: RefName, admission: Admission) -> AsyncGenerator[_RecordChange, None]:
-        """Those of one record since the push was admitted, oldest first. A repository's record moves with its name."""
+        """Yields a record's changes since the push was admitted, oldest first. It follows a repository's renames."""
         register = (await self._registry.get(REGISTER.key)).applied_register
         since = admission.access_version or await self._version_at(register, admission.at_ms)
         while since < (last := register.position.version):
@@ -77,7 +77,7 @@ class Credentials:
                 tag = moved.ref
 
     async def _version_at(self, register: Register, at_ms: int) -> int:
-        """Below level 3, a push does not record the version of the records. Home's version at that time stands for it."""
+        """Returns home's version of the access records at that time. Below level 3, a push does not record which it used."""
         low, high = 0, register.position.version
         while low < high:
             middle = (low + high + 1) // 2
@@ -94,7 +94,7 @@ class Credentials:
 
 
 def _renamed(request: Request, update: RefUpdate) -> RefUpdate | None:
-    """N4: a rename deletes a repository's record and writes it under the new name, in one request."""
+    """Detects a rename, which deletes a repository's record and writes it under the new name in one request (N4)."""
     folder = tag_of("owner/name").removesuffix("owner/name")
     others = [each for each in request.updates if each.ref.startswith(folder) and not each.deletes]
     return others[0] if update.deletes and update.ref.startswith(folder) and len(others) == 1 else None

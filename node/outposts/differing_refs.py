@@ -8,7 +8,7 @@ from node.protocol.model.outpost_refs import is_receipt, subject_of
 from node.protocol.model.refs import EMPTY, RefTable
 
 
-class Differing:
+class DifferingRefs:
     """Tracks the refs for which a condition holds. A change of a ref's common value counts as a change of that ref."""
 
     def __init__(self, tables: int) -> None:
@@ -16,11 +16,11 @@ class Differing:
         self._tables: Sequence[RefTable] = (EMPTY,) * tables
 
     async def update(self, differs: Callable[[RefName], bool], *tables: RefTable) -> set[RefName]:
-        def look() -> set[RefName]:
+        def recompute() -> set[RefName]:
             changed = (ref for new, old in zip(tables, self._tables, strict=True) for ref in new.keys_changed_since(old))
             refs = {subject_of(ref) for ref in changed if not is_receipt(ref)}
             return (self._refs - refs).union(filter(differs, refs))
 
         if any(new is not old for new, old in zip(tables, self._tables, strict=True)):
-            self._refs, self._tables = await asyncio.to_thread(look), tables
+            self._refs, self._tables = await asyncio.to_thread(recompute), tables
         return self._refs

@@ -22,7 +22,7 @@ from node.outposts.authors import Authors
 from node.outposts.carrier import Carrier
 from node.outposts.credentials import Credentials
 from node.outposts.decisions import Ends, Push, Receipt, Verdict, compare
-from node.outposts.differing_refs import Differing
+from node.outposts.differing_refs import DifferingRefs
 from node.outposts.large_files import FileSync
 from node.outposts.ref_history import Move, Moves, last_pushes
 from node.outposts.salvage import Salvage, home_was_recovered
@@ -53,7 +53,7 @@ log = structlog.get_logger()
 
 
 @dataclass(frozen=True, slots=True)
-class Parts:
+class ReconcilerServices:
     """What all reconcilers of a node share."""
 
     context: Context
@@ -80,7 +80,7 @@ class TooLarge(PackRefused):
 class Reconciler:
     """Reconciles one outpost with its home. Methods raise ``NodeError``."""
 
-    def __init__(self, parts: Parts, outpost: RepoId) -> None:
+    def __init__(self, parts: ReconcilerServices, outpost: RepoId) -> None:
         self._parts = parts
         self._context = context = parts.context
         self._carrier = parts.carrier
@@ -89,7 +89,7 @@ class Reconciler:
         self._job = context.entropy.txn_id()
         self._receipt = Receipt()
         """The last receipt that was read or written."""
-        self._unsent, self._unequal = Differing(1), Differing(2)
+        self._unsent, self._unequal = DifferingRefs(1), DifferingRefs(2)
         self._moves = Moves(context)
         self._credentials = Credentials(context, parts.registry, parts.access, self._home.key)
         self._files = FileSync(context, parts.carrier)
@@ -254,7 +254,7 @@ class Reconciler:
                 log.info("conflict kept", repository=self._home.key, ref=update.ref, reason=_reason(authors, update))
         ends = await self._ends(settings, ends.outpost, await self._local(self._home, outcome))
         if not ends.claimed_by(self._job):
-            raise ReadUnavailable("another node reconciles this outpost")
+            raise ReadUnavailable("another node is reconciling this outpost")
         recorded = await self._write(ends.record(), ends.home, ends.outpost)
         return replace(ends, outpost=await self._local(self._name, recorded))
 
@@ -363,10 +363,10 @@ def _subjects(push: Push) -> set[RefName]:
 
 
 def _needed_bytes(source: Register, target: Register, limit_bytes: int) -> int:
-    """Twice the packs that only the source has: a new pack may compress less well, and more pushes may follow."""
+    """Doubles the size of the packs that only the source has: a new pack may compress less, and more pushes may follow."""
     own_bytes = sum(pack.size_bytes for pack in source.needs(0).packs if pack.name not in target.packs)
     return 2 * max(own_bytes, limit_bytes)
 
 
 def _reason(authors: Authors, update: RefUpdate) -> str:
-    return authors.refusals.get(conflict_of(update.ref)[1] or update.ref, "both ends have moved it")
+    return authors.refusals.get(conflict_of(update.ref)[1] or update.ref, "it was changed both at home and at the outpost")

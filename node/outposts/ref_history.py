@@ -16,7 +16,7 @@ from node.replica.context import Context
 
 PAGE_MIN, PAGE_MAX = 4, 128
 """Page sizes start small, because most searches end within the last few changes."""
-ASK_TIMEOUT_S = 10.0
+QUERY_TIMEOUT_S = 10.0
 
 
 class Admission(NamedTuple):
@@ -131,7 +131,7 @@ async def history_page(context: Context, register: Register, since: int, limit: 
     question = History(register.repository, since, limit, with_packs=False)
     for voter in set(register.voters.others(context.config.me)) - context.peers.silent:
         with suppress(TransportError):
-            entries = (await context.peers.ask(voter, question, timeout_s=ASK_TIMEOUT_S)).entries
+            entries = (await context.peers.ask(voter, question, timeout_s=QUERY_TIMEOUT_S)).entries
             if entries and entries[0].change.base.version == since:
                 return entries[:limit]
     raise ReadUnavailable(f"no reachable node has the history of {register.repository} after version {since}")

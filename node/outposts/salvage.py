@@ -23,19 +23,19 @@ PAGE = 1000
 
 
 def home_was_recovered(outpost: Register, home: Register) -> bool:
-    """A recovery does not copy receipts, so home lacks the one that the outpost has."""
+    """Whether home lacks the outpost's receipt, which shows a recovery because that copies no receipts."""
     receipt = receipt_ref(outpost.repository)
     return receipt in outpost.refs and receipt not in home.refs
 
 
 async def unsent_refs(outpost: Register) -> list[RefName]:
-    """Deletions are left out, because they have no value to keep."""
+    """Returns the refs that were not sent home, except deletions, which have no value to keep."""
     refs = outpost.refs
     return await offloaded(refs, lambda: [ref for ref in visible(refs) if is_unsent(refs, ref)])
 
 
 class Salvage:
-    """Both repositories must have a copy on this node. Methods can be repeated, and raise ``NodeError``."""
+    """Writes conflict refs at home. This node needs a copy of both ends. Methods are idempotent, and raise ``NodeError``."""
 
     def __init__(self, context: Context, carrier: Carrier, region: str, outpost: Register, home: Register) -> None:
         self._context = context
@@ -68,7 +68,7 @@ class Salvage:
         outpost, home = self._outpost, self._home
         if ref not in home.refs or ref.startswith("refs/tags/"):
             return False
-        await self._carrier.place(home, outpost)
+        await self._carrier.write_out(home, outpost)
         return await self._context.store.reader.contains(home.name, outpost.name, home.refs[ref].oid, outpost.refs[ref].oid)
 
     def _conflicts(self, refs: Iterable[RefName]) -> list[RefUpdate]:
@@ -86,7 +86,7 @@ class Salvage:
         return updates
 
     async def _push(self, updates: Sequence[RefUpdate]) -> None:
-        """Halves a push whose pack is too large. Raises ``PackRefused`` if that of a single ref is."""
+        """Halves a push whose pack is too large. Raises ``PackRefused`` if a single ref's pack is too large."""
         try:
             outcome = await self._carrier.push(Push(tuple(updates)), self._outpost, self._home)
         except PackRefused:
@@ -97,4 +97,4 @@ class Salvage:
             return
         if outcome.kind is not OutcomeKind.COMMITTED:
             reason = outcome.reason or "; ".join(": ".join(each) for each in outcome.rejections[:1])
-            raise ReadUnavailable(f"home has not taken the outpost's refs: {reason}; try again")
+            raise ReadUnavailable(f"home has not accepted the outpost's refs: {reason}; try again")

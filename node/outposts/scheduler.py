@@ -13,7 +13,7 @@ import structlog
 from node.catalog.repositories import Outpost, key_of
 from node.common.bounded_dict import BoundedDict
 from node.common.tasks import Tasks
-from node.outposts.reconciler import CutOff, Parts, Reconciler, TooLarge
+from node.outposts.reconciler import CutOff, Reconciler, ReconcilerServices, TooLarge
 from node.ports.errors import NodeError, ReadUnavailable
 from node.protocol.messages import SUMMARY_PAGE
 from node.protocol.model.ids import RefName, RepoId
@@ -32,7 +32,7 @@ log = structlog.get_logger()
 class Scheduler:
     """Schedules the reconciliation of outposts on one node."""
 
-    def __init__(self, parts: Parts) -> None:
+    def __init__(self, parts: ReconcilerServices) -> None:
         self.listed: dict[RepoId, Outpost] = {}
         """All outposts of the cluster."""
         self._parts = parts
@@ -139,7 +139,7 @@ class Scheduler:
             self._reconcilers[outpost] = reconciler
             unfinished = await reconciler.run()
             self._pauses.pop(outpost, None)
-            self._tell(outpost, reconciler.refusal)
+            self._report(outpost, reconciler.refusal)
             if unfinished:
                 self._again(outpost)
         except Exception as error:
@@ -171,7 +171,7 @@ class Scheduler:
         again = not isinstance(error, CutOff)
         pause_s = min(2 * self._pauses[outpost][1], RETRY_S_MAX) if again and outpost in self._pauses else RETRY_S
         self._pauses[outpost] = context.clock.now() + context.entropy.uniform(pause_s), pause_s
-        self._tell(outpost, error)
+        self._report(outpost, error)
         if again:
             self._again(outpost)
 
@@ -179,7 +179,7 @@ class Scheduler:
         if outpost in self._here:
             self._due[outpost] = None
 
-    def _tell(self, outpost: RepoId, error: Exception | None) -> None:
+    def _report(self, outpost: RepoId, error: Exception | None) -> None:
         """Updates the outpost's report. The duration of a cut does not count towards a failure after it."""
         own, problem = self._context.outposts.own, _problem(error) if error else ""
         before = own.pop(outpost, OutpostReport(outpost))

@@ -13,7 +13,7 @@ from node.catalog import outpost_edits as outposts
 from node.catalog.repositories import Listing, Lists, Outpost, Writes, asked_of
 from node.catalog.repository_edits import Tags
 from node.outposts.carrier import Carrier
-from node.outposts.reconciler import Parts
+from node.outposts.reconciler import ReconcilerServices
 from node.outposts.scheduler import Scheduler
 from node.ports.errors import RepositoryAbsent
 from node.ports.outposts import OutpostState
@@ -45,7 +45,7 @@ class OutpostService:
         self._catalog = context.catalog
         self._access = access
         self._transitions = transitions
-        self._scheduler = Scheduler(Parts(context, registry, access, reads, carrier, protector, transitions))
+        self._scheduler = Scheduler(ReconcilerServices(context, registry, access, reads, carrier, protector, transitions))
         self.run = self._scheduler.run
 
     async def configure(

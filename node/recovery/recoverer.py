@@ -3,8 +3,8 @@
 No quorum could sign a handover, so the old ID is abandoned. Returning voters know nothing of what takes its place:
 
     live, trash             The copy continues under a new ID (``successor.py``), with the same name, state and outposts.
-    outpost                 Its unsent pushes become conflict refs at home (``outpost_salvage.py``). If this node cannot write
-                            them there, the copy continues as a repository of its own.
+    outpost                 Its unsent pushes become conflict refs at home (``outposts/salvage.py``). If this node cannot
+                            write them there, the copy continues as a repository of its own.
     any other, or no copy   Nothing is kept.
 
 A repository whose history no node has any more can be recovered in the same way, although it has a majority.
@@ -110,7 +110,7 @@ class RecoveryService:
             nothing = Register(repository, listing.voters)
             return await self._give_up(_Job(actor, accept_loss, stored, listing, nothing, frozenset(), _empty_report(stored)))
         if stored.has_majority and stored.source is None:
-            raise RecoveryRefused("no usable copy of it answers; try again")
+            raise RecoveryRefused("no reachable node has a usable copy of it; try again")
         successor = None if stored.source else await self._survey.best_successor(repository)
         job = await self._job(actor, accept_loss, stored, listing, successor)
         if successor and successor.has_majority:
@@ -144,7 +144,7 @@ class RecoveryService:
         context = self._context
         silent = context.peers.heartbeats.unanswering.intersection(stored.voters)
         if active := ", ".join(sorted(node for node in silent if context.nodes.state(node) == "active")):
-            raise RecoveryRefused(f"no copy of it answers: start {active}, or run 'gitquorum node drain' for each first")
+            raise RecoveryRefused(f"no copy is reachable: start {active}, or run 'gitquorum node drain' for each first")
 
     async def _frozen(self, actor: str, stored: Stored, listing: Listing, accept_loss: bool) -> Stored:
         """Makes sure that a repository with a majority takes no more pushes, and that this node has all that it took.

@@ -63,7 +63,7 @@ class Successors:
         return len((await self._context.locator.find(new_id)).voters.nodes) >= len(self._catalog.wanted(new_id))
 
     async def _fill(self, actor: str, old: Register, new_id: RepoId, missing: Collection[LargeFile]) -> None:
-        """The hidden refs are left out. An outpost learns from the absence of its receipt that its home was recovered."""
+        """Copies all but the hidden refs. An outpost learns from the absence of its receipt that its home was recovered."""
         context = self._context
 
         async def submit(kind: ChangeKind, **parts: Any) -> None:

@@ -59,7 +59,7 @@ class Survey:
         return await self._advised(repository)
 
     async def _load(self, *, refresh: bool) -> None:
-        """The newest list if a majority answers soon, and otherwise this node's own."""
+        """Loads the newest list if a majority answers quickly, and otherwise this node's own."""
         self._registry.check()
         await self._catalog.source.load()
         if refresh and self._catalog.enabled:
@@ -128,7 +128,7 @@ class Survey:
     async def _statuses(self, repository: RepoId, silent_too: bool) -> dict[NodeId, Status]:
         context, statuses = self._context, dict[NodeId, Status]()
 
-        async def ask(node: NodeId) -> None:
+        async def query(node: NodeId) -> None:
             with suppress(NodeError):
                 if node != context.config.me:
                     statuses[node] = await context.peers.ask(node, Query(repository), timeout_s=ANSWER_S)
@@ -138,7 +138,7 @@ class Survey:
                     statuses[node] = (await self._registry.get(repository)).status()
 
         skipped = frozenset() if silent_too else context.peers.heartbeats.unanswering
-        await asyncio.gather(*(ask(node) for node in (context.config.me, *context.nodes.others) if node not in skipped))
+        await asyncio.gather(*(query(node) for node in (context.config.me, *context.nodes.others) if node not in skipped))
         return statuses
 
     def successors(self, repository: RepoId) -> list[RepoId]:
@@ -148,7 +148,7 @@ class Survey:
         return [key for key, each in listings if each and (each.state, each.follows) == ("recovering", repository)]
 
     async def best_successor(self, repository: RepoId) -> Stored | None:
-        """One that has a majority, or else one that has a usable copy."""
+        """Returns a successor that has a majority, or else one that has a usable copy."""
         found = [await self.examine(each) for each in self.successors(repository)]
         return max((each for each in found if each.source), key=lambda each: each.has_majority, default=None)
 
@@ -191,7 +191,7 @@ def recover_command(stored: Stored) -> str:
 
 
 def _copies(statuses: Mapping[NodeId, Status]) -> tuple[StoredCopy, ...]:
-    """A node that has deleted its copy still reports the version that it last had (P7), but has applied none."""
+    """Lists the copies, newest first. A node that has deleted its copy still reports a version (P7), but has applied none."""
     found = (
         StoredCopy(node, each.committed.version, each.committed.digest, each.applied, each.set_aside)
         for node, each in statuses.items()

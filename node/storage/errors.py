@@ -18,9 +18,9 @@ def refusal(error: OSError) -> DiskRefused:
     if error.errno in _FULL:
         return DiskFull("disk full")
     if error.errno in _EXHAUSTED:
-        return OutOfResources(f"this process has no more: {error.strerror}")
+        return OutOfResources(f"this process is out of resources: {error.strerror}")
     if error.errno in _KIND:
-        return WrongKind(f"something else, or nothing, is where a file or a folder should be: {error.strerror}")
+        return WrongKind(f"a file or folder is absent or has the wrong type: {error.strerror}")
     if isinstance(error, PermissionError) and isinstance(error.filename, str | Path):  # a failed write or fsync names no file
         return permission_denied(Path(error.filename))
     return DiskFailed(f"disk failure: {error.strerror or type(error).__name__}")

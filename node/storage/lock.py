@@ -13,14 +13,14 @@ LOCK_NAME = ".lock"
 
 
 class DataDirectoryLock:
-    """Held from ``take`` to ``release`` or to the process's end. git does not inherit it (the descriptor closes on exec)."""
+    """Held from ``acquire`` to ``release`` or to the process's end. git does not inherit it (the descriptor closes on exec)."""
 
     def __init__(self, descriptor: int, path: Path) -> None:
         self._descriptor: int | None = descriptor
         self.path = path
 
     @classmethod
-    def take(cls, data_dir: Path) -> "DataDirectoryLock":
+    def acquire(cls, data_dir: Path) -> "DataDirectoryLock":
         """Locks ``data_dir``, which is created if it does not exist.
 
         Raises:
@@ -70,5 +70,5 @@ def _in_use(data_dir: Path, holder: int | None) -> str:
     if holder is None:
         return f"data directory {data_dir} is in use by another process; stop it, or choose another data_dir"
     if holder == os.getpid():
-        return f"data directory {data_dir} is in use by this very process (pid {holder}); close its journal first"
+        return f"data directory {data_dir} is in use by this process (pid {holder}); close its journal first"
     return f"data directory {data_dir} is in use by process {holder}; stop it (kill {holder}), or choose another data_dir"

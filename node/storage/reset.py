@@ -43,7 +43,7 @@ def reset_if_requested(data_dir: Path, private_key: Path) -> Path | None:
     """Returns the folder that holds the former data, if there was a request. Raises ``StorageError`` or ``OSError``."""
     if (request := _read(data_dir)) is None:
         return None
-    lock, former = DataDirectoryLock.take(data_dir), data_dir / FORMER / request.folder
+    lock, former = DataDirectoryLock.acquire(data_dir), data_dir / FORMER / request.folder
     try:
         _move_data(data_dir, former)
         key = DiskFolder.of_key(private_key)

@@ -27,9 +27,9 @@ log = structlog.get_logger()
 def obstacle_to_sweep(context: Context, register: Register) -> str:
     """Returns why this node cannot start a sweep of the repository, or an empty string."""
     if register.repository.startswith(f"{SYSTEM}/"):
-        return f"repositories below {SYSTEM}/ keep everything"
+        return f"repositories below {SYSTEM}/ are never garbage collected"
     if context.store.obsolete_packs is None:
-        return f"the git of {context.config.me} is too old: a sweep needs 2.34"
+        return f"git on {context.config.me} is too old: a sweep needs git 2.34 or newer"
     size = sum(map(size_of, register.needs(0).packs))
     if context.store.free_bytes() - size < context.config.free_bytes_min:
         return f"a sweep rewrites the repository, and {context.config.me} has no room for {size // 10**6:,} MB"
@@ -43,7 +43,7 @@ class GarbageCollector:
         self._context = context
         self._replacing = replacing
 
-    def may_pay(self, register: Register) -> bool:
+    def may_free_enough(self, register: Register) -> bool:
         """Whether a sweep could free enough, judged by size alone so that no replica is loaded for a small repository."""
         return bool(self._context.config.sweep_share) and _pack_bytes(register) >= FREED_BYTES_MIN
 

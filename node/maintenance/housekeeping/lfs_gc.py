@@ -28,7 +28,7 @@ async def drop_files(context: Context, replacing: PackReplacement, marked: Regis
     """Drops unreferenced files, except those added after the oldest version that the sweep keeps. Raises ``NodeError``."""
     if not marked.files:
         return
-    register, keeps_from = await replacing.placed(marked), await kept_by_mark(context, marked)
+    register, keeps_from = await replacing.newest_on_disk(marked), await kept_by_mark(context, marked)
     unnamed = await asyncio.to_thread(lambda: {name for name, each in marked.files.items() if each.version <= keeps_from})
     searched, staged, count, tries = set[PackRef](), [swept], 0, 0
     while unnamed and register.marked == marked.marked:
@@ -51,6 +51,6 @@ async def drop_files(context: Context, replacing: PackReplacement, marked: Regis
             count, tries = count + len(drops), 0
             unnamed.difference_update(some)
             await asyncio.sleep(PAUSE_S if unnamed else 0)
-        register = await replacing.placed(register)
+        register = await replacing.newest_on_disk(register)
     if count:
         log.info("large files dropped", repository=register.repository, count=count)

@@ -27,7 +27,7 @@ SYNC_POLL_S, SYNC_POLLS = 0.25, 40
 log = structlog.get_logger()
 
 
-class NotNow(NodeError):
+class RemovalDeferred(NodeError):
     """The repository's packs cannot be removed in its current state."""
 
 
@@ -43,7 +43,7 @@ class ObsoletePackRemoval:
         self._swept_go_at = BoundedDict[RepoId, float](SWEPT_MAX)
         """When each repository's swept packs are due for deletion (K3). An unfinished bitmap is then abandoned."""
 
-    async def any_beside(self, register: Register) -> bool:
+    async def has_unlisted(self, register: Register) -> bool:
         """Whether the folder has packs that ``register`` does not list. No replica is loaded for this."""
         files = await self._obsolete_packs.survey(register.name)
         return any(name not in register.packs for name in (*files.shown, *files.hidden_s))
@@ -53,13 +53,13 @@ class ObsoletePackRemoval:
         ``NodeError``. ``urgent`` reports whether packs were swept, before or meanwhile; those do not wait for a bitmap."""
         replica = await self._registry.get(repository)
         if not await replica.place(patient=True):  # else the obsolete packs of a repack still being written would be missed
-            raise NotNow("its last changes are not placed yet")
+            raise RemovalDeferred("its latest changes are not written to disk yet")
         if not (before := replica.placed_register).exists:
             return None
         began_at, files = self._context.clock.now(), await self._obsolete_packs.survey(before.name)
         register, needed = replica.placed_register, self._needed(before)
         if needed is None:
-            raise NotNow("its files are not as the journal has them yet")
+            raise RemovalDeferred("its files do not match the journal yet")
         hide = files.shown - needed
         hidden_s = {name: age_s for name, age_s in files.hidden_s.items() if name not in needed}
         delete = {name for name, age_s in hidden_s.items() if age_s >= self._keep_s}
@@ -99,10 +99,10 @@ class ObsoletePackRemoval:
                 break
             await asyncio.sleep(SYNC_POLL_S)
         else:
-            raise NotNow(f"version {register.position.version} is not synced")
+            raise RemovalDeferred(f"version {register.position.version} is not synced")
         if absent := await self._context.store.checker.verify_presence(register.name, register.needs(0).packs):
             self._context.damage_signs.tell(register, absent[0].detail)
-            raise NotNow(absent[0].detail)
+            raise RemovalDeferred(absent[0].detail)
 
     async def _step(self, register: Register, hide: frozenset[str], delete: set[str]) -> None:
         try:

@@ -74,13 +74,13 @@ class PackReplacement:
     async def make(
         self, kind: ChangeKind, register: Register, packs: Sequence[PackRef], checked: Callable[[], Awaitable[PackRef]]
     ) -> PackRef:
-        """``checked`` makes the pack that replaces ``packs``, and checks it. The caller makes one at a time (K8)."""
+        """Runs ``checked``, which builds and verifies the replacement of ``packs``. The caller runs one at a time (K8)."""
         context, marked = self._context, register.marked if kind is ChangeKind.SWEEP else 0
         if context.store.free_bytes() - sum(map(size_of, packs)) < context.config.free_bytes_min:
-            raise DiskFull("too little space is free")
+            raise DiskFull("there is not enough free disk space")
         if len(set(register.voters.nodes) - context.peers.suspected) < context.quorum(register.repository, register.voters):
             raise NotReplaced("no quorum is reachable")
-        await self._placed(register, register.position.version)
+        await self._on_disk_at(register, register.position.version)
         self._making = making = _Making(register, frozenset(pack.name for pack in packs), marked, asyncio.timeout(None))
         try:
             async with making.limit:
@@ -116,7 +116,7 @@ class PackReplacement:
         replaces: tuple[str, ...],
         checked: Callable[[], Awaitable[None]] | None = None,
     ) -> None:
-        """``register`` is the value from which the pack was made. ``checked`` is called when a quorum has checked it."""
+        """Proposes a pack that was built from ``register``. ``checked`` is called once a quorum has verified it."""
         version, marked = register.position.version, register.marked if kind is ChangeKind.SWEEP else 0
         store, needs = self._context.store, Needs(register.repository, Position(sys.maxsize, pack.sha256), (pack,))
         try:
@@ -158,7 +158,7 @@ class PackReplacement:
         """Verifies a peer's staged pack. Returns why it must not be proposed, or an empty string. Never raises."""
         making = self._making_in(message.repository)
         if making and message.marked >= making.marked and not making.replaces.isdisjoint(message.replaces):
-            making.interrupt(f"{sender} was faster")  # otherwise the check would wait for a pack that is not needed
+            making.interrupt(f"{sender} finished first")  # or the check would wait for a pack that is not needed
         if problem := await self._flaw(sender, message, check):
             await self._context.store.discard(Needs(message.repository, ORIGIN, message.packs))
         return problem
@@ -167,7 +167,7 @@ class PackReplacement:
         if len(message.packs) != 1:
             return "this node checks one pack at a time"
         try:
-            register = await self._placed((await self._registry.get(message.repository)).register, message.version)
+            register = await self._on_disk_at((await self._registry.get(message.repository)).register, message.version)
             await check(register, message)
         except PackRefused as error:
             log.error("joined pack refused", repository=message.repository, peer=sender, reason=str(error))
@@ -177,11 +177,11 @@ class PackReplacement:
             return str(error) or type(error).__name__
         return ""
 
-    async def placed(self, register: Register) -> Register:
+    async def newest_on_disk(self, register: Register) -> Register:
         """The newest value of this repository, once it is on disk."""
-        return await self._placed(register, (await self._registry.get(register.repository)).register.position.version)
+        return await self._on_disk_at(register, (await self._registry.get(register.repository)).register.position.version)
 
-    async def _placed(self, register: Register, version: int) -> Register:
+    async def _on_disk_at(self, register: Register, version: int) -> Register:
         """The value on disk, at ``version`` or later."""
         replica = await self._registry.get(register.repository)
         if not await replica.wait_applied(version, BEHIND_S) or not await replica.place(version, BEHIND_S) or replica.aside:

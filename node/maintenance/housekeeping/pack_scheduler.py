@@ -17,7 +17,7 @@ from node.common.bounded_dict import BoundedDict
 from node.common.counts import Load
 from node.common.tasks import Tasks
 from node.maintenance.housekeeping.garbage_collection import GarbageCollector
-from node.maintenance.housekeeping.obsolete_packs import NotNow, ObsoletePackRemoval
+from node.maintenance.housekeeping.obsolete_packs import ObsoletePackRemoval, RemovalDeferred
 from node.maintenance.housekeeping.pack_replacement import Interrupted, PackReplacement
 from node.maintenance.housekeeping.repack import RepackJob
 from node.ports.errors import NodeError, RepositoryAbsent, TransportError
@@ -105,7 +105,7 @@ class PackScheduler:
                 self._replacing.moved(move.register)
                 self._plan(move)
                 self._plan_sweep(move)
-                await self._look(move, self._removal)
+                await self._plan_removal(move, self._removal)
             if self._registry.open:
                 self._begin(self._removal)
 
@@ -118,7 +118,7 @@ class PackScheduler:
         for repository in marked:
             with suppress(NodeError):
                 register = (await context.journal.load(repository, context.config.voters)).register
-                if register.exists and await removal.any_beside(register):
+                if register.exists and await removal.has_unlisted(register):
                     context.moves.changed(register, None, mine=False)  # they may be swept packs, which wait for no bitmap
                 else:
                     context.moves.checked(register)
@@ -164,7 +164,7 @@ class PackScheduler:
         if register.marked_packs:
             size = sum(size_of(each.pack) for each in register.packs.values())
             self._sweeps[repository] = _Plan(now + (0 if move.marked else self._patience_s(repository, size)), quiet=False)
-        elif move.walked and self._collector.may_pay(register):
+        elif move.walked and self._collector.may_free_enough(register):
             alive = set(register.voters.nodes) - context.peers.suspected
             if preferred(repository, register.voters, alive) == context.config.me:
                 self._suggested[repository] = _Plan(now, quiet=False)
@@ -180,13 +180,13 @@ class PackScheduler:
         voters = replica.voters.nodes if replica else self._context.catalog.wanted(repository)
         return (config.join_quiet_s / 8 + size / REPACK_BYTES_PER_S) * (1 + sum(node < config.me for node in voters))
 
-    async def _look(self, move: DirtyEntry, removal: ObsoletePackRemoval) -> None:
+    async def _plan_removal(self, move: DirtyEntry, removal: ObsoletePackRemoval) -> None:
         with suppress(NodeError):  # the component that checked the folder reports its damage
             if not (register := move.register).exists:
                 return
             if move.swept:
                 removal.bitmaps.interrupt(register.repository)
-            if move.replaced or (move.checked and await removal.any_beside(register)) or await removal.bitmaps.due(register):
+            if move.replaced or (move.checked and await removal.has_unlisted(register)) or await removal.bitmaps.due(register):
                 self._obsolete_in(register.repository, 0.0)
 
     def _obsolete_in(self, repository: RepoId, wait_s: float) -> None:
@@ -245,7 +245,7 @@ class PackScheduler:
         try:
             left_s = await removal.round(repository, urgent=lambda: swept or repository in self._swept)
             if swept and not await self._context.journal.integrity.erase_deleted():
-                raise NotNow("the journal's log cannot be cut off now")
+                raise RemovalDeferred("the journal's log cannot be truncated now")
             wait_s, swept = left_s, False
         except RepositoryAbsent:
             wait_s, swept = None, False

@@ -37,6 +37,6 @@ class RepackJob:
 
     async def check(self, placed: Register, message: Stage) -> None:
         if gone := [name for name in message.replaces if name not in placed.packs]:
-            raise NotReplaced(f"{gone[0]} is no pack of this repository any more")
+            raise NotReplaced(f"{gone[0]} is no longer in this repository")
         replaced = [placed.packs[name].pack for name in message.replaces]
         await self._replacing.repacker.check(placed.name, message.packs[0], replaced)

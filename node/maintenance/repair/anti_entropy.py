@@ -34,7 +34,7 @@ from node.replica.registry import Registry
 REFRESH_S = 1.0
 REFRESH_PAGE = 128
 """The number of repositories per journal transaction. A push may have to wait for one such transaction."""
-ASK_TIMEOUT_S = 5.0
+QUERY_TIMEOUT_S = 5.0
 QUESTIONS_MAX = 1000
 """The most queries per comparison. The next comparison finds the rest."""
 
@@ -83,7 +83,7 @@ class AntiEntropy:
     async def page(self, prefixes: Sequence[str], peer: str = "") -> TreePage:
         """Answers a peer's query for subtrees. Raises ``StorageError``."""
         await self._refresh()
-        return TreePage(tuple(await self._asked(self._journal.tree.subtrees(prefixes, self._tree_of(peer)))))
+        return TreePage(tuple(await self._query_tree(self._journal.tree.subtrees(prefixes, self._tree_of(peer)))))
 
     def on_pong(self, peer: NodeId, pong: Pong) -> None:
         """Handles an answered heartbeat: compares if the roots differ and the last comparison is long enough ago."""
@@ -117,7 +117,7 @@ class AntiEntropy:
                     self._registry.check()
                 self._roots, self._root_of = await tree.roots() if tree.per_peer else {"": root}, at
 
-    async def _asked(self, question: Awaitable[T]) -> T:
+    async def _query_tree(self, question: Awaitable[T]) -> T:
         """Awaits a query of the tree. If that fails, the tree may be damaged, so the next refresh rebuilds it."""
         try:
             return await question
@@ -146,8 +146,8 @@ class AntiEntropy:
                 break
             prefixes, frontier = tuple(frontier[:PREFIXES_MAX]), frontier[PREFIXES_MAX:]
             self.questions += 1
-            page = await self._peers.ask(peer, TreeHashes(prefixes), timeout_s=ASK_TIMEOUT_S)
-            for deeper, certain in await self._asked(self._journal.tree.compare(page.subtrees, self._tree_of(peer))):
+            page = await self._peers.ask(peer, TreeHashes(prefixes), timeout_s=QUERY_TIMEOUT_S)
+            for deeper, certain in await self._query_tree(self._journal.tree.compare(page.subtrees, self._tree_of(peer))):
                 frontier += deeper
                 found += certain
         return found
@@ -155,7 +155,7 @@ class AntiEntropy:
     async def _settle(self, peer: NodeId, difference: Difference) -> None:
         mine, theirs = difference.mine, difference.theirs
         if theirs is None and self._nodes.listed:  # this node may have missed a handover
-            status = await self._peers.ask(peer, Query(difference.repository), timeout_s=ASK_TIMEOUT_S)
+            status = await self._peers.ask(peer, Query(difference.repository), timeout_s=QUERY_TIMEOUT_S)
             replica = await self._registry.get(difference.repository)
             if later := moved(replica.voters, status):
                 replica.follow(later)

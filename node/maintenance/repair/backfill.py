@@ -1,6 +1,6 @@
-"""K10: downloads the history that snapshots have skipped, in the background, one repository at a time.
+"""Downloads the history that snapshots have skipped (K10), in the background, one repository at a time.
 
-It goes from the newest version down: the base of each change that is here proves the one before it.
+It starts at the newest version, because the base of each stored change proves the change before it.
 """
 
 import asyncio
@@ -19,34 +19,34 @@ from node.replica.registry import Registry
 
 KEYS_PAGE = 256
 CHECKED_AT_ONCE = 8
-"""Certificates between two turns of the event loop."""
+"""How many certificates are verified before yielding to the event loop."""
 LOGGED_MAX = 10
-"""Repositories in one round."""
+"""The most failures that one round logs."""
 PAUSE_S, PAUSE_S_MAX = 1.0, 30.0
-"""After a round in which some history could not be had. It doubles. It stays short: meanwhile that history lacks a copy."""
+"""The doubling pause after a round with a failed download. It stays short, because that history lacks a copy meanwhile."""
 
 log = structlog.get_logger()
 
 
 class Backfill:
-    """Of one node."""
+    """Fills the gaps in this node's history from its peers."""
 
     def __init__(self, context: Context, registry: Registry) -> None:
         context.fence.components.append(self)
         self._context = context
         self._registry = registry
-        self._whole = False
+        self._complete = False
 
     @property
     def whole(self) -> bool:
-        """Whether this disk has the history of all its repositories. Until then it is no copy of that."""
-        return self._whole and self._registry.open and not (self._context.skipped.is_set() or self._context.fence.restoring)
+        """Whether this node has the full history of all its repositories. Until then it does not count as a copy."""
+        return self._complete and self._registry.open and not (self._context.skipped.is_set() or self._context.fence.restoring)
 
     def enter(self) -> None:
         self._context.skipped.set()
 
     async def leave(self, reason: str) -> None:
-        """The next page finds that the node rejoins."""
+        """Does nothing, because the download checks for a rejoin before each page."""
 
     async def run(self) -> None:
         """Runs until it is cancelled."""
@@ -57,9 +57,9 @@ class Backfill:
                 async with asyncio.timeout(pause_s or None):
                     await skipped.wait()
             skipped.clear()
-            self._whole = False
+            self._complete = False
             pause_s = 0.0 if await self._round() else min(2 * pause_s or PAUSE_S, PAUSE_S_MAX)
-            self._whole = self._registry.open and not await self._any_left()
+            self._complete = self._registry.open and not await self._any_left()
 
     async def _any_left(self) -> bool:
         after = ""
@@ -70,7 +70,7 @@ class Backfill:
         return False
 
     async def _round(self) -> bool:
-        """Whether nothing is left to try again."""
+        """Backfills every repository, and returns whether none needs a retry."""
         failed, after = 0, ""
         while self._registry.open and (page := await self._context.journal.with_skipped(after, KEYS_PAGE)):
             for repository in page:
@@ -97,7 +97,7 @@ class Backfill:
 
 
 async def fill(context: Context, repository: RepoId) -> None:
-    """Returns when the repository's history is whole.
+    """Downloads the repository's skipped history.
 
     Raises:
         Unrepaired: no reachable peer has the next part.
@@ -119,16 +119,16 @@ async def fill(context: Context, repository: RepoId) -> None:
         if lowest.version and lowest.version not in skipped:
             below = await journal.history(repository, lowest.version - 1, 1)
             if below and (had := below[0].change.position) != lowest:
-                raise HistoryRefused(f"a snapshot stands on {lowest}, this node had {had}", divergent=True)
+                raise HistoryRefused(f"a snapshot is based on {lowest}, but this node had {had}", divergent=True)
         await journal.fill_history(repository, entries)
-        await asyncio.sleep(context.clock.now() - began_at)  # pushes have half of the time, at least
+        await asyncio.sleep(context.clock.now() - began_at)  # leave at least half of the time to pushes
 
 
 async def _download(
     context: Context, repository: RepoId, last: Position, count: int, voters: VoterSet
 ) -> tuple[list[HistoryEntry], VoterSet]:
-    """At most ``count`` changes, and at least the one that leads to ``last``, where ``voters`` are in force. Also returns the
-    voters in force before them."""
+    """Downloads up to ``count`` changes, including at least the one that leads to ``last``. ``voters`` are in force at
+    ``last``. Also returns the voters that were in force before these changes."""
     failures = []
     for peer in history_sources(context, repository):
         try:
@@ -141,11 +141,11 @@ async def _download(
 
 
 async def _certified(context: Context, entries: list[HistoryEntry], voters: VoterSet) -> VoterSet:
-    """The chain has proved the changes. Their certificates are kept for audits, so they are checked too (P12)."""
+    """Verifies the certificates (P12). The chain already proves the changes, but audits rely on the certificates."""
     for number, entry in enumerate(reversed(entries), 1):
         voters = entry.change.voters_before(voters)
         if entry.certificate is not None and (reason := entry.certificate.flaw(voters, context.signer.verify_history)):
-            raise HistoryRefused(f"the certificate of version {entry.change.position.version} is worthless: {reason}")
+            raise HistoryRefused(f"the certificate of version {entry.change.position.version} is invalid: {reason}")
         if number % CHECKED_AT_ONCE == 0:
             await asyncio.sleep(0)
     return voters

@@ -11,7 +11,7 @@ from functools import partial
 from typing import TypeVar
 
 from node.maintenance.repair.replica_check import ReplicaChecker
-from node.maintenance.repair.sources import ASK_TIMEOUT_S, HISTORY_PAGE, Unrepaired, matches, sources
+from node.maintenance.repair.sources import HISTORY_PAGE, QUERY_TIMEOUT_S, Unrepaired, matches, sources
 from node.ports.errors import (
     DiskFailed,
     PackRefused,
@@ -48,26 +48,26 @@ class FileRepair:
         """Adds what it did to ``actions``. Raises ``Unrepaired``."""
         if any(finding.part == "objects" for finding in findings):
             # All packs match their checksums, so a download would not help: no change ever contained the missing objects.
-            raise Unrepaired(f"git misses objects although every pack is whole: {findings[0].detail}")
+            raise Unrepaired(f"git reports missing objects, although every pack is intact: {findings[0].detail}")
         packs = {finding.pack.sha256: finding.pack for finding in findings if finding.pack is not None}
         if packs:
             await self._download_packs(repository, list(packs.values()), actions)
         parts = {finding.part for finding in findings if finding.pack is None}
         if parts - {PART_INDEX}:
-            async with self._checker.still(repository) as register:
+            async with self._checker.paused(repository) as register:
                 await self._durably(repository, self._context.store.repairer.repair_refs(register))
             actions.append("refs, HEAD and configuration written from the journal")
         if PART_INDEX in parts:
-            async with self._checker.still(repository) as register:
+            async with self._checker.paused(repository) as register:
                 name = register.name
             await self._context.store.repairer.repair_index(name)
             self._context.moves.checked(register)  # its bitmap is gone and must be rebuilt (K5)
-            actions.append("the index over all packs made again")
+            actions.append("multi-pack index rebuilt")
 
     async def rewrite_all(self, register: Register) -> None:
-        """An fsync may have failed in this repair, or in one before a restart, and the data that it lost may still be readable.
-        So everything that may not be on the disk is written again: refs, HEAD, configuration, and small packs that are not
-        synced. Other packs are links to files of the stage, which are synced before they get their names."""
+        """Rewrites everything that may not be on the disk: refs, HEAD, configuration, and unsynced small packs. An fsync may
+        have failed in this repair, or in one before a restart, and the data that it lost may still be readable.
+        Other packs are links to files of the stage, which are synced before they get their names."""
         context, repository = self._context, register.repository
         unsynced = dict(await context.journal.unsynced())
         try:
@@ -109,7 +109,7 @@ class FileRepair:
     async def _undeleted(self, register: Register) -> AsyncIterator[Register]:
         """Yields the placed value; no change is applied within. Only packs that it lists may be restored. If a deleted or
         swept one came back, this node alone would accept a push that depends on it (K3). Raises ``Unrepaired``."""
-        async with self._checker.still(register.repository) as now:
+        async with self._checker.paused(register.repository) as now:
             if now.deleted_at_version != register.deleted_at_version:
                 raise Unrepaired(f"{register.name} was deleted meanwhile")
             yield now
@@ -120,7 +120,7 @@ class FileRepair:
         question = History(register.repository, since, HISTORY_PAGE)
         for peer in (peer for peer in sources(self._context, register) if missing and peer not in failed):
             try:
-                page = await self._context.peers.ask(peer, question, timeout_s=ASK_TIMEOUT_S)
+                page = await self._context.peers.ask(peer, question, timeout_s=QUERY_TIMEOUT_S)
             except TransportError:
                 failed.add(peer)
                 continue

@@ -62,14 +62,14 @@ class JournalRepair:
             for _ in range(TRIES):
                 if await integrity.repair_value(await self._value(repository)):
                     break
-            actions.append("value and refs made again from history")
+            actions.append("state and refs rebuilt from history")
         if DamagedPart.INDEX in parts:
             await integrity.repair_index(repository)
-            actions.append("indexes made again from history")
+            actions.append("indexes rebuilt from history")
         if DamagedPart.PACK in parts:
             await self._repair_small(repository, actions)
         if not parts:
-            actions.append("indexes made again")
+            actions.append("indexes rebuilt")
 
     async def _fill(self, repository: RepoId) -> None:
         """Backfills the history that a snapshot has skipped, because the value is rebuilt from all history."""
@@ -135,7 +135,7 @@ class JournalRepair:
             except JournalDamaged:
                 if register.exists and await store.checker.verify_pack(register.name, pack, self._checker.pace.spend) is None:
                     await journal.integrity.drop_pack(pack.sha256)
-                    actions.append(f"{pack.name} dropped from the journal, the repository holds it")
+                    actions.append(f"{pack.name} dropped from the journal, because the repository has it")
                 else:
                     await journal.integrity.repair_pack(await self._small(register, pack))
                     actions.append(f"{pack.name} downloaded into the journal")

@@ -30,7 +30,7 @@ from node.replica.registry import Registry
 GRACE_S = 0.3
 """Commits normally arrive within milliseconds. Summaries are for those that did not."""
 
-ASK_TIMEOUT_S = 5.0
+QUERY_TIMEOUT_S = 5.0
 PAGE_TIMEOUT_S = 30.0
 """How long to wait for the repositories of one page, so that a node does not download all of a long absence at once."""
 
@@ -135,7 +135,7 @@ class LagDetector:
             await asyncio.sleep(GRACE_S)
             await asyncio.gather(*(self._catch_up(peer, seen, summary) for summary in tuple(seen.missed.values())))
             while True:
-                page = page or await self._peers.ask(peer, Summaries(seen.sequence), timeout_s=ASK_TIMEOUT_S)
+                page = page or await self._peers.ask(peer, Summaries(seen.sequence), timeout_s=QUERY_TIMEOUT_S)
                 if page.journal != seen.epoch[0] or page.sequence <= seen.sequence:
                     seen.ahead = None
                     return

@@ -22,10 +22,10 @@ async def scan_folders(context: Context, registry: Registry) -> None:
     async with aclosing(context.store.cleanup.folders()) as names:
         async for name in names:
             with suppress(JournalDamaged, WrongKind, PermissionDenied):  # the scrub reports these; the next pass tries again
-                await _look(context, registry, name)
+                await _scan_folder(context, registry, name)
 
 
-async def _look(context: Context, registry: Registry, name: str) -> None:
+async def _scan_folder(context: Context, registry: Registry, name: str) -> None:
     registry.check()
     if level_of_name(name) > context.journal.levels.current.active or context.fence.restoring:
         return

@@ -44,7 +44,7 @@ class LfsReconciler:
         self._context = context
         self._copies = context.files
         self._store = context.store.files
-        self._looked = False
+        self._compared = False
         self._beyond = 0
         """The number of missing files that did not fit into ``wanted``."""
         self._ours = False
@@ -58,13 +58,13 @@ class LfsReconciler:
     @property
     def missing(self) -> int | None:
         """The number of listed files not on this disk, including those being fetched (L6). ``None`` until they are counted."""
-        return len(self._copies.wanted) + self._beyond if self._looked else None
+        return len(self._copies.wanted) + self._beyond if self._compared else None
 
     def enter(self) -> None:
         self._copies.activity.set()
 
     async def leave(self, reason: str) -> None:
-        self._looked = self._ours = False
+        self._compared = self._ours = False
 
     # ------------------------------------------------------------ comparing
 
@@ -75,13 +75,13 @@ class LfsReconciler:
             await _set_or_later(activity, pause_s)
             began_at = clock.now()
             try:
-                pause_s, self._trusted = await self._look(), True
+                pause_s, self._trusted = await self._compare_once(), True
             except NodeError as error:  # the scrub reports a damaged journal, and /health a failed disk
                 log.info("large files not looked at", reason=str(error))
                 pause_s, self._trusted = POLL_S, False
             await asyncio.sleep(REST_SHARE * (clock.now() - began_at))
 
-    async def _look(self) -> float | None:
+    async def _compare_once(self) -> float | None:
         """Returns the time until the next check."""
         context, store = self._context, self._store
         context.fence.check()
@@ -100,7 +100,7 @@ class LfsReconciler:
         if prefixes and not owned:
             await store.own(journal)
         context.fence.check()
-        self._looked, self._ours, self._beyond = True, True, beyond
+        self._compared, self._ours, self._beyond = True, True, beyond
         if not prefixes:
             return None
         self._any.set()
@@ -197,9 +197,7 @@ class LfsReconciler:
         lost = [file for file in lacking if await copies.fetch(file)]
         found = tuple(f"large file {file.sha256}: missing or damaged" for file in (lost or lacking)[:NAMED_MAX])
         actions = (f"large files fetched: {len(lacking) - len(lost):,} of {len(lacking):,}",)
-        problem = (
-            "large files were not fetched; if no node has them, whoever does runs git lfs push --all origin" if lost else ""
-        )
+        problem = "large files were not fetched; if no node has them, run git lfs push --all origin in a clone" if lost else ""
         return RepairReport(register.repository, found, actions, problem, found_at_ms, self._context.clock.wall_ms())
 
     async def _slowly(self, size_bytes: int) -> None:

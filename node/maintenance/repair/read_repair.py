@@ -84,7 +84,7 @@ class Pauses:
     def over(self, repository: RepoId) -> bool:
         return self._clock.now() >= self._next.get(repository, (0.0, 0.0))[0]
 
-    def looked(self, repository: RepoId, *, found: bool) -> None:
+    def record_check(self, repository: RepoId, *, found: bool) -> None:
         """Records a check. The pause resets to the shortest once a repository was quiet for as long as its last pause."""
         until, last_s = self._next.pop(repository, (0.0, 0.0))
         if found:
@@ -111,7 +111,7 @@ class ReadRepair:
         self._registry = registry
         self._checker = checker
         self._scrub = scrub
-        self._looks: dict[tuple[RepoId, Pauses | None], asyncio.Task[str | None]] = {}
+        self._checks: dict[tuple[RepoId, Pauses | None], asyncio.Task[str | None]] = {}
         """The running checks. A repository has at most one of changed files (``None``) and one full check per kind of symptom,
         so disk errors never wait behind checks that clients cause. The result is why the repository is damaged: empty if it is
         not, and ``None`` if the check was not possible."""
@@ -129,9 +129,9 @@ class ReadRepair:
 
     async def close(self) -> None:
         self._closed = True
-        for look in list(self._looks.values()):
-            look.cancel()
-        await asyncio.gather(*self._looks.values(), return_exceptions=True)
+        for check in list(self._checks.values()):
+            check.cancel()
+        await asyncio.gather(*self._checks.values(), return_exceptions=True)
 
     # ------------------------------------------------------------ reports
 
@@ -145,7 +145,7 @@ class ReadRepair:
         fresh_to = self._fresh_to.get(register.repository, 0.0) if lately else 0.0
         if self._context.clock.now() >= fresh_to or self._scrub.repairing(register.repository):
             async with _patience(register.repository):
-                await self._whole(register, fresh_to)
+                await self._ensure_intact(register, fresh_to)
 
     async def failed(self, register: Register, said: str, repairs: int | None = None) -> bool:
         """Called when a git process, or a read by this node, failed or found an object absent. ``said`` is the error text,
@@ -156,7 +156,7 @@ class ReadRepair:
         repository, said = register.repository, _REPEATED.sub("", said)
         async with _patience(repository):
             before = self.repair_number(repository) if repairs is None else repairs
-            await self._whole(register)
+            await self._ensure_intact(register)
             if self.repair_number(repository) != before:
                 return True
             pauses = self._pauses(said)
@@ -172,18 +172,18 @@ class ReadRepair:
         """A client may have received broken data, or a read or write failed. Checks the repository in the background."""
         repository, sign = register.repository, _REPEATED.sub("", sign)
         pauses = self._pauses(sign)
-        if self._worth_it(repository, pauses) and (repository, pauses) not in self._looks:
+        if self._worth_it(repository, pauses) and (repository, pauses) not in self._checks:
             self._begin((repository, pauses), lambda: self._everything(register, sign, pauses))
 
     async def settled(self, repository: RepoId) -> None:
         """Waits a moment for a check that ``doubt`` began, so that a client does not get the same broken answer again."""
-        if looks := [self._looks[repository, kind] for kind in (self._disk, self._client) if (repository, kind) in self._looks]:
-            await asyncio.wait(looks, timeout=DOUBT_S)
+        if checks := [check for kind in (self._disk, self._client) if (check := self._checks.get((repository, kind)))]:
+            await asyncio.wait(checks, timeout=DOUBT_S)
 
     def _worth_it(self, repository: RepoId, pauses: Pauses) -> bool:
         """Whether a full check may start now."""
-        looks = sum(kind is pauses for _, kind in self._looks)
-        return pauses.over(repository) and looks < LOOKS_MAX and not self._closed
+        checks = sum(kind is pauses for _, kind in self._checks)
+        return pauses.over(repository) and checks < LOOKS_MAX and not self._closed
 
     def _pauses(self, sign: str) -> Pauses:
         return self._disk if _PACK.search(sign) or _DISK.search(sign) else self._client
@@ -192,7 +192,7 @@ class ReadRepair:
         """A number that changes with every repair of the repository. Answers from before a repair are not used again."""
         return self._scrub.repair_number(repository)
 
-    async def back(self, repository: RepoId) -> bool:
+    async def wait_in_service(self, repository: RepoId) -> bool:
         """Waits for the repair of a replica that is set aside. Returns whether one was running. Raises as ``whole`` does."""
         replica = self._registry.peek(repository)
         if replica is not None and not replica.aside:
@@ -202,7 +202,7 @@ class ReadRepair:
 
     # ------------------------------------------------------------ checks
 
-    async def _whole(self, register: Register, fresh_to: float = 0.0) -> None:
+    async def _ensure_intact(self, register: Register, fresh_to: float = 0.0) -> None:
         repository = register.repository
         while True:
             await self._scrub.repaired(repository)
@@ -252,7 +252,7 @@ class ReadRepair:
                 async with pauses.turn:
                     problem, found = await self._examined(register, None)
         finally:
-            pauses.looked(repository, found=found)
+            pauses.record_check(repository, found=found)
         return problem
 
     async def _examined(self, register: Register, packs: Collection[str] | None, *, lengths: bool = True) -> tuple[str, bool]:
@@ -272,22 +272,22 @@ class ReadRepair:
         report = await self._scrub.repair_findings(repository, findings)
         return report.problem and f"is damaged on this node, and not repaired yet: {report.problem}", True
 
-    async def _joined(self, key: tuple[RepoId, Pauses | None], look: Callable[[], Coroutine[Any, Any, str]]) -> str | None:
+    async def _joined(self, key: tuple[RepoId, Pauses | None], check: Callable[[], Coroutine[Any, Any, str]]) -> str | None:
         """The result of the running check, or of a new one."""
-        return await asyncio.shield(self._looks.get(key) or self._begin(key, look))
+        return await asyncio.shield(self._checks.get(key) or self._begin(key, check))
 
     def _begin(
-        self, key: tuple[RepoId, Pauses | None], look: Callable[[], Coroutine[Any, Any, str]]
+        self, key: tuple[RepoId, Pauses | None], check: Callable[[], Coroutine[Any, Any, str]]
     ) -> asyncio.Task[str | None]:
-        task = self._looks[key] = asyncio.create_task(_said(key[0], look()))
-        task.add_done_callback(lambda _: self._looks.pop(key, None))
+        task = self._checks[key] = asyncio.create_task(_logging_errors(key[0], check()))
+        task.add_done_callback(lambda _: self._checks.pop(key, None))
         return task
 
 
-async def _said(repository: RepoId, look: Coroutine[Any, Any, str]) -> str | None:
+async def _logging_errors(repository: RepoId, check: Coroutine[Any, Any, str]) -> str | None:
     """Errors are logged, since the request may be gone. After an internal error git may still be able to read."""
     try:
-        return await look
+        return await check
     except Exception as error:
         ours = not isinstance(error, NodeError | OSError)
         log.warning("not examined", repository=repository, reason=repr(error) if ours else str(error), exc_info=ours)

@@ -1,7 +1,7 @@
 """Automatic repair (R3): damaged data is rebuilt from intact data on this node or on its peers, and then verified.
 
-    packs, refs, HEAD              ``repair_files.py``
-    history and refs, as rows      ``repair_journal.py``
+    packs, refs, HEAD              ``files.py``
+    history and refs, as rows      ``journal.py``
     an acceptor record             not repaired: the node has forgotten what it promised. It rejoins (R4)
     pages of the journal's file    likewise; the file is written again before the node learns anything
 
@@ -23,7 +23,7 @@ from node.common.bounded_dict import BoundedDict
 from node.maintenance.repair.files import FileRepair
 from node.maintenance.repair.journal import JournalRepair
 from node.maintenance.repair.replica_check import ReplicaChecker
-from node.maintenance.repair.sources import ASK_TIMEOUT_S, Unrepaired, sources
+from node.maintenance.repair.sources import QUERY_TIMEOUT_S, Unrepaired, sources
 from node.membership.membership import Membership
 from node.ports.errors import (
     DamagedPart,
@@ -134,7 +134,7 @@ class Repair:
                 self._under_way[repository] = running
                 await self._repair(repository, damages, findings, actions, known)
         except (NodeError, OSError) as error:
-            problem = "broken off, this node rejoins" if running.limit.expired() else str(error) or type(error).__name__
+            problem = "aborted for a rejoin" if running.limit.expired() else str(error) or type(error).__name__
             log.error("not repaired", repository=repository, reason=problem)
             self._context.alarms.tell(repository, f"damaged, and not repaired yet: {problem}")
         else:
@@ -152,28 +152,25 @@ class Repair:
     async def plan(self, repository: RepoId, damages: Sequence[JournalDamaged], findings: Sequence[Finding]) -> str:
         """Describes what ``run`` would do. Returns an empty string if there is nothing to repair."""
         if any(damage.part in AMNESIA for damage in damages):
-            return (
-                "the whole node would rejoin and answer nothing for any repository meanwhile: "
-                "what it promised for this one is not known any more"
-            )
+            return "the whole node would rejoin, and serve no repository meanwhile: its promises for this repository are lost"
         replica, durable = self._registry.peek(repository), None
         with suppress(JournalDamaged):
             durable = (await self._context.journal.load(repository, self._context.config.voters)).aside
         if any(finding.part == "objects" for finding in findings):
-            return "it would be set aside, and stay so: every pack is whole, so there is nothing to download"
+            return "it would be set aside permanently: every pack is intact, so a download would not help"
         if durable and durable.cause is Cause.INTERNAL_ERROR:
             if damages or findings:
-                return f"it would be repaired from the other nodes, and taken back by a second repair ({durable})"
-            return f"it would be taken back, as its journal has it: nothing of it is damaged ({durable})"
+                return f"it would be repaired from the other nodes, and a second repair would return it to service ({durable})"
+            return f"it would be reloaded from the journal and return to service: it is not damaged ({durable})"
         if durable and durable.cause is not Cause.DAMAGED:
-            return f"it would stay set aside, for what no repair ends: {durable}"
+            return f"it would stay set aside, for a reason that no repair can fix: {durable}"
         if damages or findings:
             aside = "set aside and " if damages or durable else ""
             return f"it would be {aside}repaired from the other nodes"
         if durable:
-            return f"it would be taken back: nothing of it is damaged any more ({durable})"
+            return f"it would return to service: it is no longer damaged ({durable})"
         if replica is not None and replica.aside:
-            return f"it would stay set aside until the node is started again: {replica.aside}"
+            return f"it would stay set aside until the node is restarted: {replica.aside}"
         return ""
 
     async def _repair(
@@ -187,7 +184,7 @@ class Repair:
         if amnesia := next((damage for damage in damages if damage.part in AMNESIA), None):
             log.error("acceptor record lost", reason=str(amnesia))
             self._membership.lose(str(amnesia), self._rebuild if amnesia.part is DamagedPart.DATABASE else None)
-            raise Unrepaired(f"{amnesia}; what this node promised is not known any more, so it has to rejoin")
+            raise Unrepaired(f"{amnesia}; this node has lost its promises, so it has to rejoin")
         if findings and not damages and not await self._registry.aside(repository):
             await self._repair_in_place(repository, findings, actions)
             return
@@ -201,12 +198,12 @@ class Repair:
                 if damages or not await self._gone_elsewhere(repository, findings):
                     raise
                 actions.append("its files are not needed: the other nodes have deleted or replaced them")
-                await self._take_back(repository, actions, known, files=False)
+                await self._reinstate(repository, actions, known, files=False)
                 return
             damages = await self._checker.damages(repository)
             findings = [] if damages else await self._checker.findings(repository)
             if not damages and not findings:
-                await self._take_back(repository, actions, known)
+                await self._reinstate(repository, actions, known)
                 return
         raise _left([*map(str, damages), *map(str, findings)])
 
@@ -214,7 +211,7 @@ class Repair:
         """Repairs while the replica stays in use. Packs are verified by checksum before they are put in place, so they are not
         read again: a repository of 3 GB with one damaged file is back as soon as that file is."""
         aside = SetAside(Cause.DAMAGED, str(findings[0]))
-        async with self._checker.still(repository) as register:
+        async with self._checker.paused(repository) as register:
             name, deleted_at_version = register.name, register.deleted_at_version
         try:
             unsure: set[str] = set()
@@ -232,12 +229,12 @@ class Repair:
                 )  # lost again
                 findings = await self._checker.quick_check(repository, unsure, lengths=lengths)
                 if not findings:
-                    async with self._checker.still(repository) as register:
+                    async with self._checker.paused(repository) as register:
                         await self._files.sync(register)
                     return
             raise _left(list(map(str, findings)))
         except (NodeError, OSError):
-            async with self._checker.still(repository) as register:
+            async with self._checker.paused(repository) as register:
                 if register.deleted_at_version != deleted_at_version:
                     return  # deleted meanwhile, and perhaps created again
             await self._set_aside(repository, aside)
@@ -265,7 +262,7 @@ class Repair:
             log.error("not repaired", repository="", reason=str(error), exc_info=not isinstance(error, StorageError))
             self._context.journal.fail(f"its file could not be rewritten: {error}")
         else:
-            log.warning("repaired", repository="", actions=["the journal's file written anew"])
+            log.warning("repaired", repository="", actions=["journal file rewritten"])
 
     # ------------------------------------------------------------ setting aside, and returning to service
 
@@ -280,7 +277,7 @@ class Repair:
             # Nothing is learned or applied during the repair. A replica that was loaded a moment ago is set aside too.
             await self._registry.reload(repository, f"this replica is set aside: {aside}")
 
-    async def _take_back(self, repository: RepoId, actions: list[str], known: SetAside | None, *, files: bool = True) -> None:
+    async def _reinstate(self, repository: RepoId, actions: list[str], known: SetAside | None, *, files: bool = True) -> None:
         """Makes the ``files`` durable, and returns the replica to service: it votes and reads again, and fetches the changes
         that it missed. After an internal error this happens only if ``known`` shows that it was requested: the replica is
         loaded from the journal, as after a crash, and nothing that it had not written was promised to another node."""
@@ -301,10 +298,10 @@ class Repair:
         replica = await self._registry.reload(repository, "this replica was repaired")
         if left or replica.aside:
             raise Unrepaired(f"repaired, but it was set aside meanwhile: {left or replica.aside}")
-        actions.append("taken back")
+        actions.append("returned to service")
         for peer in sources(self._context, replica.register):
             with suppress(TransportError):
-                status = await self._context.peers.ask(peer, Query(repository), timeout_s=ASK_TIMEOUT_S)
+                status = await self._context.peers.ask(peer, Query(repository), timeout_s=QUERY_TIMEOUT_S)
                 if not status.set_aside:
                     replica.catch_up(status.committed.version, (peer,), status.committed)
 

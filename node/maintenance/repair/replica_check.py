@@ -29,7 +29,7 @@ class NotChecked(StorageError):
     """The check has no result: committed changes are not all on this disk yet, for example."""
 
 
-class TooMuchForGit(NotChecked):
+class GitLimitExceeded(NotChecked):
     """The node's own checks passed, but git could not read the repository within its limits."""
 
 
@@ -95,7 +95,7 @@ class ReplicaChecker:
             except PermissionDenied:
                 raise
             except StorageError as error:
-                raise TooMuchForGit(str(error)) from error
+                raise GitLimitExceeded(str(error)) from error
             broken += [wrong] if wrong is not None else []
             if fsck and not broken:
                 self._context.moves.walked(register)
@@ -106,7 +106,7 @@ class ReplicaChecker:
         length, and the content of the packs in ``packs`` (``None`` for all). It does not have git check for missing objects,
         because an unchanged pack still has all its objects. Without ``lengths`` it checks no other packs. Raises the same
         errors as ``findings``."""
-        async with self.still(repository) as register:
+        async with self.paused(repository) as register:
             found = [*await self._context.store.checker.verify_refs(register)]
         if not register.exists or any(finding.part == "repository" for finding in found):
             return found
@@ -116,7 +116,7 @@ class ReplicaChecker:
         return [*found, *([index] if index is not None else [])]
 
     @asynccontextmanager
-    async def still(self, repository: RepoId) -> AsyncIterator[Register]:
+    async def paused(self, repository: RepoId) -> AsyncIterator[Register]:
         """Yields the placed value. Meanwhile no change is placed. Raises ``NotChecked``."""
         for _ in range(QUIET_TRIES):
             async with (await self._registry.get(repository)).still() as register:
@@ -124,7 +124,7 @@ class ReplicaChecker:
                     yield register
                     return
             await asyncio.sleep(QUIET_PAUSE_S)
-        raise NotChecked(f"what is committed of {repository} is not all on this disk yet")
+        raise NotChecked(f"{repository} is still being written to disk; try again")
 
     async def _refs(self, repository: RepoId) -> tuple[Register, Sequence[Finding]]:
         """The placed value and the refs that differ from it, at one moment. A replica that is not in memory has no changes
@@ -136,7 +136,7 @@ class ReplicaChecker:
                 if self._registry.peek(repository) is None:
                     return loaded.register, found
         await (await self._registry.get(repository)).place()
-        async with self.still(repository) as register:
+        async with self.paused(repository) as register:
             return register, await self._context.store.checker.verify_refs(register)
 
     async def register(self, repository: RepoId) -> Register:
@@ -158,7 +158,7 @@ class ReplicaChecker:
             broken += absent
             gone = {finding.pack for finding in absent}
             to_read = [pack for pack in packs if (named is None or pack.name in named) and pack not in gone]
-            for pack in await self._not_seen_whole(register, to_read, spend):
+            for pack in await self._verify_small(register, to_read, spend):
                 if (wrong := await store.checker.verify_pack(register.name, pack, spend)) is not None:
                     broken.append(wrong)
         now = await self.register(register.repository) if broken else register
@@ -166,7 +166,7 @@ class ReplicaChecker:
             return broken
         return [finding for finding in broken if finding.pack is None or finding.pack.name in now.packs]  # else it was replaced
 
-    async def _not_seen_whole(self, register: Register, packs: Sequence[PackRef], spend: Spend) -> list[PackRef]:
+    async def _verify_small(self, register: Register, packs: Sequence[PackRef], spend: Spend) -> list[PackRef]:
         """Verifies the small packs in one job. Returns the packs that need a separate check, which takes seven jobs."""
         small = [pack for pack in packs if pack.size_bytes + pack.index_size_bytes <= INLINE_PACK_BYTES_MAX]
         whole = await self._context.store.checker.whole_packs(register.name, small) if small else frozenset()

@@ -22,7 +22,7 @@ import structlog
 from node.maintenance.repair.leftovers import scan_folders
 from node.maintenance.repair.lfs_reconciler import LfsReconciler
 from node.maintenance.repair.repairer import Repair
-from node.maintenance.repair.replica_check import NotChecked, ReplicaChecker, TooMuchForGit
+from node.maintenance.repair.replica_check import GitLimitExceeded, NotChecked, ReplicaChecker
 from node.ports.errors import DamagedPart, JournalDamaged, NodeError, PermissionDenied, StorageError
 from node.ports.maintenance import RepairPlan, RepairReport, ScrubState
 from node.ports.object_checker import Finding
@@ -60,7 +60,7 @@ class Scrub:
         self._checker = checker
         self._repair = repair
         self._files = files
-        self._asked = False
+        self._requested = False
         """Whether an operator requested the running pass."""
         self._registry = registry
         self._state = ScrubState(0, False, "", 0, 0, 0, 0, 0, 0, 0, ())
@@ -120,7 +120,7 @@ class Scrub:
     async def repair(self, repository: RepoId) -> RepairReport:
         """Raises ``NotAMember`` while the node rejoins: it learns its data again, and no repair runs beside that."""
         self._registry.check()
-        async with self._looking(repository):
+        async with self._locked(repository):
             self._registry.check()
             now = self._context.clock.wall_ms()
             report = await self._one(repository, causes=(Cause.DAMAGED, Cause.INTERNAL_ERROR))
@@ -164,16 +164,16 @@ class Scrub:
                 if not self._registry.open:
                     pass  # a rejoining node relearns its data (R4)
                 elif self._all_wanted or self._context.clock.now() >= due_at:
-                    asked, self._all_wanted, due_at = self._all_wanted, False, self._context.clock.now() + interval_s
-                    await self._pass(None, asked=asked)
-                elif self._nameless and not self._waits(_FILE):
+                    requested, self._all_wanted, due_at = self._all_wanted, False, self._context.clock.now() + interval_s
+                    await self._pass(None, requested=requested)
+                elif self._has_unlocated_damage and not self._waits(_FILE):
                     await self._pass(None)
                 elif self._wanted:
                     wanted, self._wanted = self._wanted, set()
-                    await self._pass(wanted, asked=True)
+                    await self._pass(wanted, requested=True)
             except Exception:
                 log.exception("scrub failed")  # an internal error ends this pass, not the scrub
-            waiting = self._wanted or self._all_wanted or self._nameless
+            waiting = self._wanted or self._all_wanted or self._has_unlocated_damage
             await self._pause(self._begun, POLL_S if waiting else max(POLL_S, due_at - self._context.clock.now()))
 
     async def run_repairs(self) -> None:
@@ -183,7 +183,7 @@ class Scrub:
             try:
                 if self._registry.open:
                     if self._opened:
-                        await self._take_up()
+                        await self._resume_repairs()
                     for repository in self._due():
                         await self._guarded(repository)
             except (NodeError, OSError) as error:
@@ -206,7 +206,7 @@ class Scrub:
         except StorageError as error:
             log.error("scrub interrupted", error=str(error))
 
-    async def _take_up(self) -> None:
+    async def _resume_repairs(self) -> None:
         """Once the node serves its repositories, resumes the repairs that a shutdown interrupted, and repairs damage found
         during startup or a rejoin. If the journal cannot be read, this is retried shortly."""
         self._opened = False
@@ -220,7 +220,7 @@ class Scrub:
             log.error("scrub interrupted", error=str(error))
 
     @property
-    def _nameless(self) -> bool:
+    def _has_unlocated_damage(self) -> bool:
         """Whether damage was reported whose repository is not known. Then everything is checked."""
         return any(damage.repository is None for damage in self._context.journal.damages)
 
@@ -231,14 +231,14 @@ class Scrub:
         """Repositories whose next try is due, except those that are being checked."""
         met = {damage.repository for damage in self._context.journal.damages if damage.repository is not None}
         due = {each for each in met | self._again.keys() if not self._waits(each)}
-        if self._nameless:
+        if self._has_unlocated_damage:
             due.discard(_FILE)  # it is checked after everything else
             self._begun.set()
         return sorted(each for each in due if each not in self._locks or not self._locks[each].locked())
 
-    async def _pass(self, repositories: set[RepoId] | None, *, asked: bool = False) -> None:
+    async def _pass(self, repositories: set[RepoId] | None, *, requested: bool = False) -> None:
         """Checks these repositories, or all."""
-        self._asked = asked
+        self._requested = requested
         self._checker.pace.bytes = 0
         self._checker.pace.waited_for = repositories is not None
         begun_at_ms = self._context.clock.wall_ms()
@@ -251,7 +251,7 @@ class Scrub:
                 for repository in sorted(repositories):
                     await self._counted(repository)
         except Exception as error:
-            if self._nameless:
+            if self._has_unlocated_damage:
                 self._later(_FILE)  # otherwise everything would be rechecked every second, forever
             if not isinstance(error, NodeError | OSError):
                 raise
@@ -263,7 +263,7 @@ class Scrub:
     async def _everything(self) -> None:
         journal, after, found = self._context.journal, "", self._state.found
         begun = journal.identity.incarnation, journal.sequence
-        thorough = self._nameless or begun[0] != self._passed[0] or self._context.clock.now() >= self._thorough_at
+        thorough = self._has_unlocated_damage or begun[0] != self._passed[0] or self._context.clock.now() >= self._thorough_at
         whole = True
         try:
             changed = set() if thorough else await self._changed(self._passed[1])
@@ -274,7 +274,7 @@ class Scrub:
         except JournalDamaged as error:
             log.error("scrub interrupted", error=str(error))  # not before the whole file has been checked
             whole = False
-        if thorough or not whole or self._nameless or self._state.skipped or self._state.found > found:
+        if thorough or not whole or self._has_unlocated_damage or self._state.skipped or self._state.found > found:
             await self._file()
         if whole:
             self._passed = begun
@@ -300,7 +300,7 @@ class Scrub:
     async def _counted(self, repository: RepoId, *, fsck: bool = True) -> None:
         """Checks one repository as part of a pass, and counts it."""
         self._state = replace(self._state, repository=repository, repositories=self._state.repositories + 1)
-        if await self._guarded(repository, fsck=fsck, files=self._asked):
+        if await self._guarded(repository, fsck=fsck, files=self._requested):
             self.looked_at_ms = self._context.clock.wall_ms()
         else:
             self._state = replace(self._state, skipped=self._state.skipped + 1)
@@ -310,23 +310,23 @@ class Scrub:
         self._registry.check()
         if self._context.fence.unrestored(repository):
             return False
-        looked = False
+        checked = False
         try:
             if repository == _FILE:
                 await self._file()
             else:
-                async with self._looking(repository):
+                async with self._locked(repository):
                     await self._one(repository, fsck=fsck or repository in self._again)
                 if files and repository not in self._again:
                     await self._large_files(repository)
-            looked = True
+            checked = True
         except PermissionDenied as error:
             self.denied(repository, error)
         except (NotChecked, StorageError) as error:
             log.warning("not scrubbed", repository=repository, reason=str(error))
             # Each try reads the whole repository again, and git will probably fail again.
             interval_s = self._context.config.scrub_interval_s
-            self._later(repository, interval_s if isinstance(error, TooMuchForGit) else RETRY_S_MAX)
+            self._later(repository, interval_s if isinstance(error, GitLimitExceeded) else RETRY_S_MAX)
         except (NodeError, OSError):
             raise
         except Exception:
@@ -334,10 +334,10 @@ class Scrub:
             log.exception("scrub failed", repository=repository)
             self._later(repository)
         await asyncio.sleep(0)
-        return looked
+        return checked
 
     @asynccontextmanager
-    async def _looking(self, repository: RepoId) -> AsyncIterator[None]:
+    async def _locked(self, repository: RepoId) -> AsyncIterator[None]:
         lock = self._locks.setdefault(repository, asyncio.Lock())
         async with lock:
             yield
@@ -392,7 +392,7 @@ class Scrub:
         """Runs SQLite's integrity check. Damaged indexes are rebuilt. Any other damage may have lost promises, so the file is
         rewritten. If the node is already rejoining, the check is repeated afterwards: nothing may be learned into a file that
         is being rewritten."""
-        async with self._looking(_FILE):
+        async with self._locked(_FILE):
             await self._check_journal_file()
 
     async def _check_journal_file(self) -> None:
@@ -412,9 +412,9 @@ class Scrub:
         if problem:
             await self._repair.run(_FILE, [JournalDamaged(None, DamagedPart.DATABASE, problem)], [])
         else:
-            log.warning("repaired", repository="", actions=["indexes made again"])
+            log.warning("repaired", repository="", actions=["indexes rebuilt"])
         at_ms = self._context.clock.wall_ms()
-        self._note(_FILE, RepairReport("", (wrong,), ("indexes made again",), problem, begun_at_ms, at_ms))
+        self._note(_FILE, RepairReport("", (wrong,), ("indexes rebuilt",), problem, begun_at_ms, at_ms))
 
 
 _FILE = RepoId("")

@@ -43,7 +43,7 @@ from node.replica.registry import Registry
 from node.service.access.age import AccessAge
 from node.service.access.issuers import Issuers
 
-ASK_S = 1.0
+QUERY_TIMEOUT_S = 1.0
 """How long a client waits for the majority's answer."""
 PAUSE_S = 0.1
 """The minimum interval between two queries."""
@@ -88,10 +88,10 @@ class Access:
         self._unread: frozenset[RefName] = frozenset()
         self._started_at = context.clock.now()
         self._age = AccessAge(context, stamp)
-        self._asked_at = float("-inf")
-        self._asking, self._taking = asyncio.Lock(), asyncio.Lock()
+        self._queried_at = float("-inf")
+        self._querying, self._applying = asyncio.Lock(), asyncio.Lock()
         self._next: asyncio.Task[bool] | None = None
-        self._told: set[str] = set()
+        self._logged: set[str] = set()
         self._failure = ""
         self.shared = BoundedDict[Oid, tuple[RefName, bytes]](SHARED_MAX)
         """Cached blobs, each with a tag that has pointed to it."""
@@ -152,8 +152,8 @@ class Access:
             return name
         allowed = (await self.decide(by, Right.FETCH, catalog.lists.id_of(name.key))).answer is Ruling.ALLOWED
         if allowed and (holder := catalog.lists.holder(name.key)) and self._may_be_recovered(holder):
-            await self._ask_briefly()  # a recovery writes no label; if this fails, local reads go on with the old id
-        confirmed = not allowed or catalog.lists.holder(name.key) or await self._ask_briefly()
+            await self._refresh_briefly()  # a recovery writes no label; if this fails, local reads go on with the old id
+        confirmed = not allowed or catalog.lists.holder(name.key) or await self._refresh_briefly()
         found = catalog.lists.resolve(name)
         return found if confirmed else Resolved(found.owner, found.name, found.key, name, unconfirmed=True)
 
@@ -194,7 +194,7 @@ class Access:
             if final or credential.operator or credential.flaw or credential == Credential():
                 return decision
         if not await self.ask():
-            reason = "this node cannot ask the others for access rights: try again, or ask another node"
+            reason = "this node cannot confirm access rights with its peers: try again, or use another node"
             return Decision(Ruling.UNKNOWN, rules.ANONYMOUS, reason)
         return self.judge(credential, right, on)
 
@@ -223,7 +223,7 @@ class Access:
         """The problem to report in /health, or an empty string."""
         if unreadable := self.snapshot.unreadable:
             return f"alarm on {REGISTER}: the record {min(unreadable)} cannot be read: repair it, or upgrade this node"
-        return "" if self.known else "this node cannot ask the others for access rights"
+        return "" if self.known else "this node cannot confirm access rights with its peers"
 
     @property
     def now(self) -> datetime:
@@ -259,7 +259,7 @@ class Access:
                     replica = await self._registry.get(REGISTER.key)
                     refuse_if_set_aside(replica)  # a replica that is set aside would not wait below
                     if await replica.wait_applied(self._version + 1, left_s):
-                        await self._take(await self._reader.local(replica))
+                        await self._apply(await self._reader.local(replica))
                 except NodeError as error:
                     if not self.open and self._is_new("followed"):
                         log.info("access rights not followed", reason=str(error))
@@ -271,67 +271,67 @@ class Access:
             if stamp := await self._age.stored():
                 while self._context.fence.refusal:  # noqa: ASYNC110 - once in a process
                     await asyncio.sleep(PAUSE_S)
-                await self._take(await self._reader.local(await self._registry.get(REGISTER.key)))
+                await self._apply(await self._reader.local(await self._registry.get(REGISTER.key)))
                 if self._version >= stamp.version:
                     self._age.resume(stamp)
 
     async def ask(self) -> bool:
         """Refreshes the records from a majority, with a short timeout. Returns False if that fails."""
-        return self.open or await self._ask_briefly()
+        return self.open or await self._refresh_briefly()
 
     async def refresh(self) -> None:
         """Like ``ask``, but also in an open cluster, and with the timeout of any other read. Raises ``ReadUnavailable``."""
-        if not await self._question():
+        if not await self._shared_query():
             raise ReadUnavailable(self._failure)
 
     async def load(self, at_least: int = 0) -> None:
         """Loads the records that this node has applied. Raises ``NodeError``."""
         replica = await self._registry.get(REGISTER.key)
         if at_least or ENABLED_TAG in replica.register.refs:
-            await self._read_repair.back(REGISTER.key)
-            await self._take(await self._reader.local(await self._registry.get(REGISTER.key), at_least))
+            await self._read_repair.wait_in_service(REGISTER.key)
+            await self._apply(await self._reader.local(await self._registry.get(REGISTER.key), at_least))
         self._catalog.loaded = True
 
-    async def _ask_briefly(self) -> bool:
+    async def _refresh_briefly(self) -> bool:
         with suppress(TimeoutError):
-            async with asyncio.timeout(ASK_S):
-                return await self._question()
+            async with asyncio.timeout(QUERY_TIMEOUT_S):
+                return await self._shared_query()
         return False
 
-    def _question(self) -> "asyncio.Future[bool]":
+    def _shared_query(self) -> "asyncio.Future[bool]":
         if self._next is None:
-            self._next = self._tasks.spawn(self._ask())
+            self._next = self._tasks.spawn(self._query())
         return asyncio.shield(self._next)
 
-    async def _ask(self) -> bool:
+    async def _query(self) -> bool:
         clock = self._context.clock
-        async with self._asking:  # waits for the previous query
-            await asyncio.sleep(self._asked_at + PAUSE_S - clock.now())
-            self._next, self._asked_at = None, clock.now()  # requests that arrive from now on need a later query
+        async with self._querying:  # waits for the previous query
+            await asyncio.sleep(self._queried_at + PAUSE_S - clock.now())
+            self._next, self._queried_at = None, clock.now()  # requests that arrive from now on need a later query
             try:
-                await self._read_repair.back(REGISTER.key)
+                await self._read_repair.wait_in_service(REGISTER.key)
                 replica = await self._registry.get(REGISTER.key)
                 asked_at = clock.instant()
-                await self._take(await self._reader.linearizable(replica))
+                await self._apply(await self._reader.linearizable(replica))
             except NodeError as error:
                 self._failure = str(error)
                 if self._is_new("known"):
                     log.info("access rights not known", reason=str(error))
                 return False
-            self._told.clear()
+            self._logged.clear()
             await self._age.renew(asked_at, self._version)
             return True
 
     def _is_new(self, trouble: str) -> bool:
         """Whether to log this problem. Each is logged once until a majority has answered again."""
-        known = trouble in self._told
-        self._told.add(trouble)
+        known = trouble in self._logged
+        self._logged.add(trouble)
         return not known
 
-    async def _take(self, register: Register) -> None:
+    async def _apply(self, register: Register) -> None:
         """Read the records that have changed."""
         incarnation = self._context.journal.identity.incarnation
-        async with self._taking:
+        async with self._applying:
             if register.position.version < self._version + (not self._unread):
                 return
             refs = register.refs
@@ -354,7 +354,7 @@ class Access:
                 if self._unread:
                     self._context.damage_signs.tell(register, f"records are missing: {min(self._unread)}")
             if register.position.version > self._version:
-                self._asked_at = float("-inf")  # a client that was just locked out is refused without a pause
+                self._queried_at = float("-inf")  # a client that was just locked out is refused without a pause
             version = register.position.version
             self.refs, self._taken = refs, (incarnation, version)
             self._catalog.advance(self.stored.lists, version, [tag for tag in changed if tag.startswith(LIST_PREFIXES)])

@@ -76,7 +76,7 @@ class Issuers:
         except KeysUnknown:
             return Credential(unsure=f"this node does not have the keys of {issuer.name} now: try again in a minute")
         if key is None:
-            return Credential(flaw=f"this login was not signed with a key that {issuer.name} has: sign in again")
+            return Credential(flaw=f"this login was not signed with a current key of {issuer.name}: sign in again")
         return logins.credential(secret, issuer.name, issuer.url, issuer.audience, key, now_s)
 
 
@@ -106,11 +106,11 @@ class IssuerKeys:
         now = self._clock.now()
         if self._loading is None and now - self._tried_at >= AGAIN_S:
             self._tried_at = now
-            self._loading = self._tasks.spawn(self._ask(now))
+            self._loading = self._tasks.spawn(self._fetch(now))
         if self._loading is not None:
             await asyncio.shield(self._loading)
 
-    async def _ask(self, now: float) -> None:
+    async def _fetch(self, now: float) -> None:
         try:
             async with asyncio.timeout(ANSWER_S):
                 self._keys = await _keys_of(self._issuer.url)
@@ -126,10 +126,10 @@ async def _keys_of(url: str) -> logins.Keys:
     async with aiohttp.ClientSession(auto_decompress=False, headers={"Accept-Encoding": "identity"}) as session:
         metadata = await _get(session, url.rstrip("/") + DISCOVERY, _Metadata)
         if metadata.issuer != url:
-            raise _BadAnswer(f"{url} calls itself {metadata.issuer!r}: set that as url, if it is the same")
+            raise _BadAnswer(f"{url} identifies itself as {metadata.issuer!r}: if that is the same issuer, use it as url")
         keys = logins.usable((await _get(session, metadata.jwks_uri, _KeySet)).keys)
     if not keys:
-        raise _BadAnswer(f"{metadata.jwks_uri} has no key that can be used")
+        raise _BadAnswer(f"{metadata.jwks_uri} has no usable key")
     return keys
 
 

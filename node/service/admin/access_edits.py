@@ -169,7 +169,7 @@ class AccessEdits:
                 continue
             if (await self._write(by, {name.key: Right.ADMIN}, {name.key: None}, old, {})).kind is OutcomeKind.COMMITTED:
                 return deleted_at
-        raise Busy("others keep changing what was set for an earlier repository of this name")
+        raise Busy("other requests keep changing the settings of an earlier repository of this name; try again")
 
     async def _last_deletion(self, name: RepositoryName) -> tuple[bool, int]:
         """Return whether the repository exists, and the version of its last deletion."""
@@ -235,7 +235,7 @@ class AccessEdits:
             outcome = await self._write(by, needed, changed, old, guards)
             if outcome.kind is not OutcomeKind.REJECTED:
                 return outcome
-        raise Busy("others keep changing the same access records")
+        raise Busy("other requests keep changing the same access records; try again")
 
     async def _write(
         self, by: Credential, needed: Needed, changed: Changed, old: Mapping[RefName, Ref], guards: Tags

@@ -35,7 +35,7 @@ class HookService:
 
     async def add(self, by: Credential, name: str, url: str, repos: Sequence[str], format_: Format | None = None) -> NewHook:
         if self._access.open:
-            raise RecordRefused('hooks are access records, and this cluster has none: set access = "tokens"')
+            raise RecordRefused('webhooks need access control, which this cluster does not use: set access = "tokens"')
         record, made = hook_name(name), list[Hook]()
         repos = [await self._edits.present_name(by, each) if "/" in check_pattern(each) else each for each in repos]
 

@@ -90,7 +90,7 @@ class ListWriter:
             return await self._writes.submit(ChangeKind.UPDATE, REGISTER, request, admit, atomic=True)
         if not old:
             await self._writes.make(REGISTER, actor, admit)  # REJECTED only means that it already exists
-        return await self._pushes.take(PushRequest(REGISTER, commands, whole(pack), atomic=True), InternalPusher(actor, admit))
+        return await self._pushes.run(PushRequest(REGISTER, commands, whole(pack), atomic=True), InternalPusher(actor, admit))
 
     def _is_stored(self, oid: Oid, refs: Mapping[RefName, Ref]) -> bool:
         """Whether the blob is known to be stored. ``gitquorum/access`` is never swept, so it keeps every blob ever tagged."""
@@ -117,7 +117,7 @@ class ListWriter:
                 return outcome
             if outcome.kind is not OutcomeKind.REJECTED:
                 raise NotWritten(outcome)
-        raise Busy("others keep changing the same records")
+        raise Busy("other requests keep changing the same records; try again")
 
     async def update(self, actor: str, edit: Edit) -> None:
         """Implements ``Catalog.update``: writes the cluster records that ``edit`` returns."""
@@ -184,7 +184,7 @@ class ListWriter:
             if lists.enabled:
                 return {}
             if silent := context.peers.silent:
-                raise ReadUnavailable(f"listing the repositories needs every member once; start {', '.join(sorted(silent))}")
+                raise ReadUnavailable(f"the list of repositories needs every member; start {', '.join(sorted(silent))}")
             founders, days = msgspec.json.encode(self._catalog.founders.nodes), b"%d" % context.config.trash_days
             nodes = encode_nodes(self._context.nodes.first_list(self._context.config.replicas))
             return {NODES_KEY: nodes, ENABLED: founders, TRASH_DAYS: days}

@@ -1,1 +1,1 @@
-"""The cluster as a subject of requests: its nodes and status, routing, and the requests of peers."""
+"""Manages nodes, reports their status, routes requests, and answers peers."""

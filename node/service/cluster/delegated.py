@@ -27,21 +27,21 @@ class DelegatedWrites:
         self._registry = registry
         self._disk = disk
         self._tasks = tasks
-        self._taken = BoundedDict[tuple[NodeId, TxnId], asyncio.Task[Delegated]](REMEMBERED_MAX)
+        self._answers = BoundedDict[tuple[NodeId, TxnId], asyncio.Task[Delegated]](REMEMBERED_MAX)
 
-    async def take(self, sender: NodeId, message: Delegate) -> Delegated:
+    async def coordinate(self, sender: NodeId, message: Delegate) -> Delegated:
         """Coordinate a delegated request. A repeated message gets the same answer as the first."""
         key = sender, message.request.txn
-        if key not in self._taken:
-            self._taken[key] = self._tasks.spawn(self._take(sender, message))
-            asyncio.get_running_loop().call_later(REMEMBERED_S, self._taken.pop, key, None)
-        return await asyncio.shield(self._taken[key])
+        if key not in self._answers:
+            self._answers[key] = self._tasks.spawn(self._coordinate(sender, message))
+            asyncio.get_running_loop().call_later(REMEMBERED_S, self._answers.pop, key, None)
+        return await asyncio.shield(self._answers[key])
 
-    async def _take(self, sender: NodeId, message: Delegate) -> Delegated:
+    async def _coordinate(self, sender: NodeId, message: Delegate) -> Delegated:
         context, request = self._context, message.request
         known = await context.journal.transaction(request.txn)  # it is written no later than the request's acceptance
         if known is not None and known.outcome is not OutcomeKind.ABORTED:
-            reason = "the voter has received the request before; ask for the transaction"
+            reason = "the voter has already received this request; look up the transaction for its outcome"
             return Delegated(Outcome(OutcomeKind.UNKNOWN, request.txn, reason=reason))
         try:
             with context.store.files.kept(request.lfs.adds if request.lfs else ()):
@@ -73,7 +73,7 @@ class DelegatedWrites:
         replica = await self._registry.get(message.repository)
         replica.catch_up(version, (sender,), message.committed)
         if not await replica.wait_applied(version, context.config.read_timeout_s) or replica.aside or not replica.votes:
-            return str(replica.aside or "is behind, or no voter")
+            return str(replica.aside or "is behind, or is not a voter")
         if problem := self._disk.refuses(message.repository, message.kind):
             return problem
         for file in await context.store.files.lacking(

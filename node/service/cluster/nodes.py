@@ -89,7 +89,7 @@ class NodeService:
     # ------------------------------------------------------------ new nodes
 
     def check_region(self, region: str) -> None:
-        edits.check_known(self._nodes.current, region, "; to begin another one, add --new-region")
+        edits.check_known(self._nodes.current, region, "; to create a new one, add --new-region")
 
     async def add(self, actor: str, node: NodeId, record: NodeRecord) -> None:
         await self._begin()
@@ -144,7 +144,7 @@ class NodeService:
         if supported_level < (level := self._context.journal.levels.current.prepared):
             raise NodeChangeRefused(f"{node} runs a version that is too old for cluster level {level}: upgrade it")
         if (skew_s := abs(at_ms // 1000 - self._now_s)) > SKEW_S_MAX:
-            raise NodeChangeRefused(f"the clock of {node} differs from the cluster's by {skew_s:,} s: set it")
+            raise NodeChangeRefused(f"the clock of {node} differs from the cluster's by {skew_s:,} s: correct it")
 
     async def _reach(self, node: NodeId, record: NodeRecord) -> Pong:
         try:
@@ -264,7 +264,7 @@ class NodeService:
         if not self._nodes.listed:
             for peer, pong in (await self._keeper.survey()).items():
                 if pong.members != self._nodes.members:
-                    raise NodeChangeRefused(f"{peer} has other members than {self._config.me}: correct their node.toml first")
+                    raise NodeChangeRefused(f"{peer} and {self._config.me} list different members: fix their node.toml first")
         await self._context.catalog.enable(actor)
         await self._keeper.change(actor, edit)
 

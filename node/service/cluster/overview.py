@@ -33,7 +33,7 @@ KEPT_MAX = 200
 MINUTE_MS = 60_000
 
 PAUSE_S_MIN, PAUSE_S_MAX = 2, 30
-LOOKS_PER_S = 10
+REFRESHES_PER_S = 10
 """The target rate of page refreshes. With more viewers, each waits longer between refreshes."""
 
 
@@ -48,7 +48,7 @@ class NodeOverview:
         self._disk = disk
         self._usage = usage
         self._kept = BoundedDict[Committed, list[Push]](KEPT_MAX)
-        self._looks: deque[float] = deque(maxlen=LOOKS_PER_S * PAUSE_S_MAX)
+        self._refreshes: deque[float] = deque(maxlen=REFRESHES_PER_S * PAUSE_S_MAX)
         self._pause_s = PAUSE_S_MIN
 
     @property
@@ -68,15 +68,15 @@ class NodeOverview:
 
     def pause_s(self) -> int:
         """Returns the refresh interval. Each viewer refreshes once per interval, so recent requests give their number."""
-        self._looks.append(now := self._context.clock.now())
-        viewers = sum(now - at < self._pause_s for at in self._looks)
-        self._pause_s = max(PAUSE_S_MIN, -(-viewers // LOOKS_PER_S))
+        self._refreshes.append(now := self._context.clock.now())
+        viewers = sum(now - at < self._pause_s for at in self._refreshes)
+        self._pause_s = max(PAUSE_S_MIN, -(-viewers // REFRESHES_PER_S))
         return self._pause_s
 
     async def flaw(self, entry: HistoryEntry) -> str | None:
         change, certificate = entry.change, entry.certificate
         if certificate is None:
-            return "this node has learned of it from a later change, and has no signatures for it"
+            return "this node has no signatures for it, because it learned of it from a later change"
         if (certificate.repository, certificate.position) != (change.repository, change.position):
             return "the signatures are for another change"
         if (voters := await self._deciders(change, certificate.voters)) is None:

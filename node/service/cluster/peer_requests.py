@@ -175,7 +175,7 @@ class PeerService:
             case CheckCopy():
                 return await self._copies.check(sender, message)
             case Delegate():
-                return await self._delegated.take(sender, message)
+                return await self._delegated.coordinate(sender, message)
             case History():
                 return await self._history.history(message)
             case SnapshotWanted():
@@ -305,7 +305,7 @@ class PeerService:
                     sent.update(chunk)
                 yield chunk
             if old and sent.hexdigest() != (pack.index_sha256 if message.index else pack.sha256):
-                self._damage_signs.tell(register, f"{pack.name} is not what was written")
+                self._damage_signs.tell(register, f"{pack.name} is corrupt")
         except StorageError as error:
             self._damage_signs.tell(register, f"{pack.name} cannot be read: {error}")
             raise

@@ -20,7 +20,7 @@ log = structlog.get_logger()
 
 
 class SharedKeyService:
-    """``keeper`` brings ``nodes`` up to date with a majority."""
+    """Answers key requests from members. ``keeper`` first brings ``nodes`` up to date with a majority."""
 
     def __init__(self, config: Config, nodes: Nodes, signer: Signer, keeper: NodeListKeeper) -> None:
         self._config = config

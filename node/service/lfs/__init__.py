@@ -1,1 +1,1 @@
-"""Git LFS for clients: large files, locks, and the check of a push's pointers."""
+"""Git LFS for clients: large files and locks."""

@@ -86,13 +86,13 @@ class LargeFileService:
     def _refusal(self, register: Register, file: LargeFile, coming_bytes: int = 0) -> NodeError | None:
         config, new = self._context.config, file.sha256 not in register.files
         if file.size_bytes > config.lfs_file_bytes_max:
-            return FileTooLarge(f"a large file has at most {config.lfs_file_bytes_max:,} bytes here (lfs_file_bytes_max)")
+            return FileTooLarge(f"a large file may have at most {config.lfs_file_bytes_max:,} bytes (lfs_file_bytes_max)")
         total = register.files.size_bytes + coming_bytes + file.size_bytes
         if new and 0 < config.lfs_repository_bytes_max < total:
             most = f"{config.lfs_repository_bytes_max:,} bytes (lfs_repository_bytes_max)"
-            return FileTooLarge(f"the large files of a repository have at most {most}")
+            return FileTooLarge(f"the large files of a repository may total at most {most}")
         if new and len(register.files) >= FILES_MAX:
-            return FileTooLarge(f"a repository has at most {FILES_MAX:,} large files")
+            return FileTooLarge(f"a repository may have at most {FILES_MAX:,} large files")
         if self._disk.failed:
             return DiskFailed(self._disk.failed)
         needed = 0 if self._bucket else coming_bytes + file.size_bytes

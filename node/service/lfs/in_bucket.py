@@ -19,7 +19,7 @@ from node.replica.transfer.file_copies import gathered
 
 UNNAMED_MS = 86_400_000
 """The minimum age for pruning. A younger file may belong to an upload whose change is still to come."""
-ASK_S = 10.0
+QUERY_TIMEOUT_S = 10.0
 ROUNDS_MAX = 5
 LOOKUPS_MAX = 16
 """Concurrent requests to the bucket for one batch."""
@@ -43,7 +43,7 @@ async def put(bucket: Bucket, file: LargeFile, pieces: AsyncIterator[bytes], con
         async with asyncio.timeout(None) as stall:
             await bucket.put(file, paced())
     except TimeoutError:
-        raise BucketFailed(f"the bucket took nothing for {config.body_timeout_s:g} s") from None
+        raise BucketFailed(f"the bucket accepted no data for {config.body_timeout_s:g} s") from None
     if not bucket.verifies:
         await _read_back(bucket, file)
 
@@ -55,19 +55,19 @@ async def _read_back(bucket: Bucket, file: LargeFile) -> None:
             async for _ in _checked(file, pieces):
                 pass
     except FileRefused as error:
-        raise BucketFailed("the bucket has stored other bytes than it was sent") from error
+        raise BucketFailed("the file that the bucket stored differs from the upload") from error
 
 
 async def missing(bucket: Bucket, files: Collection[LargeFile]) -> set[LargeFile]:
     """Those of ``files`` that the bucket does not have. The first failure ends all lookups."""
     waiting, absent = iter(files), set()
 
-    async def look() -> None:
+    async def check_next() -> None:
         for file in waiting:
             if not await bucket.has(file):
                 absent.add(file)
 
-    lookups = [asyncio.create_task(look()) for _ in range(min(LOOKUPS_MAX, len(files)))]
+    lookups = [asyncio.create_task(check_next()) for _ in range(min(LOOKUPS_MAX, len(files)))]
     try:
         async with asyncio.timeout(LOOKUP_S):
             await asyncio.gather(*lookups)
@@ -102,7 +102,7 @@ async def _checked(file: LargeFile, pieces: AsyncIterator[bytes]) -> AsyncIterat
             break
         yield piece
     if (size, seen.hexdigest()) != (file.size_bytes, file.sha256):
-        raise FileRefused("the bytes do not have that SHA-256")
+        raise FileRefused("the content does not match its SHA-256")
 
 
 async def named(context: Context, prefix: str) -> UploadPage:
@@ -134,7 +134,7 @@ async def unneeded(context: Context, bucket: Bucket, prefix: str) -> list[LargeF
     for _ in range(ROUNDS_MAX):
         if not old:
             return []
-        version, pages = context.nodes.version, await _ask_all(context, prefix)
+        version, pages = context.nodes.version, await _query_all(context, prefix)
         needed = {upload for page in pages.values() for upload in page.named}
         old = [file for file in old if file.upload not in needed]
         state = {node: (page.nodes_version, page.generation) for node, page in pages.items()}
@@ -144,11 +144,11 @@ async def unneeded(context: Context, bucket: Bucket, prefix: str) -> list[LargeF
     raise ReadUnavailable("large files or nodes keep changing, so nothing was pruned; try again later")
 
 
-async def _ask_all(context: Context, prefix: str) -> dict[NodeId, UploadPage]:
+async def _query_all(context: Context, prefix: str) -> dict[NodeId, UploadPage]:
     pages = {context.config.me: await named(context, prefix)}
     for peer in context.nodes.others:
         try:
-            pages[peer] = await context.peers.ask(peer, Uploads(prefix), timeout_s=ASK_S)
+            pages[peer] = await context.peers.ask(peer, Uploads(prefix), timeout_s=QUERY_TIMEOUT_S)
         except TransportError as error:
-            raise ReadUnavailable(f"every node has to say which files it needs, and {peer} does not: {error}") from error
+            raise ReadUnavailable(f"every node must report which files it needs, but {peer} did not: {error}") from error
     return pages

@@ -55,7 +55,7 @@ class SpooledBundle:
         """The repository's position when the whole bundle was last found to be reachable from its refs."""
         self.checking = asyncio.Lock()
         self.size_bytes = 0
-        self.made_at = self.asked_at = now
+        self.made_at = self.requested_at = now
         self._spool = spool
         self._hash = sha256()
         self._readers = 0
@@ -129,7 +129,7 @@ class BundleCache:
             await asyncio.wait([self._building[1]], timeout=WAIT_S)
             bundle = await self._newest(repository)
         if bundle is not None:
-            bundle.asked_at = now
+            bundle.requested_at = now
         return bundle
 
     async def find(self, repository: RepoId, sha256: str) -> SpooledBundle | None:
@@ -191,7 +191,7 @@ class BundleCache:
         try:
             if bundle.refs:
                 await self._write(register, bundle)
-                bundle.asked_at = self._clock.now()
+                bundle.requested_at = self._clock.now()
                 self._bundles.append(bundle)
                 if self._expiring is None or self._expiring.done():
                     self._expiring = self._tasks.spawn(self._expire())
@@ -228,7 +228,7 @@ class BundleCache:
             len(self._bundles) >= BUNDLES_MAX
             or size_bytes + sum(each.size_bytes for each in self._bundles) > config.bundles_bytes_max
         ):
-            self._drop(min(self._bundles, key=lambda each: each.asked_at))
+            self._drop(min(self._bundles, key=lambda each: each.requested_at))
         await bundle.append(bytes(held))
         held.clear()
 
@@ -241,7 +241,7 @@ class BundleCache:
         while self._bundles:
             await asyncio.sleep(CHECK_S)
             for bundle in list(self._bundles):
-                if self._clock.now() - bundle.asked_at > DEMAND_S or self._disk_is_short():
+                if self._clock.now() - bundle.requested_at > DEMAND_S or self._disk_is_short():
                     self._drop(bundle)
                 else:
                     with suppress(NodeError):

@@ -20,7 +20,7 @@ from node.replica.context import Context
 from node.replica.reads import Reader
 from node.replica.registry import Registry
 
-ASK_TIMEOUT_S = 2.0
+QUERY_TIMEOUT_S = 2.0
 ROWS = 64
 """The number of rows in the first read from a journal."""
 
@@ -101,7 +101,7 @@ class Directory:
             return
         with suppress(TransportError):
             own, ask = feed.node == self._context.config.me, self._context.peers.ask
-            page = await (self.latest_page(question) if own else ask(feed.node, question, timeout_s=ASK_TIMEOUT_S))
+            page = await (self.latest_page(question) if own else ask(feed.node, question, timeout_s=QUERY_TIMEOUT_S))
             assert isinstance(page, LatestPage)
             feed.rows.extend(map(Changed._make, page.rows))
         if len(feed.rows) == question.limit:

@@ -46,7 +46,7 @@ class Reads:
 
     async def look(self, name: RepositoryName, consistency: ReadConsistency, *, client: str = "") -> Register:
         """Implements ``ports.Service``: checks that the repository exists, asking peers only if this node cannot confirm it."""
-        return await self._confirmed(name, consistency, lambda: self._look(name, consistency, client))
+        return await self._confirmed(name, consistency, lambda: self._check_exists(name, consistency, client))
 
     async def _confirmed(
         self, name: RepositoryName, consistency: ReadConsistency, read: Callable[[], Awaitable[Register]], at_least: int = 0
@@ -85,10 +85,10 @@ class Reads:
             return await read()
         except ReadUnavailable as error:
             try:
-                if not await self._read_repair.back(name.key):
+                if not await self._read_repair.wait_in_service(name.key):
                     raise
-            except ReadUnavailable as still:
-                still.position = error.position
+            except ReadUnavailable as unrepaired:
+                unrepaired.position = error.position
                 raise
         return await read()
 
@@ -113,7 +113,7 @@ class Reads:
             return True
         return consistency is Consistency.LOCAL
 
-    async def _look(self, name: RepositoryName, consistency: ReadConsistency, client: str) -> Register:
+    async def _check_exists(self, name: RepositoryName, consistency: ReadConsistency, client: str) -> Register:
         replica = await self._registry.get(name.key)
         linearizable = not self._needs_no_question(replica, consistency)
         if not (replica.votes or (replica.has_copy and self._context.keeps_read_replica(name.key))):

@@ -45,7 +45,7 @@ QUICK_BYTES_PER_S = 512 * 1024
 POLL_S = 0.25
 """How often an answer checks for slow readers while git waits for them."""
 
-WORD_S = 5.0
+NOTICE_S = 5.0
 """How often a reader is notified that it is still waiting for its turn."""
 
 log = structlog.get_logger(__name__)
@@ -96,16 +96,16 @@ class SharedAnswer:
             self._first = self._first or piece
             self._pieces.append((self._end, piece))
             self._end += len(piece)
-            self._tell()
+            self._notify()
             await self._keep_in_memory(MEMORY_BYTES, may_store, held_up)
         self.ended = True
-        self._tell()
+        self._notify()
         await self._keep_in_memory(LEFT_BYTES, may_store, held_up)
 
     def fail(self, failure: Exception) -> None:
         """Mark the answer as failed. It is closed to new readers, and its readers raise ``failure``."""
         self.open, self._failure = False, failure
-        self._tell()
+        self._notify()
 
     async def _keep_in_memory(
         self,
@@ -120,7 +120,7 @@ class SharedAnswer:
             self._forget()
             if self._held > bytes_max:
                 if any(reader.at == self._end for reader in self.readers):  # a reader has caught up and waits for the rest
-                    self.let_go_of_slow()
+                    self.drop_slow_readers()
                 held_up(self)
                 self._read_on.clear()
                 with suppress(TimeoutError):
@@ -153,7 +153,7 @@ class SharedAnswer:
         """Whether it is stored for readers that are all too slow."""
         return bool(self.stored and self.readers) and all(reader.slow for reader in self.readers)
 
-    def let_go_of_slow(self, bytes_per_s: float = 0.0) -> bool:
+    def drop_slow_readers(self, bytes_per_s: float = 0.0) -> bool:
         """Drops the readers that are behind the pace. If there are none, drops the one furthest back if it reads slower than
         ``bytes_per_s``. Returns whether a reader was dropped."""
         going = [reader for reader in self.readers if reader.slow]
@@ -165,7 +165,7 @@ class SharedAnswer:
             reader.evict()
         return bool(going)
 
-    def _tell(self) -> None:
+    def _notify(self) -> None:
         moved, self._moved = self._moved, asyncio.Event()
         moved.set()
 
@@ -186,13 +186,13 @@ class SharedAnswer:
             if self.ended:
                 return b""
             try:
-                async with asyncio.timeout(None if self._end else WORD_S):
+                async with asyncio.timeout(None if self._end else NOTICE_S):
                     await self._moved.wait()
             except TimeoutError:
                 if (before := self._before(self)) is not None:
                     return Waiting(before)
 
-    def went_on(self) -> None:
+    def reader_advanced(self) -> None:
         """Signal that a reader has consumed data, or has left."""
         self._read_on.set()
 
@@ -236,7 +236,7 @@ class AnswerReader:
 
     async def __anext__(self) -> bytes | Stored | Waiting:
         if self._gave_way:
-            raise TooSlow("read too slowly while other fetches waited for their turn")
+            raise TooSlow("the client read too slowly while other fetches were waiting")
         self._behind_s, self._lately_bytes = self.behind_s, self.bytes_per_s * LATELY_S
         self._held_since = None
         piece = await self._answer.read(self.at)
@@ -249,7 +249,7 @@ class AnswerReader:
         self.at += len(piece)
         self._piece_bytes = len(piece)
         self._lately_bytes += len(piece)
-        self._answer.went_on()
+        self._answer.reader_advanced()
         return piece
 
     @property
@@ -285,5 +285,5 @@ class AnswerReader:
     def _leave(self) -> None:
         if self in self._answer.readers:
             self._answer.readers.discard(self)
-            self._answer.went_on()
+            self._answer.reader_advanced()
             self._left(self._answer)

@@ -41,7 +41,7 @@ STRICTER_S = 30.0
 """A git process keeps its turn while it waits for its reader. The speed required of readers rises by ``PACE_BYTES_PER_S`` for
 each such interval that another fetch has waited. The slowest reader is dropped first, and then the interval restarts."""
 
-PLACES_S = 1.0
+POSITIONS_S = 1.0
 """How long queue positions are cached. Hundreds of readers ask for theirs every few seconds."""
 
 REMEMBERED_MAX = 1024
@@ -69,8 +69,8 @@ class Turns:
         """The answers that are waiting for a turn, in order of arrival."""
         self._dropped_at = 0.0
         """When a slow reader was last dropped."""
-        self._places: dict[SharedAnswer, int] = {}
-        self._places_until = 0.0
+        self._positions: dict[SharedAnswer, int] = {}
+        self._positions_until = 0.0
 
     @property
     def load(self) -> Load:
@@ -79,10 +79,10 @@ class Turns:
     def before(self, answer: SharedAnswer) -> int | None:
         """How many answers are ahead of this one, as of a moment ago; ``None`` if it is not waiting."""
         now = self._clock.now()
-        if now >= self._places_until:
-            self._places = {waiter.answer: place for place, (_, waiter) in enumerate(self._order())}
-            self._places_until = now + PLACES_S
-        return self._places.get(answer)
+        if now >= self._positions_until:
+            self._positions = {waiter.answer: place for place, (_, waiter) in enumerate(self._order())}
+            self._positions_until = now + POSITIONS_S
+        return self._positions.get(answer)
 
     def held_up(self, answer: SharedAnswer) -> None:
         """The answer's git process keeps its turn while it waits for readers. If other answers wait, slow readers are
@@ -91,17 +91,17 @@ class Turns:
             return
         now = self._clock.now()
         waited_s = now - max(self._waiting[0].since, self._dropped_at)
-        if answer.let_go_of_slow(min(PACE_BYTES_PER_S * (1 + waited_s / STRICTER_S), QUICK_BYTES_PER_S)):
+        if answer.drop_slow_readers(min(PACE_BYTES_PER_S * (1 + waited_s / STRICTER_S), QUICK_BYTES_PER_S)):
             self._dropped_at = now
 
     @asynccontextmanager
     async def turn(self, answer: SharedAnswer) -> AsyncIterator[None]:
         """Raises ``Busy`` if no turn comes within ``WAIT_S``."""
-        client = await self._take(answer)
+        client = await self._acquire(answer)
         try:
             yield
         finally:
-            self._give_back(client)
+            self._release(client)
 
     def _order(self) -> list[tuple[str, _WaitingAnswer]]:
         """The order in which waiters get turns, assuming that no other turn is given back."""
@@ -112,7 +112,7 @@ class Turns:
             held[client] += 1
         return [(client, waiter) for _, client, waiter in sorted(ranked, key=itemgetter(0))]
 
-    async def _take(self, answer: SharedAnswer) -> str:
+    async def _acquire(self, answer: SharedAnswer) -> str:
         if self._free:
             self._free -= 1
             client = _lightest(answer, self._held)
@@ -126,17 +126,17 @@ class Turns:
                 return await turn
         except BaseException as error:
             if turn.done() and not turn.cancelled():
-                self._give_back(turn.result())  # the turn came at the same moment
+                self._release(turn.result())  # the turn came at the same moment
             else:
                 self._waiting.remove(waiter)
             if isinstance(error, TimeoutError):
                 self._refused += 1
-                raise Busy(f"no turn came free within {WAIT_S / 60:.0f} minutes; try again later") from error
+                raise Busy(f"the fetch did not start within {WAIT_S / 60:.0f} minutes; try again later") from error
             raise
         finally:
-            self._places.pop(answer, None)
+            self._positions.pop(answer, None)
 
-    def _give_back(self, client: str) -> None:
+    def _release(self, client: str) -> None:
         """Passes the turn to the next waiter. A waiter that was just cancelled removes itself."""
         order = self._order()
         self._held -= Counter([client])  # after the ranking, as in ``concurrency_limiter.py``
@@ -168,7 +168,7 @@ class Fetches:
         """Every answer that is being made, read or kept, with the task that makes it."""
         self._kept: OrderedDict[SharedAnswer, asyncio.TimerHandle] = OrderedDict()
         """Complete answers without readers, in order of expiry."""
-        self._asked = BoundedDict[Hashable, float](REMEMBERED_MAX)
+        self._requested_at = BoundedDict[Hashable, float](REMEMBERED_MAX)
         """When each request was last made."""
 
     def __repr__(self) -> str:
@@ -190,9 +190,9 @@ class Fetches:
         that an answer may be broken although git reported no error: git copies data that it does not need to parse. ``client``
         is as in ``concurrency_limiter.py``. ``ready`` is awaited before the answer queues for a turn."""
         answer = self._answers.get(key)
-        lately = self._clock.now() - self._asked.get(key, -KEEP_S) < KEEP_S
+        lately = self._clock.now() - self._requested_at.get(key, -KEEP_S) < KEEP_S
         if lately and (answer is None or not answer.readers):
-            doubt("a client asked for the same again")
+            doubt("a client repeated its request")
         if answer is None or not answer.open:
             answer = self._answers[key] = SharedAnswer(key, self._store.spool(), self._clock, self._turns.before)
             answer.shared = lately
@@ -200,7 +200,7 @@ class Fetches:
         answer.clients.add(client)
         if (timer := self._kept.pop(answer, None)) is not None:
             timer.cancel()
-        self._asked[key] = self._clock.now()
+        self._requested_at[key] = self._clock.now()
         return AnswerReader(answer, self._clock, self._left, partial(doubt, "a client hung up in the middle of an answer"))
 
     async def close(self) -> None:
@@ -265,7 +265,7 @@ class Fetches:
             if self._kept:
                 self._drop(next(iter(self._kept)))
             elif stalled := next((each for each in self._alive if each.stalled and each is not answer), None):
-                stalled.let_go_of_slow()
+                stalled.drop_slow_readers()
             else:
                 return False
         return True

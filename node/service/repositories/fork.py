@@ -106,7 +106,7 @@ class Forks:
                 if finished:  # a repeated Idempotency-Key gets its first answer; other requests learn that it exists
                     return Forked(created, parent)
                 if fork is None:
-                    reason = "it exists, and others have written to it before it was a whole fork"
+                    reason = "it exists, and was changed by others before the fork was complete"
                     taken = replace(created, kind=OutcomeKind.REJECTED, reason=reason)
                     return Forked(taken if created.kind is OutcomeKind.COMMITTED else created, parent)
                 filling = _Filling(self, parent, fork, admit)
@@ -117,7 +117,7 @@ class Forks:
                 if failed.kind is OutcomeKind.UNKNOWN:
                     break
                 parent = await self.reads.read(source, Consistency.LINEARIZABLE)
-        reason = f"{failed.reason}; {name} exists and is unfinished: the same request goes on from there"
+        reason = f"{failed.reason}; {name} exists but is unfinished: repeat the request to resume"
         kind = OutcomeKind.ABORTED if failed.kind is OutcomeKind.REJECTED else failed.kind
         return Forked(replace(failed, kind=kind, reason=reason), parent)
 
@@ -175,7 +175,7 @@ class _Filling:
         """Check that the parent still lists its files. No vote protects a file in the bucket, so only that proves it exists."""
         now = await self._forks.reads.read(RepositoryName.parse(self._parent.name), Consistency.LINEARIZABLE)
         if any(name not in now.files or now.files[name].file != each.file for name, each in self._parent.files.items()):
-            self._fail(f"large files have left {self._parent.name} meanwhile")
+            self._fail(f"large files were removed from {self._parent.name} meanwhile")
 
     async def _stage(self, packs: tuple[PackRef, ...]) -> None:
         def copied(size_bytes: int) -> None:

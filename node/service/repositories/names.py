@@ -248,7 +248,7 @@ class NameService:
         try:
             return await self.transitions.finish(repository) or written
         except NodeError as error:
-            reason = f"it is recorded, and is completed when the repository's voters answer ({error})"
+            reason = f"the change is recorded, and will be completed when the repository's voters answer ({error})"
             return replace(written, kind=OutcomeKind.UNKNOWN, reason=reason)
 
     async def _done_before(self, kind: ChangeKind, name: RepositoryName, key: str | None) -> Outcome | None:

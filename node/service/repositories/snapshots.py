@@ -1,4 +1,4 @@
-"""``ports.Snapshots``: what a backup reads. It holds no lock and no turn while bytes travel, so no push waits for it."""
+"""Serves the data that a backup reads. It holds no lock or slot while it streams, so no push waits for it."""
 
 from collections.abc import AsyncIterator, Sequence
 from contextlib import suppress
@@ -21,12 +21,12 @@ from node.replica.registry import Registry
 from node.service.read.reads import Reads
 from node.service.write.writes import Writes, always
 
-ASK_S = 2.0
+QUERY_TIMEOUT_S = 2.0
 COPIES_PAGE = 1000
 
 
 class NodeSnapshots:
-    """Of one node."""
+    """Implements ``ports.Snapshots`` from this node's journal and repositories."""
 
     def __init__(self, context: Context, registry: Registry, reads: Reads, writes: Writes) -> None:
         self._context = context
@@ -59,7 +59,7 @@ class NodeSnapshots:
         return CopyPage(tuple(found), ids[-1] if len(ids) == COPIES_PAGE else None)
 
     async def _rows(self, ids: Sequence[RepoId]) -> dict[RepoId, Held]:
-        """The journal's rows from the first to the last of these sorted ids."""
+        """Returns the journal's rows from the first to the last of these sorted ids."""
         rows, after = dict[RepoId, Held](), ids[0][:-1] if ids else ""
         while ids and after < ids[-1] and (page := await self._context.journal.held(after, COPIES_PAGE)):
             rows.update((row.repository, row) for row in page)
@@ -67,7 +67,7 @@ class NodeSnapshots:
         return rows
 
     async def _refresh(self) -> None:
-        """This node may not have heard yet of a new repository, or that the lists are enabled."""
+        """Refreshes the lists, because this node may have missed a new repository, or that the lists were enabled."""
         if self._context.journal.levels.current.sending > LOWEST:
             await self._context.catalog.refresh()
 
@@ -86,7 +86,7 @@ class NodeSnapshots:
             sequence, summaries = await journal.summaries(since, SUMMARY_PAGE)
             return SummaryPage(journal.identity.journal, sequence, tuple(summaries))
         try:
-            return await self._context.peers.ask(node, Summaries(since), timeout_s=ASK_S)
+            return await self._context.peers.ask(node, Summaries(since), timeout_s=QUERY_TIMEOUT_S)
         except TransportError as error:
             raise ReadUnavailable(f"{node} does not list its repositories: {error}") from error
 
@@ -96,7 +96,7 @@ class NodeSnapshots:
         )
 
     async def proof(self, register: Register) -> Snapshot:
-        """This node may have learned the change without its certificate (V2). The node that decided it has one."""
+        """Returns a certified snapshot. If this node lacks the certificate (V2), the node that decided the change has it."""
         register = await self._with_value(register)
         repository, version = register.repository, register.position.version
         for node in (self._context.config.me, *register.voters.others(self._context.config.me)):
@@ -104,11 +104,11 @@ class NodeSnapshots:
                 for entry in await self._entries(node, repository, version):
                     if entry.certificate is not None and entry.change.position == register.position:
                         return Snapshot(register, entry)
-        advice = "try again; if it was lost with its node, any push brings a new one"
-        raise ReadUnavailable(f"no node that answers has the certificate of version {version}; {advice}")
+        advice = "try again; if it was lost with its node, any push creates a new one"
+        raise ReadUnavailable(f"no reachable node has the certificate of version {version}; {advice}")
 
     async def _with_value(self, register: Register) -> Register:
-        """A change of release c5eb477 has no ``value``, so it proves no snapshot. One empty update after it does."""
+        """Commits an empty update if the last change is from release c5eb477, which has no ``value`` to prove a snapshot."""
         context = self._context
         last = await self._entries(context.config.me, register.repository, register.position.version)
         if not last or last[0].change.value:
@@ -124,7 +124,7 @@ class NodeSnapshots:
         if node == self._context.config.me:
             return await self._context.journal.history(repository, version - 1, 1)
         question = History(repository, version - 1, 1, with_packs=False)
-        return (await self._context.peers.ask(node, question, timeout_s=ASK_S)).entries
+        return (await self._context.peers.ask(node, question, timeout_s=QUERY_TIMEOUT_S)).entries
 
     async def pack(self, repository: RepoId, name: str) -> AsyncIterator[bytes] | None:
         register = (await self._registry.get(repository)).register
@@ -134,7 +134,7 @@ class NodeSnapshots:
         return None if listed is None else self._bytes(register, listed.pack)
 
     async def _bytes(self, register: Register, pack: PackRef) -> AsyncIterator[bytes]:
-        """Ends early if a file is gone or cannot be read: the reader knows the sizes and the checksums."""
+        """Streams a pack and its index. On failure the stream is truncated, which the client detects by size and checksum."""
         store = self._context.store
         if inline := next(iter(store.inline([pack])), None) or await self._context.journal.inline_pack(pack):
             yield inline.pack + inline.index

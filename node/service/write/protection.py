@@ -83,7 +83,7 @@ class Protector:
         )
         if judged.refusals:
             if not await self._access.ask():
-                reason = "this node cannot ask the others what protects these refs: push again"
+                reason = "this node cannot confirm the protection rules with its peers: push again"
                 raise AccessRefused(Decision(Ruling.UNKNOWN, who, reason))
             judged = await self._by_rules(name, who, updates, quarantine, revalidation)
         if isinstance(name, Resolved) and name.outpost and name.outpost.policy == "manual":
@@ -111,7 +111,7 @@ class Protector:
         doubtful = [update for update in updates if update.ref in if_rewound]
         for update in doubtful[:REWINDS_MAX]:
             descends = await quarantine.descends(update.old, update.new)
-            if descends is None and await revalidation.helped("missing necessary objects"):
+            if descends is None and await revalidation.recover_from("missing necessary objects"):
                 descends = await quarantine.descends(update.old, update.new)
             if not descends:
                 found[update.ref] = f"fetch first{revalidation.excuse}" if descends is None else if_rewound[update.ref]

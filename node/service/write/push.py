@@ -5,8 +5,8 @@
     examine    each new value exists, and its ref may point at it           ``storage/git/receive/ref_targets.py``
     protect    the repository's rules and the operator's program allow it   ``protection.py``
     reserve    its pack fits into the quotas                                ``quotas.py``
-    complete   during a sweep: it brings all that no ref reaches (K3)        ``storage/git/receive/completion.py``
-    point      the repository has the large files that it points to (L4)     ``lfs/pointers.py``
+    complete   during a sweep: it brings all that no ref reaches (K3)       ``storage/git/receive/completion.py``
+    point      the repository has the large files that it points to (L4)    ``lfs_pointers.py``
     submit     copy large packs to a quorum (O3), let the coordinator decide
 
 A step that refuses a command takes it out, and the others go on; an atomic push ends there. Until ``submit`` nothing is visible
@@ -160,9 +160,9 @@ class Pushes:
         if (routed := current()) is not None:
             txn, routed.txn = routed.txn, None
         request = PushRequest(name, commands, pack, atomic, shallow, options, progress, key, stores, version)
-        return await self.take(request, pusher, txn)
+        return await self.run(request, pusher, txn)
 
-    async def take(self, request: PushRequest, pusher: Pusher, txn: TxnId | None = None) -> Outcome:
+    async def run(self, request: PushRequest, pusher: Pusher, txn: TxnId | None = None) -> Outcome:
         """Runs a push whose ``pusher`` has been admitted once."""
         forwarded, txn = txn is not None, txn or self._context.entropy.txn_id()
         client = type(pusher) is ClientPusher
@@ -207,10 +207,10 @@ class Pushes:
         try:
             return await self._quarantine(push, start, None if small else _Arriving(pack, push.watch, clock))
         except PackRefused as error:
-            if not await push.revalidation.helped(str(error)):
+            if not await push.revalidation.recover_from(str(error)):
                 raise PackRefused(f"{error}{push.revalidation.excuse}") from error
             if not small:
-                raise PackRefused(f"{error} (this node lacked something that it has by now: push again)") from error
+                raise PackRefused(f"{error} (this node lacked data, and has now caught up: push again)") from error
         return await self._quarantine(push, start, None)
 
     async def _quarantine(self, push: _Push, start: bytes, rest: AsyncIterator[bytes] | None) -> Quarantine:
@@ -222,13 +222,13 @@ class Pushes:
         if replica.register.exists:
             name = RepositoryName.parse(replica.register.name)  # the folder has the case that the creator chose
         return await self._context.store.receive(
-            name, push.txn, start, rest, shallow, urgent=name == REGISTER, place=partial(self._place, push)
+            name, push.txn, start, rest, shallow, urgent=name == REGISTER, place=partial(self._write_out, push)
         )
 
-    async def _place(self, push: _Push) -> None:
+    async def _write_out(self, push: _Push) -> None:
         """Writes the repository's objects to disk, because git is about to read them (F2)."""
         replica = await self._registry.get(push.request.name.key)
-        await push.revalidation.place_objects(replica)
+        await push.revalidation.write_objects(replica)
         push.deleted_at_version = min(push.deleted_at_version, replica.placed_register.deleted_at_version)
         if replica.placed_register.exists:
             await self._read_repair.whole(replica.placed_register, lately=True)
@@ -238,7 +238,7 @@ class Pushes:
     async def _examine(self, push: _Push, quarantine: Quarantine) -> None:
         """Refuses updates with a bad target or a protected ref."""
         fitting, faults = await quarantine.examine(push.updates)
-        if faults and await push.revalidation.helped("; ".join(faults.values())):
+        if faults and await push.revalidation.recover_from("; ".join(faults.values())):
             fitting, faults = await quarantine.examine(push.updates)
         refusals = {ref: f"{reason}{push.revalidation.excuse}" for ref, reason in faults.items()}
         if fitting:

@@ -37,7 +37,7 @@ class ClientPusher:
         """Raises ``AccessRefused`` if the client may not write now, or if the rules that ``protect`` applied have changed."""
         who = await self._access.require(self._by, Right.WRITE, self._name.key)
         if self._judged is not None and self._judged.grounds != self._protector.grounds(self._name, who):
-            reason = "what protects these refs has changed while the push waited: push again"
+            reason = "the protection rules for these refs changed while the push was waiting: push again"
             raise AccessRefused(Decision(Ruling.FORBIDDEN, who, reason))
         if self._who is None:
             self._who = who

@@ -29,7 +29,7 @@ class Revalidation:
 
     def __init__(self, reads: Reads, read_repair: ReadRepair, name: RepositoryName, register: Register) -> None:
         """``register`` is the value that this node knew when the push began."""
-        self._placed = True
+        self._on_disk = True
         self._reads = reads
         self._read_repair = read_repair
         self._name = name
@@ -43,14 +43,14 @@ class Revalidation:
     def excuse(self) -> str:
         """A suffix for a refusal that says why this node may lack committed data, or "" if it lacks nothing."""
         if self._uncompared:
-            return f" (this node could not compare itself with the others: {self._uncompared}; try again)"
-        return "" if self._placed else " (this node has not written the latest pushes to its disk yet; try again)"
+            return f" (this node could not check whether it is up to date: {self._uncompared}; try again)"
+        return "" if self._on_disk else " (this node has not written the latest pushes to its disk yet; try again)"
 
-    async def place_objects(self, replica: ReplicaHost) -> None:
+    async def write_objects(self, replica: ReplicaHost) -> None:
         """Writes committed objects to disk before git reads them. If that fails, ``excuse`` says so."""
-        self._placed = await replica.place_objects()
+        self._on_disk = await replica.place_objects()
 
-    async def helped(self, refusal: str) -> bool:
+    async def recover_from(self, refusal: str) -> bool:
         """Try to repair or catch up after git reported ``refusal``. Return whether this node gained anything that it lacked.
 
         Raises:

@@ -85,12 +85,12 @@ async def restore_ref(service: Service, name: RepositoryName, update: RefUpdate,
         raise NotRestored("there is no former value to restore")
     output = ""
 
-    def hear(text: str) -> None:
+    def keep(text: str) -> None:
         nonlocal output
         output = (output + text)[:HOOK_OUTPUT_MAX]
 
     try:
-        outcome = await service.push(name, [Command(update.ref, update.old, update.new)], whole(EMPTY_PACK), by=by, say=hear)
+        outcome = await service.push(name, [Command(update.ref, update.old, update.new)], whole(EMPTY_PACK), by=by, say=keep)
     except PackRefused as error:
         raise NotRestored(str(error)) from error
     if outcome.kind is OutcomeKind.REJECTED:

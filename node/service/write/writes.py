@@ -211,13 +211,13 @@ class Writes:
         phases of a push, and is in the phase ``queue``. A ``NodeError`` means that nothing was submitted."""
         config, catalog = self._context.config, self._context.catalog
         watch = watch or Stopwatch("queue", self._context.clock.now())
-        await self._read_repair.back(name.key)
+        await self._read_repair.wait_in_service(name.key)
         replica = await self._registry.get(name.key)
         register = replica.register
         if kind is ChangeKind.CREATE:
             check_name_level(name.key, self._context.journal.levels.current.active)
         if config.me not in register.voters.nodes and not self._context.nodes.listed:
-            return Outcome(OutcomeKind.ABORTED, request.txn, reason="this node is no voter of this repository", sent=False)
+            return Outcome(OutcomeKind.ABORTED, request.txn, reason="this node is not a voter of this repository", sent=False)
         if problem := self._disk.refuses(name.key, kind):
             return Outcome(OutcomeKind.ABORTED, request.txn, config.write_quorum, reason=problem, sent=False)
         created = folder_of(name) if kind is ChangeKind.CREATE else ""

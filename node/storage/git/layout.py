@@ -28,7 +28,7 @@ CONFIG = b"""\
 """The order of the last two settings matters: turning off ``allowAnySHA1InWant`` also turns off the other."""
 
 
-def is_whole(folder: Path) -> bool:
+def is_complete(folder: Path) -> bool:
     try:
         return os.stat(f"{folder}/config").st_size > 0 and os.path.isdir(f"{folder}/objects/pack")
     except FileNotFoundError:
@@ -51,7 +51,7 @@ def usable(folder: Path) -> bool:
     return stat.S_ISDIR(mode) and mode & stat.S_IRWXU == stat.S_IRWXU
 
 
-def clear_the_way(folder: Path) -> None:
+def remove_obstacles(folder: Path) -> None:
     """Removes symbolic links, files in the place of folders and folders in the place of files, and makes folders accessible."""
     folder.chmod(0o755)
     below = [(name, True) for name in ("objects/pack", "objects/info", "refs/heads", "refs/tags", "refs/notes")]

@@ -12,7 +12,7 @@ from node.protocol.messages import InlinePack
 from node.protocol.model.change import PackRef
 from node.protocol.model.ids import RepoId
 from node.protocol.model.names import RepositoryName
-from node.storage.git.packs.pack_files import holds, pack_base, read_whole
+from node.storage.git.packs.pack_files import holds, pack_base, read_if_complete
 
 QUARANTINE = ".quarantine"
 STAGE = ".stage"
@@ -86,7 +86,7 @@ class Locations:
         folder = self.find(name)
         if folder is None:
             return ()
-        found = (read_whole(pack, pack_base(folder, pack)) for pack in packs)
+        found = (read_if_complete(pack, pack_base(folder, pack)) for pack in packs)
         return tuple(inline for inline in found if inline is not None)
 
     def size_bytes(self, name: str) -> int:

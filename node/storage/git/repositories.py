@@ -25,7 +25,7 @@ from node.protocol.model.change import Change, ChangeKind, PackRef
 from node.protocol.model.ids import RefName
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.register import Register
-from node.storage.git.layout import clear_the_way, complete, is_whole, remove_foreign, touch_all
+from node.storage.git.layout import complete, is_complete, remove_foreign, remove_obstacles, touch_all
 from node.storage.git.locations import QUARANTINE, REMEMBERED_MAX, TRASH, Locations
 from node.storage.git.packs.multi_pack_index import drop_index_naming
 from node.storage.git.packs.pack_files import Sources, add_pack, holds, link_staged, pack_base, read_pack, write_small
@@ -158,7 +158,7 @@ class Repositories:
         with self.writes.writing(register.name):
             folder, touched = self.locations.path(register.name), self.writes.touched_of(register.name)
             if folder.is_dir() and not folder.is_symlink():
-                clear_the_way(folder)
+                remove_obstacles(folder)
                 complete(folder)
                 touched.file(folder / "config")
                 remove_foreign(folder, touched)
@@ -187,7 +187,7 @@ class Repositories:
         touched = self.writes.touched_of(name)
         self.locations.spelling[RepositoryName.parse(name).key] = name
         if found is not None:
-            if not is_whole(found):
+            if not is_complete(found):
                 complete(found)
                 touch_all(found, touched)
             return found
@@ -245,7 +245,7 @@ class Repositories:
             count += 1
         return count
 
-    def packs_came(self, name: str, many: int) -> bool:
+    def added_enough_packs(self, name: str, many: int) -> bool:
         """Returns whether at least ``many`` packs were added since this last returned true."""
         with self.writes.lock(name):
             came = self._packs.get(name, 0) >= many

@@ -118,7 +118,7 @@ class DiskObjects:
         # Hold the packs before looking for them: a pack that is found must not be condemned before this returns.
         self._stage.hold(change, change.packs)
         absent = await self._threads.run(self._absent, change, large) if large else ()
-        self._stage.let_go(change, absent)  # skipped if the check fails: an earlier check may have led to a yes vote
+        self._stage.release_absent(change, absent)  # skipped if the check fails: an earlier check may have led to a yes vote
         return absent
 
     def _absent(self, change: Change | Needs, packs: Sequence[PackRef]) -> tuple[PackRef, ...]:
@@ -195,7 +195,7 @@ class DiskObjects:
 
     async def sync(self, name: str) -> str:
         await self._threads.finish(self._repositories.writes.sync, name)
-        if self._repositories.packs_came(name, NEW_PACKS):
+        if self._repositories.added_enough_packs(name, NEW_PACKS):
             # If git cannot be started, the repository is only slower; the sync is complete.
             with suppress(StorageError):
                 return await self._threads.finish(self._repositories.indexes.index_packs, self._git, name)

@@ -32,7 +32,7 @@ def to_text(value: Accepted | Certificate | Change | TransactionRecord | VoterSe
     try:
         return _ENCODER.encode(value).decode()
     except (UnicodeEncodeError, TypeError) as error:
-        raise StorageError(f"a {type(value).__name__} cannot be kept: {error}") from error
+        raise StorageError(f"a {type(value).__name__} cannot be stored: {error}") from error
 
 
 def read_accepted(text: str) -> Accepted:
@@ -88,7 +88,7 @@ def _decode(decoder: "msgspec.json.Decoder[T]", text: str) -> T:
 def _plain(value: Any) -> Any:
     if isinstance(value, Mapping):
         return dict(value)
-    raise TypeError(f"{type(value).__name__} is not kept in the journal")
+    raise TypeError(f"{type(value).__name__} cannot be stored in the journal")
 
 
 _ENCODER = msgspec.json.Encoder(enc_hook=_plain)

@@ -1,6 +1,6 @@
 """Translates SQLite's errors: which are the disk's fault, which end the journal's use, which allow another try.
 
-Reference: https://www.sqlite.org/rescode.html. Foreign exceptions stop here; the messages are for the operator.
+Reference: https://www.sqlite.org/rescode.html. Callers never see SQLite's exceptions. The messages are for the operator.
 """
 
 import re
@@ -12,7 +12,7 @@ DAMAGE = frozenset({sqlite3.SQLITE_CORRUPT, sqlite3.SQLITE_NOTADB})
 FATAL = DAMAGE | {sqlite3.SQLITE_IOERR, sqlite3.SQLITE_READONLY, sqlite3.SQLITE_CANTOPEN, sqlite3.SQLITE_NOMEM}
 """After these errors the page cache no longer proves what is on the disk: fsync reports a lost write only once."""
 
-NO_TEXT = "its schema is no text any more"
+NO_TEXT = "its schema is not valid text"
 """The reason given for a corrupt schema, which SQLite quotes in an error message that Python cannot decode."""
 
 NO_MEMORY = "there is not enough memory to read the journal"

@@ -133,7 +133,7 @@ class GroupCommit:
             self.check_open()
             if not write.later:
                 if len(self._writes) >= self._waiting_max or self._waiting_bytes + write.size_bytes > self._waiting_bytes_max:
-                    raise DiskRefused("journal overloaded: too many writes wait; try again later")
+                    raise DiskRefused("journal overloaded: too many writes are queued; try again later")
                 self._waiting_bytes += write.size_bytes
                 self._hurry()
             self._writes.append(write)
@@ -147,7 +147,7 @@ class GroupCommit:
 
     def fail(self, reason: str) -> None:
         """Refuses all further writes, including those that wait."""
-        self.failure = self.failure or f"no more writes are taken until the node is started again: {reason}"
+        self.failure = self.failure or f"no more writes are accepted until the node is restarted: {reason}"
 
     def lose(self, reason: str) -> None:
         """Like ``fail``, but permanent: what is written can never be read again."""
@@ -217,7 +217,7 @@ class GroupCommit:
         """All or nothing, except for writes that fail by themselves. No exception ends the thread: each goes to its caller."""
         if self.failure:
             problem = DiskRefused(self.failure)
-            self._tell([(write, None, problem) for write in writes])
+            self._notify([(write, None, problem) for write in writes])
             return
         if writes and writes[0].alone:
             self._alone(writes[0])
@@ -233,19 +233,19 @@ class GroupCommit:
             self._fail(writes, _problem(error), fatal=True)
         else:
             self._deferred.written()
-            self._tell(results)
+            self._notify(results)
             self._tidy()
 
     def _alone(self, write: _Write) -> None:
         if self._closing:  # it would be interrupted at once, and its first step records that it is running
-            self._tell([(write, None, StorageError("the journal is closed"))])
+            self._notify([(write, None, StorageError("the journal is closed"))])
             return
         connection, end_at = self._connection, time.monotonic() + ALONE_S_MAX
         connection.set_progress_handler(lambda: self._closing or time.monotonic() > end_at, PROGRESS_OPS)
         try:
             try:
                 value = write.work(connection)
-                self._check_place()
+                self._check_files()
             finally:
                 connection.set_progress_handler(None, 0)
         except sqlite3.Error as error:
@@ -253,7 +253,7 @@ class GroupCommit:
         except Exception as error:
             self._fail((write,), _problem(error), fatal=True)
         else:
-            self._tell([(write, value, None)])
+            self._notify([(write, value, None)])
             self._tidy()
 
     def _tidy(self) -> None:
@@ -284,14 +284,14 @@ class GroupCommit:
         began_at = time.monotonic()
         connection.execute("COMMIT")
         synced_s = time.monotonic() - began_at
-        self._check_place()
+        self._check_files()
         if connection.total_changes != changes:
             self.commits += 1
             self.sync_seconds.add(synced_s)
             self._committed(connection)
         return results
 
-    def _check_place(self) -> None:
+    def _check_files(self) -> None:
         """Raises ``StorageError`` if the transaction is durable in a file that will never be read again."""
         if reason := self._moved():
             self.lose(reason)
@@ -320,7 +320,7 @@ class GroupCommit:
         if fatal and (reason := self.gone or self._moved()):  # an unmounted disk can cause any error
             self.lose(reason)
         elif fatal:
-            self.failure = f"the journal has failed and takes no more writes until the node is started again: {problem}"
+            self.failure = f"the journal has failed and accepts no more writes until the node is restarted: {problem}"
         try:
             if self._connection.in_transaction:
                 self._connection.execute("ROLLBACK")
@@ -330,7 +330,7 @@ class GroupCommit:
         self._patience_s = max(self._linger_s, RETRY_S)
         if not (self.failure or self._closing):
             writes = self._put_back(writes)
-        self._tell([(write, None, problem) for write in writes])
+        self._notify([(write, None, problem) for write in writes])
 
     def _put_back(self, failed: Sequence[_Write]) -> Sequence[_Write]:
         """Requeues ``later`` writes at the front (J2). Returns the others, and ``alone`` jobs that would overtake them."""
@@ -341,7 +341,7 @@ class GroupCommit:
             self._writes.extendleft(reversed(staying))
         return refused
 
-    def _tell(self, results: Sequence[Result]) -> None:
+    def _notify(self, results: Sequence[Result]) -> None:
         """Wakes the callers: one call into each event loop (in a node there is one)."""
         by_loop: dict[asyncio.AbstractEventLoop, list[Result]] = {}
         for result in results:

@@ -2,17 +2,11 @@
 
 This module is the entry point. It passes the port's queries and writes to the reader and writer threads.
 
-    rows.py            rows and their checksums                    integrity.py    scrub and repair (verify.py, repair.py)
     schema.py          the file, its tables and its owner          writes.py       how a write changes the rows
     group_commit.py    the writer thread, with shared fsyncs       reads.py        all queries
-    deferred.py        notes that wait for another fsync           epochs.py       incarnations of this node and its peers
-    recovery.py        handles an untrustworthy journal at start   rebuild.py      rewrites a damaged file
-    path_guard.py      detects removed or replaced files           wal_guard.py    detects overwritten files
-    startup_check.py   checks that the files belong together       followed.py     how far peers' journals were read
-    clean_shutdown.py  whether a start needs the full check        tree.py         the hash tree over all positions
-    ../lock.py         one process per data directory              values.py       refs and packs as rows
-    skipped.py         history that snapshots have skipped         versions.py     history rows, plain or compressed
-    blocks.py          the format of compressed history            compaction.py   which rows are compressed
+    deferred.py        notes that wait for another fsync           levels.py       the formats of later cluster levels
+    tables/            the rows of each table, with checksums      startup/        checks and recovery at startup
+    integrity/         scrub and repair while the node runs        ../lock.py      one process per data directory
 
 ``write`` and ``set_aside`` are durable when they return. Marks and records of transactions are visible to this process at once
 and durable soon (after ``LINGER_S``, or with the next write). Late certificates are visible when they are durable. A
@@ -54,7 +48,7 @@ from node.storage.journal.schema import FILE_NAME, FOLDER_NAME
 from node.storage.journal.startup.clean_shutdown import is_sealed, seal
 from node.storage.journal.startup.file_check import abandon, after_close
 from node.storage.journal.startup.members import check_members
-from node.storage.journal.startup.recovery import check_access, open_or_lose
+from node.storage.journal.startup.recovery import check_access, open_checked
 from node.storage.journal.tables import departures, skipped
 from node.storage.journal.tables.epochs import SqliteEpochs
 from node.storage.journal.tables.followed import SqliteFollowed
@@ -117,13 +111,13 @@ class SqliteJournal:
             linger_s=linger_s,
         )
         self.levels.begin(self._writer.submit)
-        self.epochs.begin(self._writer.submit, self._ask_history)
+        self.epochs.begin(self._writer.submit, self._query_history)
 
         self._integrity = SqliteIntegrity(
             self._file, self._writer.submit, self._alone, self._wal_guard.erase, untouched=untouched
         )
-        self.followed = SqliteFollowed(self._writer.submit, self._ask)
-        self.tree = SqliteTree(self._writer.submit, self._ask)
+        self.followed = SqliteFollowed(self._writer.submit, self._query)
+        self.tree = SqliteTree(self._writer.submit, self._query)
 
     @classmethod
     def open(
@@ -149,10 +143,10 @@ class SqliteJournal:
             StorageError: the disk or SQLite cannot be used.
         """
         check_access(data_dir)
-        lock = DataDirectoryLock.take(data_dir)
+        lock = DataDirectoryLock.acquire(data_dir)
         try:
             untouched = is_sealed(data_dir / FOLDER_NAME / FILE_NAME)
-            connection, identity = open_or_lose(data_dir, node, cluster, lost, untouched)
+            connection, identity = open_checked(data_dir, node, cluster, lost, untouched)
             try:
                 if members is not None:
                     check_members(connection, members)
@@ -171,7 +165,7 @@ class SqliteJournal:
                 raise
             except (OSError, sqlite3.Error) as error:
                 abandon(connection, data_dir / FOLDER_NAME / FILE_NAME)
-                raise StorageError(f"the journal was opened, and is not there: {error}") from error
+                raise StorageError(f"the journal disappeared while it was being opened: {error}") from error
         except MemoryError as error:
             lock.release()
             raise OutOfResources(NO_MEMORY) from error
@@ -299,63 +293,63 @@ class SqliteJournal:
             await self.flush()  # otherwise the replica would be loaded without its queued commit, and never learn of it (J3)
         # Read the notes before the query, so that one that is written meanwhile is not missed.
         noted = self._deferred.synced(repository)
-        loaded = await self._ask(lambda db: reads.load(db, repository, members))
+        loaded = await self._query(lambda db: reads.load(db, repository, members))
         return replace(loaded, synced=max(loaded.synced, min(noted, loaded.register.position.version)))
 
     async def unsynced(self) -> Sequence[tuple[RepoId, int]]:
-        return await self._ask_history(reads.unsynced)
+        return await self._query_history(reads.unsynced)
 
     async def in_doubt(self) -> Sequence[RepoId]:
-        return await self._ask_history(reads.in_doubt)
+        return await self._query_history(reads.in_doubt)
 
     async def history(self, repository: RepoId, since: int, limit: int) -> tuple[HistoryEntry, ...]:
-        return await self._ask_history(lambda db: reads.history(db, repository, since, limit), repository)
+        return await self._query_history(lambda db: reads.history(db, repository, since, limit), repository)
 
     async def skipped(self, repository: RepoId) -> range:
-        return await self._ask(lambda db: skipped.skipped(db, repository))
+        return await self._query(lambda db: skipped.skipped(db, repository))
 
     async def with_skipped(self, after: str, limit: int) -> Sequence[RepoId]:
-        return await self._ask(lambda db: skipped.with_skipped(db, after, limit))
+        return await self._query(lambda db: skipped.with_skipped(db, after, limit))
 
     async def fill_history(self, repository: RepoId, entries: Sequence[HistoryEntry]) -> None:
         with self._noticed():
             await self._writer.submit(lambda db: skipped.fill(db, repository, entries))
 
     async def find(self, txn: TxnId) -> tuple[RepoId, HistoryEntry] | None:
-        return await self._ask_history(lambda db: reads.find(db, txn))
+        return await self._query_history(lambda db: reads.find(db, txn))
 
     async def find_key(self, repository: RepoId, key: str) -> HistoryEntry | None:
-        return await self._ask_history(lambda db: reads.find_key(db, repository, key), repository)
+        return await self._query_history(lambda db: reads.find_key(db, repository, key), repository)
 
     async def repositories(self, after: str, limit: int) -> Sequence[Register]:
-        return await self._ask_history(lambda db: reads.repositories(db, after, limit))
+        return await self._query_history(lambda db: reads.repositories(db, after, limit))
 
     async def sizes(self, repositories: Sequence[RepoId]) -> Mapping[RepoId, int]:
-        return await self._ask_history(lambda db: {each: reads.size_bytes(db, each) for each in repositories})
+        return await self._query_history(lambda db: {each: reads.size_bytes(db, each) for each in repositories})
 
     async def latest(self, before: int | None, limit: int) -> Sequence[Changed]:
-        return await self._ask_history(lambda db: reads.latest(db, before, limit))
+        return await self._query_history(lambda db: reads.latest(db, before, limit))
 
     async def recent(self, limit: int) -> Sequence[Committed]:
-        return await self._ask_history(lambda db: reads.recent(db, limit))
+        return await self._query_history(lambda db: reads.recent(db, limit))
 
     async def summaries(self, since: int, limit: int) -> tuple[int, Sequence[Summary]]:
-        return await self._ask_history(lambda db: reads.summaries(db, since, limit))
+        return await self._query_history(lambda db: reads.summaries(db, since, limit))
 
     async def changed(self, since: int, limit: int) -> tuple[int, Sequence[Held]]:
-        return await self._ask_history(lambda db: reads.changed(db, since, limit))
+        return await self._query_history(lambda db: reads.changed(db, since, limit))
 
     async def held(self, after: str, limit: int) -> Sequence[Held]:
-        return await self._ask_history(lambda db: reads.held(db, after, limit))
+        return await self._query_history(lambda db: reads.held(db, after, limit))
 
     async def inline_pack(self, pack: PackRef) -> InlinePack | None:
-        return await self._ask(lambda db: reads.inline_pack(db, pack.sha256))
+        return await self._query(lambda db: reads.inline_pack(db, pack.sha256))
 
     async def packs_in_use(self) -> set[str]:
-        return await self._ask(reads.packs_in_use)
+        return await self._query(reads.packs_in_use)
 
     async def transaction(self, txn: TxnId) -> TransactionRecord | None:
-        return self._deferred.transaction(txn) or await self._ask(lambda db: reads.transaction(db, txn))
+        return self._deferred.transaction(txn) or await self._query(lambda db: reads.transaction(db, txn))
 
     @property
     def integrity(self) -> SqliteIntegrity:
@@ -400,18 +394,18 @@ class SqliteJournal:
             trim_transactions(db, self._transactions_max)
             self._kept = 0
 
-    async def _ask_history(self, question: Callable[[sqlite3.Connection], T], repository: RepoId | None = None) -> T:
+    async def _query_history(self, question: Callable[[sqlite3.Connection], T], repository: RepoId | None = None) -> T:
         """Runs a query after the queued commits of that repository, or of all (J3). If they fail, it runs without them."""
         if self._waits(repository):
             with suppress(StorageError):
                 await self.flush()
-        return await self._ask(question)
+        return await self._query(question)
 
     def _waits(self, repository: RepoId | None) -> bool:
         commits = self._queued.values() if repository is None else (self._queued.get(repository),)
         return any(commit is not None and not commit.done() for commit in commits)
 
-    async def _ask(self, question: Callable[[sqlite3.Connection], T]) -> T:
+    async def _query(self, question: Callable[[sqlite3.Connection], T]) -> T:
         with self._noticed():
             return await self._reads.run(question)
 

@@ -57,10 +57,10 @@ class ReadPool:
         if self._closed:
             raise StorageError("the journal is closed")
         if self._reads >= self._reads_max:
-            raise DiskRefused("journal overloaded: too many reads wait; try again later")
+            raise DiskRefused("journal overloaded: too many reads are queued; try again later")
         self._reads += 1
         try:
-            return await asyncio.get_running_loop().run_in_executor(self._threads, self._ask, question)
+            return await asyncio.get_running_loop().run_in_executor(self._threads, self._query, question)
         finally:
             self._reads -= 1
 
@@ -71,7 +71,7 @@ class ReadPool:
         while not self._connections.empty():
             self._connections.get().close()
 
-    def _ask(self, question: Callable[[sqlite3.Connection], T]) -> T:
+    def _query(self, question: Callable[[sqlite3.Connection], T]) -> T:
         connection = self._connections.get()  # there are as many as threads
         try:
             connection.execute("BEGIN")
@@ -86,7 +86,7 @@ class ReadPool:
 
 
 def _hold(connection: sqlite3.Connection) -> sqlite3.Connection:
-    """The first read takes the lock that the connection keeps until it is closed."""
+    """Reads once, to take the lock that the connection then keeps until it is closed."""
     try:
         connection.execute("SELECT 1 FROM identity").fetchone()
     except BaseException:
@@ -118,7 +118,7 @@ def in_doubt(db: sqlite3.Connection) -> list[RepoId]:
 
 
 def history(db: sqlite3.Connection, repository: RepoId, since: int, limit: int) -> tuple[HistoryEntry, ...]:
-    """The page ends before a version that was skipped. Raises ``HistorySkipped`` if it would begin with one."""
+    """Returns a page that ends before any skipped version. Raises ``HistorySkipped`` if it would begin with one."""
     entries: list[HistoryEntry] = []
     size, since = 0, min(max(since, 0), versions.HIGHEST)
     with closing(versions.rows(db, repository, since, since + limit)) as rows:
@@ -144,7 +144,7 @@ def find(db: sqlite3.Connection, txn: TxnId) -> tuple[RepoId, HistoryEntry] | No
         return None
     entry = _indexed(db, *place)
     if txn not in entry.change.txns:
-        raise JournalDamaged(entry.change.repository, DamagedPart.INDEX, f"transaction {txn} is not where it should be")
+        raise JournalDamaged(entry.change.repository, DamagedPart.INDEX, f"the index entry of transaction {txn} is wrong")
     return entry.change.repository, entry
 
 
@@ -154,7 +154,7 @@ def find_key(db: sqlite3.Connection, repository: RepoId, key: str) -> HistoryEnt
         return None
     entry = _indexed(db, repository, *place)
     if all(request.key != key for request in entry.change.requests):
-        raise JournalDamaged(repository, DamagedPart.INDEX, "an idempotency key is not where it should be")
+        raise JournalDamaged(repository, DamagedPart.INDEX, "the index entry of an idempotency key is wrong")
     return entry
 
 
@@ -189,7 +189,7 @@ def summaries(db: sqlite3.Connection, since: int, limit: int) -> tuple[int, list
 
 
 def changed(db: sqlite3.Connection, since: int, limit: int, *, departures: bool = True) -> tuple[int, list[Held]]:
-    """The returned sequence is that of the last row of the page; for an empty page, the journal's own."""
+    """Returns the sequence of the page's last row, or the journal's if the page is empty, and the changed repositories."""
     rows = db.execute(_READ_CHANGED, (since, 0 if departures else 1, limit)).fetchall()
     return rows[-1][0] if rows else sequence(db), [_held(*row[1:]) for row in rows]
 
@@ -217,7 +217,7 @@ def inline_pack(db: sqlite3.Connection, sha256: Digest) -> InlinePack | None:
         return None
     pack, index, kept_sum = row
     if pack_sum(sha256, pack, index) != kept_sum:
-        raise JournalDamaged(None, DamagedPart.PACK, f"small pack {sha256} is not what was written")
+        raise JournalDamaged(None, DamagedPart.PACK, f"small pack {sha256} is corrupt")
     return InlinePack(sha256, pack, index)
 
 
@@ -225,7 +225,7 @@ def packs_in_use(db: sqlite3.Connection) -> set[str]:
     rows = db.execute("SELECT sha256, repository, role, version, sum FROM pack_uses").fetchall()
     for *use, kept_sum in rows:
         if use_sum(*use) != kept_sum:
-            raise JournalDamaged(None, DamagedPart.INDEX, "who needs which pack is not what was written")
+            raise JournalDamaged(None, DamagedPart.INDEX, "the index of packs in use is corrupt")
     return {sha256 for sha256, *_ in rows}
 
 

@@ -20,7 +20,7 @@ from node.protocol.model.ids import NodeId
 from node.storage.files import fsync
 from node.storage.journal.errors import DAMAGE, NO_MEMORY, check_pages, primary_code, storage_error
 from node.storage.journal.levels import FORMATS, apply_steps, format_of
-from node.storage.journal.startup import file_check as startup_check
+from node.storage.journal.startup import file_check
 from node.storage.journal.startup.migration import migrate
 from node.storage.journal.tables import epochs
 from node.storage.journal.tables.rows import row_sum
@@ -152,35 +152,35 @@ def open_database(data_dir: Path, node: NodeId, cluster: str, untouched: bool = 
     try:
         folder.mkdir(mode=0o700, exist_ok=True)
         fsync(folder / FILE_NAME)  # after a kill during a checkpoint, the stamp may not be on disk yet
-        stamp = startup_check.stamp_of(folder / FILE_NAME)
+        stamp = file_check.stamp_of(folder / FILE_NAME)
         connection = connect(folder / FILE_NAME)
     except OSError as error:
-        raise StorageError(f"{folder} cannot be made: {error.strerror}") from error
+        raise StorageError(f"{folder} cannot be created: {error.strerror}") from error
     except sqlite3.Error as error:
         raise storage_error(error) from error
     except UnicodeDecodeError as error:
         raise _no_text() from error
     try:
         migrate(connection, folder / FILE_NAME, stamp, (node, cluster), _expected())
-        startup_check.check_pair(connection, stamp)
+        file_check.check_pair(connection, stamp)
         identity = _open(connection, node, cluster, untouched)
         epochs.count_start(connection)
         for directory in (folder, data_dir, data_dir.parent):
             sync_directory(directory)
-        startup_check.mark_in_use(connection, stamp)
+        file_check.mark_in_use(connection, stamp)
     except sqlite3.Error as error:
-        startup_check.abandon(connection, folder / FILE_NAME)
+        file_check.abandon(connection, folder / FILE_NAME)
         if primary_code(error) in DAMAGE:
             raise JournalDamaged(None, DamagedPart.DATABASE, f"{folder / FILE_NAME}: {error}") from error
         raise storage_error(error) from error
     except OSError as error:
-        startup_check.abandon(connection, folder / FILE_NAME)
+        file_check.abandon(connection, folder / FILE_NAME)
         raise StorageError(f"{folder} cannot be made durable: {error.strerror}") from error
     except UnicodeDecodeError as error:
-        startup_check.abandon(connection, folder / FILE_NAME)
+        file_check.abandon(connection, folder / FILE_NAME)
         raise _no_text() from error
     except (StorageError, MemoryError):
-        startup_check.abandon(connection, folder / FILE_NAME)
+        file_check.abandon(connection, folder / FILE_NAME)
         raise
     return connection, identity
 
@@ -203,7 +203,7 @@ def check_sqlite() -> None:
 
 def _no_text() -> JournalDamaged:
     """Returns the error for a corrupt schema, which SQLite quotes in a message that Python cannot decode."""
-    return JournalDamaged(None, DamagedPart.DATABASE, "its tables are not those that were made")
+    return JournalDamaged(None, DamagedPart.DATABASE, "its tables do not match the expected schema")
 
 
 _text = partial(str, encoding="utf-8", errors="surrogateescape")
@@ -217,10 +217,10 @@ def connect(path: Path) -> sqlite3.Connection:
     try:
         connection.execute("PRAGMA synchronous = FULL")
         connection.execute("PRAGMA wal_autocheckpoint = 0")  # see wal_guard.py
-        connection.execute(f"PRAGMA journal_size_limit = {startup_check.LOG_BYTES_KEPT}")
+        connection.execute(f"PRAGMA journal_size_limit = {file_check.LOG_BYTES_KEPT}")
         connection.execute("PRAGMA secure_delete = ON")  # a small pack may hold objects that are swept later (K3)
     except BaseException:
-        startup_check.abandon(connection, path)  # close it now: the file may be moved aside and replaced
+        file_check.abandon(connection, path)  # close it now: the file may be moved aside and replaced
         raise
     return connection
 
@@ -246,16 +246,16 @@ def _open(connection: sqlite3.Connection, node: NodeId, cluster: str, untouched:
     (mode,) = connection.execute("PRAGMA journal_mode = WAL").fetchone()
     tables = {name for (name,) in connection.execute("SELECT name FROM sqlite_schema WHERE type = 'table'")}
     if mode != "wal":
-        raise JournalRefused(f"the journal's file system cannot do write-ahead logging (journal mode {mode!r})")
+        raise JournalRefused(f"the journal's file system does not support write-ahead logging (journal mode {mode!r})")
     if not untouched and (damage := check_pages(connection, "quick_check")):
         raise JournalDamaged(None, DamagedPart.DATABASE, damage)
     if not tables:
         _create(connection, node, cluster)
     elif "identity" not in tables:
-        raise JournalRefused("this is no journal of gitquorum")
+        raise JournalRefused("this file is not a gitquorum journal")
     identity = _identity(connection, node, cluster)
     if not has_its_tables(connection):
-        raise JournalDamaged(None, DamagedPart.DATABASE, "its tables are not those that were made")
+        raise JournalDamaged(None, DamagedPart.DATABASE, "its tables do not match the expected schema")
     return identity
 
 
@@ -283,7 +283,7 @@ def _make_tables(connection: sqlite3.Connection) -> None:
 
 
 def _create(connection: sqlite3.Connection, node: NodeId, cluster: str) -> None:
-    """All or nothing: a crash leaves an empty file, and the next start creates the tables."""
+    """Creates the tables atomically. A crash leaves an empty file, and the next start tries again."""
     connection.execute("BEGIN IMMEDIATE")
     _make_tables(connection)
     row = (SCHEMA, str(node), cluster, str(uuid4()), 1)
@@ -295,11 +295,11 @@ def _identity(connection: sqlite3.Connection, node: NodeId, cluster: str) -> Ide
     (schema,) = connection.execute("SELECT schema FROM identity").fetchone() or (None,)
     if schema not in FORMATS and not _flipped(connection):
         raise JournalRefused(
-            f"the journal has format {schema}, this program knows up to {max(FORMATS)}; start a matching version"
+            f"the journal has format {schema}, but this program supports only up to {max(FORMATS)}; start a matching version"
         )
     *row, kept_sum = connection.execute("SELECT schema, node, cluster, journal, incarnation, sum FROM identity").fetchone()
     if row_sum("identity", *row) != kept_sum:
-        raise JournalDamaged(None, DamagedPart.DATABASE, "it is not known whose it is")
+        raise JournalDamaged(None, DamagedPart.DATABASE, "its identity does not match its checksum")
     _, owner, home, journal, incarnation = row
     if owner != node:
         raise JournalRefused(f"the journal belongs to {owner}, not to {node}; check node_id and data_dir")

@@ -47,7 +47,7 @@ class S3Bucket:
 
     def __init__(self, config: Config) -> None:
         assert config.lfs_store is not None
-        self.problem = "it is not checked yet"
+        self.problem = "it has not been checked yet"
         self.verifies = False
         name, _, prefix = config.lfs_store.removeprefix("s3://").partition("/")
         self._url = f"{config.lfs_endpoint or f'https://s3.{config.lfs_region}.amazonaws.com'}/{name}"
@@ -105,7 +105,7 @@ class S3Bucket:
             return
         async with self._request("GET", self._key(file), more={"Range": f"bytes={offset}-"}, expected=(206,)) as answer:
             if answer.content_length != left:
-                raise BucketFailed("the bucket has a file of another size")
+                raise BucketFailed("the file in the bucket has the wrong size")
             async for piece in answer.content.iter_chunked(PIECE_BYTES):
                 yield piece
 

@@ -33,7 +33,7 @@ class DiskIncomingFile:
         if self._spare_bytes() <= 0:
             raise DiskFull("disk full")
         if self.size_bytes + len(piece) > self._file.size_bytes:
-            raise FileRefused(f"more than {self._file.size_bytes} bytes came")
+            raise FileRefused(f"received more than {self._file.size_bytes} bytes")
         await self._threads.finish(self._append, piece)
         self.size_bytes += len(piece)
 
@@ -65,7 +65,7 @@ class DiskIncomingFile:
 
     async def finish(self) -> None:
         if (self.size_bytes, self._hash.hexdigest()) != (self._file.size_bytes, self._file.sha256):
-            raise FileRefused("the bytes do not have that SHA-256")
+            raise FileRefused("the content does not match its SHA-256")
         await self._threads.finish(self._finish)
 
     def _finish(self) -> None:

@@ -17,7 +17,7 @@ from pathlib import Path
 from node.ports.object_checker import INDEX_OVER_PACKS, PART_INDEX
 from node.storage.git.process import Git
 
-SAID_CHARS_MAX = 500
+ERROR_CHARS_MAX = 500
 NEW_PACKS = 32
 """The number of new packs after which the index is rewritten."""
 NAMES_BYTES_MAX = 64 * 1024**2
@@ -42,7 +42,7 @@ def write_index(git: Git, folder: Path, left_out: AbstractSet[str] = frozenset()
         code, errors = spawned.wait()
     finally:
         spawned.end()
-    return f"multi-pack-index write ended with {code}: {errors.strip()[-SAID_CHARS_MAX:]}" if code else ""
+    return f"multi-pack-index write ended with {code}: {errors.strip()[-ERROR_CHARS_MAX:]}" if code else ""
 
 
 def rewrite_index(git: Git, folder: Path, left_out: AbstractSet[str] = frozenset()) -> str:

@@ -36,7 +36,7 @@ def holds(base: str | Path, pack: PackRef) -> bool:
     return _size(base, ".pack") == pack.size_bytes and _size(base, ".idx") == pack.index_size_bytes
 
 
-def read_whole(pack: PackRef, base: str) -> InlinePack | None:
+def read_if_complete(pack: PackRef, base: str) -> InlinePack | None:
     """Reads a pack and its index, even if the pack is hidden. Returns ``None`` if a file is missing or has the wrong size."""
     for suffix in (".idx", HIDDEN):
         if _size(base, ".pack") == pack.size_bytes and _size(base, suffix) == pack.index_size_bytes:

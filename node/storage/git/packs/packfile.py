@@ -165,7 +165,7 @@ def _scan(pack: bytes, inflated_bytes_max: int) -> tuple[int, Parents]:
         if entry.base is not None:
             source, target = delta_sizes(head)
             if target > max(EXPANSION_FREE_BYTES, EXPANSION_MAX * source):
-                raise PackRefused(f"delta expands {source} bytes to {target}, which no honest pack does")
+                raise PackRefused(f"delta expands {source} bytes to {target}, which is more than git ever produces")
             total += target
             _bound(total, inflated_bytes_max)
         elif entry.kind is EntryKind.COMMIT and len(head) == entry.size and len(parents) < COMMITS_MAX:
@@ -223,7 +223,7 @@ def _sha256(path: Path) -> tuple[Digest, int]:
 def verify_small(ref: PackRef, inline: InlinePack) -> None:
     """Raises ``PackRefused``."""
     if inline.sha256 != ref.sha256:
-        raise PackRefused(f"{ref.name}: another pack came in its place")
+        raise PackRefused(f"{ref.name}: a different pack was received instead")
     _verify(ref, _sums([inline.pack]), _sums([inline.index]))
 
 
@@ -385,7 +385,7 @@ class Pack:
         if not isinstance(entry.base, int):
             return replace(entry, data_at=at + entry.data_at)
         if not 0 < at + entry.base < at:
-            raise MalformedPack("a delta's source comes before it")
+            raise MalformedPack("a delta's source must come before it")
         return replace(entry, data_at=at + entry.data_at, base=at + entry.base)
 
     def _source(self, base: int | Oid) -> int | None:

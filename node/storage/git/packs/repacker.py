@@ -63,9 +63,9 @@ class DiskRepacker:
         def search(scratch: ScratchRepository) -> set[Digest]:
             bases = {pack: Path(pack_base(self._repositories.locations.need(name), pack)) for pack in packs}
             for pack, base in (bases | {pack: self._stage.base(pack) for pack in staged}).items():
-                scratch.take(base)
+                scratch.add_pack(base)
                 verify_files(pack, *(Path(f"{base}{suffix}") for suffix in _SUFFIXES))
-            return set(pointers.at_hand(scratch).values())
+            return set(pointers.in_scratch_packs(scratch).values())
 
         return await self._in_turn(search)
 
@@ -135,7 +135,7 @@ class DiskRepacker:
                 pack.write_bytes(inline.pack)
             made = scratch.git(["index-pack", "-o", f"pack/{index.name}", f"pack/{pack.name}"])
             if f"pack-{made}" != staged.name or describe(staged.name, pack, index) != staged:
-                raise PackRefused(f"{staged.name}: git makes another index of it")
+                raise PackRefused(f"{staged.name}: git builds a different index for it")
             try:
                 if problem := flaw(scratch, str(pack.with_suffix(""))):
                     raise PackRefused(f"{staged.name} {problem}")
@@ -162,7 +162,7 @@ def _surplus(scratch: ScratchRepository, swept: str, roots: Collection[Oid]) -> 
     """Reports unreachable objects, which may have dangling links. git sees only this pack, and fails on a missing object."""
     reached = int(scratch.git(["rev-list", "--objects", "--count", "--stdin"], roots)) if roots else 0
     with Pack(swept) as pack:
-        return "" if len(pack) == reached else f"has {len(pack)} objects, and refs reach {reached}"
+        return "" if len(pack) == reached else f"has {len(pack)} objects, but refs reach {reached}"
 
 
 def _difference(joined: str, replaced: Sequence[str]) -> str:

@@ -56,7 +56,7 @@ class ScratchRepository:
         name_alternate(str(self.folder), repository)
         self._repository = repository
 
-    def take(self, pack: InlinePack | Path) -> None:
+    def add_pack(self, pack: InlinePack | Path) -> None:
         """Makes this pack visible to git. A path is given without its suffix."""
         base = self.folder / "pack" / f"taken-{secrets.token_hex(8)}"
         if isinstance(pack, InlinePack):
@@ -92,7 +92,7 @@ class ScratchRepository:
         try:
             git.memory.add(spawned)
             if self._interrupted:
-                raise DiskRefused("called off")
+                raise DiskRefused("the job was cancelled")
             output = talk(spawned.process)
             code, errors = spawned.wait()
         finally:

@@ -165,10 +165,10 @@ class DiskStage:
         """Returns the packs held by changes after version ``placed`` (K4). Earlier changes may still have stale holds."""
         return {name for key, version, name in self._held.values() if key == repository and version > placed}
 
-    def let_go(self, change: Change | Needs, packs: Iterable[PackRef]) -> None:
+    def release_absent(self, change: Change | Needs, packs: Iterable[PackRef]) -> None:
         """These packs are absent, so ``change`` does not hold them. A broken download may have left a part of one."""
         for pack in packs:
-            self._strike(pack.sha256, change.position.digest)
+            self._remove_holder(pack.sha256, change.position.digest)
             self.keep(pack.sha256, UNPROPOSED_S)
 
     def keep(self, sha256: Digest, wait_s: float | None = None) -> None:
@@ -177,7 +177,7 @@ class DiskStage:
             self._condemned[sha256] = time.monotonic() + (wait_s or UNCLAIMED_S)
             self._schedule()
 
-    def asked(self, sha256: Digest) -> None:
+    def postpone_removal(self, sha256: Digest) -> None:
         """Postpones the removal of a pack that a peer is downloading. If no change holds it, its push is still in progress."""
         if (at := self._condemned.get(sha256)) is not None:
             self.keep(sha256, None if at - time.monotonic() > UNPROPOSED_S else UNPROPOSED_S)
@@ -198,12 +198,12 @@ class DiskStage:
     def _release(self, holds: Iterable[tuple[Digest, str]]) -> None:
         at = time.monotonic() + CONDEMNED_S
         for sha256, holder in holds:
-            if self._strike(sha256, holder):
+            if self._remove_holder(sha256, holder):
                 self._condemned[sha256] = min(at, self._condemned.get(sha256, at))
                 self.small.release(sha256)
         self._schedule()
 
-    def _strike(self, sha256: Digest, holder: str) -> bool:
+    def _remove_holder(self, sha256: Digest, holder: str) -> bool:
         """Removes a holder, and returns whether the pack has none left."""
         holders = self._holders.get(sha256, set())
         holders.discard(holder)
@@ -364,7 +364,7 @@ class DiskStage:
             async for chunk in chunks:
                 held += chunk
                 if offset + len(held) > size:
-                    raise PackRefused(f"more than {size} bytes came")
+                    raise PackRefused(f"received more than {size} bytes")
                 if len(held) >= WRITE_BYTES:
                     offset += await self._append(part, held)
         finally:
@@ -373,7 +373,7 @@ class DiskStage:
             if (close := getattr(chunks, "aclose", None)) is not None:
                 await close()
         if offset != size:
-            raise PackRefused(f"only {offset} of {size} bytes came")
+            raise PackRefused(f"received only {offset} of {size} bytes")
 
     async def _append(self, part: Path, held: bytearray) -> int:
         """Writes the bytes received so far, so that the next try can continue from there."""

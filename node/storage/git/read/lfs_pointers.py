@@ -23,7 +23,7 @@ def in_tiny(pack: bytes) -> dict[Oid, Digest] | None:
     return {Oid(name.hex()): file for name, content in blobs if (file := file_named_by(content))}
 
 
-def at_hand(scratch: ScratchRepository) -> dict[Oid, Digest]:
+def in_scratch_packs(scratch: ScratchRepository) -> dict[Oid, Digest]:
     """Finds the pointers in all packs of the scratch repository, reachable or not."""
     listing = ["cat-file", "--batch-all-objects", "--unordered", "--buffer", "--batch-check"]
     small, found = scratch.read(listing, _small_blobs), dict[Oid, Digest]()

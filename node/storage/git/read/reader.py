@@ -54,7 +54,7 @@ class DiskReader:
                 unwanted.close()
             raise
         if file is not None:
-            self._stage.asked(pack.sha256)
+            self._stage.postpone_removal(pack.sha256)
         return None if file is None else _Reading(file, self._threads)
 
     def upload_pack(self, name: str, *, protocol: str, request: bytes) -> AsyncGenerator[bytes, None]:

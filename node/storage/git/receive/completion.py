@@ -28,7 +28,7 @@ def completed(
 ) -> Indexed | None:
     """Repacks the push into the new ``folder``. ``source`` is its pack, or the pack's path without a suffix. Blocking."""
     if source is not None:
-        scratch.take(source)
+        scratch.add_pack(source)
     scratch.borrow(repository)
     os.makedirs(f"{folder}/pack")
     lines = chain(tips, {f"^{ref.oid}" for ref in refs.values()})
@@ -41,4 +41,4 @@ def completed(
     try:
         return written(folder, f"pack-{name}")
     except (ValueError, MalformedPack) as error:
-        raise DiskRefused("what git wrote is not on this node's disk any more") from error
+        raise DiskRefused("git's output has disappeared from this node's disk") from error

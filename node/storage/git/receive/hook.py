@@ -15,7 +15,7 @@ from node.storage.git.process import Git, GitProcess, Spawned
 from node.storage.git.receive.index_pack import objects_of
 
 HOOK_S = 10.0
-SAID_BYTES_MAX = 64 * 1024
+HOOK_OUTPUT_BYTES_MAX = 64 * 1024
 """How much of the hook's output is sent to the client."""
 
 _SHELL = '"$0" 2>&1; exit $?'
@@ -59,7 +59,7 @@ async def _answer(process: GitProcess, lines: bytes) -> bytes:
     said = b""
     try:
         while piece := await process.read():
-            said = (said + piece)[:SAID_BYTES_MAX]
+            said = (said + piece)[:HOOK_OUTPUT_BYTES_MAX]
     finally:
         feeding.cancel()
         await asyncio.wait([feeding])

@@ -94,7 +94,7 @@ class IndexPack:
     """One process and its output folder. It validates exactly one pack, for one repository (G1)."""
 
     def __init__(self, git: Git, folder: str, threads: int = 1) -> None:
-        """Each of the ``threads`` holds a file, its delta base and the delta in memory."""
+        """Each of git's ``threads`` holds a file, its delta base and the delta in memory."""
         self.folder = folder
         self._threads = threads
         self._interrupted = False
@@ -180,7 +180,7 @@ class IndexPack:
         try:
             return written(self.folder, f"pack-{found[1].decode('ascii')}")
         except (ValueError, MalformedPack) as error:  # the folder has been replaced
-            raise DiskRefused("what git wrote is not on this node's disk any more") from error
+            raise DiskRefused("git's output has disappeared from this node's disk") from error
 
     def received(self, size_bytes: int) -> IO[bytes] | None:
         """Opens a failed git's temporary pack, if it has at least ``size_bytes``. It stays readable after ``discard``."""

@@ -174,7 +174,7 @@ class Intake:
                 raise PackRefused(f"pack exceeds maximum allowed size ({self.shared.limits.pack_bytes_max} bytes)")
             spent_s = time.monotonic() - began_at
             if self.shared.crowded and spent_s > PACE_GRACE_S and fed < spent_s * PACE_BYTES_PER_S:
-                raise PackRefused("too slow while other pushes wait for their turn; try again later")
+                raise PackRefused("the upload was too slow while other pushes were waiting; try again later")
             if fed - looked > DISK_CHECK_BYTES:
                 looked = fed
                 if self.shared.spare_bytes() <= 0:
@@ -199,9 +199,9 @@ class ReceivedObjects:
         self._shared = intake.shared
         self._repository = intake.repository
         self._staged = False
-        self._take(indexed)
+        self._set_indexed(indexed)
 
-    def _take(self, indexed: Indexed | None) -> None:
+    def _set_indexed(self, indexed: Indexed | None) -> None:
         self._folder = indexed.folder if indexed else None
         self._parents = indexed.parents if indexed else {}
         self.packs: tuple[PackRef, ...] = (indexed.ref,) if indexed else ()
@@ -247,19 +247,19 @@ class ReceivedObjects:
             return found
 
         def search(scratch: ScratchRepository) -> Mapping[Oid, Digest]:
-            scratch.take(source)
-            return pointers.at_hand(scratch)
+            scratch.add_pack(source)
+            return pointers.in_scratch_packs(scratch)
 
         async with shared.turn(small=isinstance(source, InlinePack)):
             return await in_scratch(shared.git, shared.quarantine, 0, search)
 
     async def known(self, oids: Collection[Oid], packs: Sequence[PackRef]) -> Collection[Oid]:
-        def look() -> set[Oid]:
+        def find() -> set[Oid]:
             with ObjectLookup([], [Path(pack_base(self._repository, pack)) for pack in packs]) as objects:
                 return {oid for oid in oids if objects.kind(oid)}
 
         await self._intake.place()
-        return await self._shared.threads.run(look)
+        return await self._shared.threads.run(find)
 
     async def complete(self, tips: Collection[Oid], refs: RefTable) -> None:
         shared, before = self._shared, self._folder
@@ -274,7 +274,7 @@ class ReceivedObjects:
         finally:
             if before is not None:
                 shared.threads.submit(remove, before)
-        self._take(indexed)
+        self._set_indexed(indexed)
         self._staged = False
         if indexed and indexed.ref.size_bytes > shared.limits.pack_bytes_max:
             raise PackRefused(f"pack exceeds maximum allowed size ({shared.limits.pack_bytes_max} bytes)")

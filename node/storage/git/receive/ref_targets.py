@@ -69,7 +69,7 @@ class ObjectLookup:
                 oid = pack.tag_target(oid)
             except MalformedPack as error:
                 raise _Refused(f"bad tag {oid}: {error}") from error
-        raise _Refused(f"more than {TAG_DEPTH_MAX} tags of tags")
+        raise _Refused(f"more than {TAG_DEPTH_MAX} nested tags")
 
     def _find(self, oid: Oid) -> Pack | None:
         for pack in self._packs:

@@ -35,10 +35,10 @@ class DiskChecker:
     async def verify_pack(self, name: str, pack: PackRef, spend: Spend) -> Finding | None:
         files = await self._threads.run(verify.pack_files, self._locations, name, pack)
         if not files:
-            return Finding("pack", f"{pack.name} is not here in full length", pack)
+            return Finding("pack", f"{pack.name} is absent or has the wrong size", pack)
         for path, part, wanted in files:
             if await self._hashed(path, spend) != wanted:
-                return Finding(part, f"{pack.name} is not what was written", pack)
+                return Finding(part, f"{pack.name} is corrupt", pack)
         return None
 
     async def verify_presence(self, name: str, packs: Sequence[PackRef]) -> Sequence[Finding]:

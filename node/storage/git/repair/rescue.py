@@ -22,39 +22,39 @@ def rescue(repositories: Repositories, register: Register, label: str) -> str:
         found = repositories.locations.find(register.name) if register.name else None
         if found is None:
             return ""
-        place = repositories.locations.data_dir / RESCUED / f"{found.parent.name}--{found.name}-{label}"
-        place.parent.mkdir(exist_ok=True)
+        target = repositories.locations.data_dir / RESCUED / f"{found.parent.name}--{found.name}-{label}"
+        target.parent.mkdir(exist_ok=True)
         refs = {RefName(f"refs/rescued/{label}/{ref.removeprefix('refs/')}"): ref_ for ref, ref_ in register.refs.items()}
         touched = Touched()
         RefFiles(found, touched).replace(refs)
-        _put_aside(found, place)
+        _put_aside(found, target)
         repositories.trash(register.name)  # the folder is gone; this clears its cached state
-        return str(place)
+        return str(target)
 
 
 def keep_aside(repositories: Repositories, name: str) -> str:
     """Takes a repository out of service with its refs as they are, since the correct ones are unknown. Returns its new path."""
     with repositories.writes.writing(name):
         found = repositories.locations.need(name)
-        place = repositories.locations.data_dir / RESCUED / f"{found.parent.name}--{found.name}-{time.time_ns() // 1_000_000}"
-        place.parent.mkdir(exist_ok=True)
-        _put_aside(found, place)
+        target = repositories.locations.data_dir / RESCUED / f"{found.parent.name}--{found.name}-{time.time_ns() // 1_000_000}"
+        target.parent.mkdir(exist_ok=True)
+        _put_aside(found, target)
         repositories.trash(name)  # the folder is gone; this clears its cached state
-        return str(place)
+        return str(target)
 
 
 def keep_copy(repositories: Repositories, name: str, listed: Collection[str], label: str) -> str:
     """Hard-links a repository with unlisted packs into ``.rescued``, once per label. Returns the new path, if any."""
     with repositories.writes.lock(name):
         found = repositories.locations.need(name)
-        place = repositories.locations.data_dir / RESCUED / f"{found.parent.name}--{found.name}-{label}"
-        if place.exists() or all(pack.stem in listed for pack in found.glob("objects/pack/pack-*.pack")):
+        target = repositories.locations.data_dir / RESCUED / f"{found.parent.name}--{found.name}-{label}"
+        if target.exists() or all(pack.stem in listed for pack in found.glob("objects/pack/pack-*.pack")):
             return ""
-        place.parent.mkdir(exist_ok=True)
+        target.parent.mkdir(exist_ok=True)
         made = repositories.locations.data_dir / QUARANTINE / f".copy-{secrets.token_hex(8)}"
         shutil.copytree(found, made, symlinks=True, copy_function=_link)
-        _put_aside(made, place)
-        return str(place)
+        _put_aside(made, target)
+        return str(target)
 
 
 def _link(source: str, target: str) -> None:
@@ -65,13 +65,13 @@ def _link(source: str, target: str) -> None:
         raise refusal(error) from error
 
 
-def _put_aside(folder: Path, place: Path) -> None:
+def _put_aside(folder: Path, target: Path) -> None:
     """Syncs everything first: the latest changes may not be synced yet, and the journal will not apply them again."""
     for here, _, files in os.walk(folder, topdown=False):
         for name in files:
             if not (path := Path(here, name)).is_symlink():
                 fsync(path)
         fsync(Path(here))
-    folder.rename(place)
-    for path in (place.parent, place.parent.parent, folder.parent):
+    folder.rename(target)
+    for path in (target.parent, target.parent.parent, folder.parent):
         fsync(path)

@@ -49,11 +49,11 @@ def verify_refs(locations: Locations, register: Register) -> list[Finding]:
     except StorageError as error:
         return [Finding("repository", str(error))]
     if not register.exists:
-        return [Finding("repository", "it is deleted, and is here")] if folder is not None else []
+        return [Finding("repository", "it was deleted, but its folder still exists")] if folder is not None else []
     if folder is None:
         return [Finding("repository", "it is missing")]
     if not usable(folder):
-        return [Finding("repository", "it is closed to this node")]
+        return [Finding("repository", "this node has no permission to access it")]
     try:
         return [*_head_and_config(folder, register), *_refs(folder, register)]
     except OSError as error:
@@ -64,18 +64,18 @@ def verify_refs(locations: Locations, register: Register) -> list[Finding]:
 
 def _head_and_config(folder: Path, register: Register) -> Iterator[Finding]:
     if _content(folder / "HEAD") != f"ref: {register.head}\n".encode():
-        yield Finding("HEAD", f"it does not say {register.head}")
+        yield Finding("HEAD", f"it does not point to {register.head}")
     config = _content(folder / "config")
     if config == _OLD_CONFIG:
         _replace_config(folder)
     elif config != CONFIG:
-        yield Finding("config", "it is not the one that was written")
+        yield Finding("config", "it was modified")
     for name in FOREIGN:
         if os.path.lexists(folder / name):
             yield Finding("config", f"{name} does not belong there: it changes what git reads")
     for name in ("objects/pack", "refs"):
         if not usable(folder / name):
-            yield Finding("repository", f"its folder {name} is missing, or closed to this node")
+            yield Finding("repository", f"its folder {name} is missing or not accessible")
 
 
 def _replace_config(folder: Path) -> None:
@@ -102,7 +102,7 @@ def _readable(path: Path) -> bool:
 def _refs(folder: Path, register: Register) -> Iterator[Finding]:
     packed = _packed(folder)
     if packed is None:
-        yield Finding("refs", "packed-refs is not what was written")
+        yield Finding("refs", "packed-refs is corrupt")
         packed = {}
     loose: dict[RefName, Oid | None] = dict(_loose(folder))
     wrong = [ref for ref, oid in loose.items() if oid is None or ref not in register.refs or register.refs[ref].oid != oid]
@@ -113,7 +113,7 @@ def _refs(folder: Path, register: Register) -> Iterator[Finding]:
         named = sorted(set(wrong))
         more = f" and {len(named) - SHOWN_MAX} more" if len(named) > SHOWN_MAX else ""
         shown = ", ".join(named[:SHOWN_MAX]).encode("utf-8", "backslashreplace").decode()  # damaged names may not be valid text
-        yield Finding("refs", f"{shown}{more} not as the journal says")
+        yield Finding("refs", f"the journal disagrees about {shown}{more}")
 
 
 def _packed(folder: Path) -> dict[RefName, Ref] | None:
@@ -175,7 +175,7 @@ def verify_presence(locations: Locations, name: str, packs: Sequence[PackRef]) -
     """The packs that do not exist in full length. Blocking."""
     folder = locations.find(name)
     absent = (pack for pack in packs if folder is None or not holds(pack_base(folder, pack), pack))
-    return [Finding("pack", f"{pack.name} is not here in full length", pack) for pack in absent]
+    return [Finding("pack", f"{pack.name} is absent or has the wrong size", pack) for pack in absent]
 
 
 def whole_packs(locations: Locations, name: str, packs: Sequence[PackRef]) -> frozenset[PackRef]:
@@ -257,5 +257,5 @@ def verify_objects(git: Git, locations: Locations, name: str) -> Finding | None:
         return None
     words = (errors + said.decode("utf-8", "replace")).strip().splitlines() or [f"git fsck ended with {code}"]
     if not 0 < code < FATAL or mentions_environment(errors):
-        raise StorageError(f"git fsck could not look at {name}: {words[0][:200]}")
+        raise StorageError(f"git fsck could not check {name}: {words[0][:200]}")
     return Finding("objects", words[0][:200])

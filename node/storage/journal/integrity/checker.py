@@ -44,35 +44,35 @@ class SqliteIntegrity:
         self._fresh.close()
 
     async def keys(self, after: str, limit: int) -> Sequence[RepoId]:
-        return await self._fresh.ask(lambda db: verify.keys(db, after, limit))
+        return await self._fresh.query(lambda db: verify.keys(db, after, limit))
 
     async def marked(self, limit: int) -> Sequence[RepoId]:
-        return await self._fresh.ask(lambda db: verify.marked(db, limit))
+        return await self._fresh.query(lambda db: verify.marked(db, limit))
 
     async def file_prefixes(self) -> set[str]:
-        return await self._fresh.ask(named_files.prefixes)
+        return await self._fresh.query(named_files.prefixes)
 
     async def named_files(self, prefix: str) -> NamedFiles:
-        return await self._fresh.ask(lambda db: named_files.named(db, prefix))
+        return await self._fresh.query(lambda db: named_files.named(db, prefix))
 
     async def aside(self, cause: Cause | None = None) -> Sequence[RepoId]:
-        return await self._fresh.ask(lambda db: verify.aside(db, cause))
+        return await self._fresh.query(lambda db: verify.aside(db, cause))
 
     async def committed(self, repository: RepoId) -> Position:
-        return await self._fresh.ask(lambda db: verify.committed(db, repository))
+        return await self._fresh.query(lambda db: verify.committed(db, repository))
 
     async def verify(self, repository: RepoId, since: int) -> tuple[Sequence[JournalDamaged], int | None]:
-        return await self._fresh.ask(lambda db: verify.verify(db, repository, since))
+        return await self._fresh.query(lambda db: verify.verify(db, repository, since))
 
     async def verify_database(self, rest_s: float) -> str:
-        self.verdict = await self._fresh.ask(lambda db: verify.verify_database(db, rest_s))
+        self.verdict = await self._fresh.query(lambda db: verify.verify_database(db, rest_s))
         return self.verdict
 
     async def compressible(self, after: str, limit: int) -> Sequence[RepoId]:
-        return await self._fresh.ask(lambda db: compaction.candidates(db, after, limit))
+        return await self._fresh.query(lambda db: compaction.candidates(db, after, limit))
 
     async def compress(self, repository: RepoId, before_ms: int) -> int | None:
-        piece = await self._fresh.ask(lambda db: compaction.piece(db, repository, before_ms))
+        piece = await self._fresh.query(lambda db: compaction.piece(db, repository, before_ms))
         return piece.saved_bytes if piece and await self._submit(lambda db: compaction.store(db, piece)) else None
 
     async def erase_deleted(self) -> bool:

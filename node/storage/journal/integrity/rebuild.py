@@ -37,11 +37,11 @@ def rebuild(db: sqlite3.Connection, path: Path) -> None:
     repair.reindex(db)
     db.execute("COMMIT")
     db.execute("PRAGMA wal_checkpoint(PASSIVE)")  # over the damaged pages; later if a reader prevents it now
-    if wrong := "" if has_its_tables(db) else "its tables are not those that were made":
+    if wrong := "" if has_its_tables(db) else "its tables do not match the expected schema":
         raise JournalDamaged(None, DamagedPart.DATABASE, wrong)
     with closing(connect_reader(path)) as anew:
         if wrong := verify_database(anew, 0.0):
             raise JournalDamaged(None, DamagedPart.DATABASE, wrong)
     db.execute("BEGIN IMMEDIATE")
-    epochs.mark_whole(db)
+    epochs.mark_intact(db)
     db.execute("COMMIT")

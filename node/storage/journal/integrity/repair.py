@@ -61,7 +61,7 @@ def repair_history(db: sqlite3.Connection, entry: HistoryEntry) -> None:
     )
     versions.thaw(db, change.repository, position.version)
     is_old = db.execute(_IS_OLD, (change.repository, position.version)).fetchone()
-    db.execute(_REPAIR_HISTORY, (versions.no_news(db) if is_old else None, change.repository, position.version, *values))
+    db.execute(_REPAIR_HISTORY, (versions.old_sequence(db) if is_old else None, change.repository, position.version, *values))
     # A row whose version was altered occupies the place of a later change.
     db.execute(_DROP_BEYOND, (change.repository, change.repository))
 
@@ -104,7 +104,7 @@ def repair_index(db: sqlite3.Connection, repository: RepoId) -> None:
     db.execute("DELETE FROM history_keys WHERE repository = ?", (repository,))
     db.execute("DELETE FROM pack_uses WHERE repository = ?", (repository,))
     uses = {(sha256, repository, "committed", version) for sha256, version in unsynced_uses(db, repository, synced)}
-    for change in _whole_history(db, row):
+    for change in _all_history(db, row):
         version = change.base.version + 1
         for request in change.requests:
             db.execute("INSERT OR REPLACE INTO history_txns VALUES (?, ?, ?)", (request.txn, repository, version))
@@ -116,7 +116,7 @@ def repair_index(db: sqlite3.Connection, repository: RepoId) -> None:
     db.executemany("INSERT OR REPLACE INTO pack_uses VALUES (?, ?, ?, ?, ?)", [(*use, use_sum(*use)) for use in uses])
 
 
-def _whole_history(db: sqlite3.Connection, row: RegisterRow) -> Iterator[Change]:
+def _all_history(db: sqlite3.Connection, row: RegisterRow) -> Iterator[Change]:
     found = 0
     for kept in versions.rows(db, row.repository, 0, row.version):
         kept.check_change()

@@ -32,9 +32,9 @@ class FreshReads:
         self._changed = threading.Condition()
         self._closed = False
 
-    async def ask(self, question: Callable[[sqlite3.Connection], T]) -> T:
+    async def query(self, question: Callable[[sqlite3.Connection], T]) -> T:
         """Raises ``StorageError``; ``JournalDamaged`` if SQLite finds damaged pages."""
-        return await asyncio.to_thread(self._ask, question)
+        return await asyncio.to_thread(self._query, question)
 
     def close(self) -> None:
         """Blocking; may be called again."""
@@ -45,7 +45,7 @@ class FreshReads:
                     db.interrupt()
                 self._changed.wait(INTERRUPT_S)
 
-    def _ask(self, question: Callable[[sqlite3.Connection], T]) -> T:
+    def _query(self, question: Callable[[sqlite3.Connection], T]) -> T:
         try:
             with self._connected() as db:
                 db.execute("BEGIN")

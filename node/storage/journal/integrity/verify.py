@@ -100,7 +100,7 @@ def _obsolete_packs(db: sqlite3.Connection) -> str:
 def _value(db: sqlite3.Connection, row: RegisterRow, value_sum: int) -> Iterator[JournalDamaged]:
     repository = RepoId(row.repository)
     if row.value_sum != value_sum:
-        yield JournalDamaged(repository, Part.VALUE, "the register's value is not what was written")
+        yield JournalDamaged(repository, Part.VALUE, "the register's value is corrupt")
         return
     if row.version == 0:
         return
@@ -129,17 +129,17 @@ def _history(db: sqlite3.Connection, register: RegisterRow, since: int, skipped:
             continue
         change = None if row is None else _change(row)
         if row is None or change is None or (before is not None and change.base != Position(version - 1, before)):
-            detail = "a committed change is missing" if row is None else "a committed change is not what was written"
+            detail = "a committed change is missing" if row is None else "a committed change is corrupt"
             yield JournalDamaged(repository, Part.HISTORY, detail, version)
             before = None
             continue
         before = change.position.digest
         if version == register.version and before != register.digest:
-            yield JournalDamaged(repository, Part.HISTORY, "history does not lead to where the record stands", version)
-        if not _proof_is_whole(row):
-            yield JournalDamaged(repository, Part.CERTIFICATE, "a certificate is not what was written", version)
+            yield JournalDamaged(repository, Part.HISTORY, "history does not end at the acceptor record's position", version)
+        if not _is_certificate_intact(row):
+            yield JournalDamaged(repository, Part.CERTIFICATE, "a certificate is corrupt", version)
         if not _is_found(db, repository, change):
-            yield JournalDamaged(repository, Part.INDEX, "a transaction is not found by its id", version)
+            yield JournalDamaged(repository, Part.INDEX, "a transaction is absent from the index", version)
 
 
 def _change(row: HistoryRow) -> Change | None:
@@ -153,7 +153,7 @@ def _change(row: HistoryRow) -> Change | None:
     )
 
 
-def _proof_is_whole(row: HistoryRow) -> bool:
+def _is_certificate_intact(row: HistoryRow) -> bool:
     if certificate_sum(row.repository, row.version, row.certificate) != row.certificate_sum:
         return False
     try:
@@ -185,14 +185,14 @@ def _packs(db: sqlite3.Connection, row: RegisterRow, accepted: Change | None) ->
     held = set()
     for *use, kept_sum in uses.fetchall():
         if use_sum(*use) != kept_sum:
-            yield JournalDamaged(repository, Part.INDEX, "who needs which pack is not what was written")
+            yield JournalDamaged(repository, Part.INDEX, "the index of packs in use is corrupt")
             return
         held.add((use[0], use[2], use[3]))
     wanted |= {(sha256, "committed", version) for sha256, version in unsynced_uses(db, repository, row.synced)}
     if not wanted <= held:
-        yield JournalDamaged(repository, Part.INDEX, "a pack that is waited for is not named")
+        yield JournalDamaged(repository, Part.INDEX, "a needed pack is absent from the index of packs in use")
         return
     for sha256 in sorted({sha256 for sha256, _, _ in held}):
         kept = db.execute("SELECT sha256, pack, pack_index, sum FROM inline_packs WHERE sha256 = ?", (sha256,)).fetchone()
         if kept is not None and pack_sum(*kept[:3]) != kept[3]:
-            yield JournalDamaged(repository, Part.PACK, f"small pack {sha256} is not what was written")
+            yield JournalDamaged(repository, Part.PACK, f"small pack {sha256} is corrupt")

@@ -6,7 +6,7 @@ would drop SQLite's locks):
 
     the log         the last frame of the previous transaction, found through SQLite's index. Each frame has a checksum over
                     all earlier frames, so an older, emptied or truncated log lacks it
-    the database    its stamp (``startup_check.py``) and its size. An older copy has another stamp
+    the database    its stamp (``file_check.py``) and its size. An older copy has another stamp
 
 Times of modification would prove less: a copy may keep them, and two writes within one tick of the clock have the same.
 
@@ -25,7 +25,7 @@ from typing import NamedTuple
 from node.ports.errors import StorageError
 from node.storage.journal.errors import is_full
 from node.storage.journal.integrity.path_guard import identity, open_files
-from node.storage.journal.startup import file_check as startup_check
+from node.storage.journal.startup import file_check
 
 CHECKPOINT_PAGES = 4000
 """The log is copied back after 16 MiB. With SQLite's 1,000 pages, more pushes pay the extra fsyncs."""
@@ -62,8 +62,8 @@ class WalGuard:
         self._remember(connection)
 
     def _remember(self, connection: sqlite3.Connection) -> None:
-        self._stamps = startup_check.stamps(connection)
-        self._stamp = startup_check.stamp_in(os.pread(self._database, startup_check.HEADER_BYTES, 0))
+        self._stamps = file_check.stamps(connection)
+        self._stamp = file_check.stamp_in(os.pread(self._database, file_check.HEADER_BYTES, 0))
         self._size = os.fstat(self._database).st_size
         self._end = self._read_end()
         self._salt = self._end.salt
@@ -72,26 +72,26 @@ class WalGuard:
     def overwritten(self) -> str:
         """Returns why the files no longer contain what was written, or an empty string. A failure is permanent."""
         try:
-            if not self._is_database_whole():
+            if not self._is_database_intact():
                 return f"{self._paths[0]} was overwritten while this node was running"
-            return "" if self._is_log_whole() else f"{self._paths[1]} was overwritten while this node was running"
+            return "" if self._is_log_intact() else f"{self._paths[1]} was overwritten while this node was running"
         except OSError as error:
             return f"{self._paths[0]} cannot be read any more: {error.strerror}"
 
-    def _is_database_whole(self) -> bool:
-        """VACUUM makes the file smaller, and then its header says so. A copy of a part of the log leaves it larger."""
-        header, size = os.pread(self._database, startup_check.HEADER_BYTES, 0), os.fstat(self._database).st_size
-        stamp = startup_check.stamp_in(header)
+    def _is_database_intact(self) -> bool:
+        """Checks stamp and size. After VACUUM the header has the smaller size; a partial checkpoint leaves the file larger."""
+        header, size = os.pread(self._database, file_check.HEADER_BYTES, 0), os.fstat(self._database).st_size
+        stamp = file_check.stamp_in(header)
         if (
-            len(header) < startup_check.HEADER_BYTES
+            len(header) < file_check.HEADER_BYTES
             or stamp not in self._stamps
-            or size < min(self._size, startup_check.size_in(header))
+            or size < min(self._size, file_check.size_in(header))
         ):
             return False
         self._stamp, self._size = stamp, size
         return True
 
-    def _is_log_whole(self) -> bool:
+    def _is_log_intact(self) -> bool:
         before, now = self._end, self._read_end()
         if not self._has(before if before.salt == now.salt else now):
             return False
@@ -130,12 +130,12 @@ class WalGuard:
 
     def _copy_back(self, connection: sqlite3.Connection, *, erase: bool) -> None:
         self._due, self._salt = self._end.frames + RETRY_PAGES, self._end.salt  # if it fails, as on a full disk
-        startup_check.renew_stamp(connection, self._stamp)
-        self._stamps = startup_check.stamps(connection)
+        file_check.renew_stamp(connection, self._stamp)
+        self._stamps = file_check.stamps(connection)
         if reason := self.overwritten():
             raise StorageError(reason)
-        startup_check.copy_back(connection, erase=erase)
+        file_check.copy_back(connection, erase=erase)
         self._remember(connection)
 
     def mark_closed(self, connection: sqlite3.Connection) -> None:
-        startup_check.mark_closed(connection, self._stamp)
+        file_check.mark_closed(connection, self._stamp)

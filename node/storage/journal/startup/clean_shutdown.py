@@ -10,7 +10,7 @@ import os
 from contextlib import suppress
 from pathlib import Path
 
-from node.storage.journal.startup import file_check as startup_check
+from node.storage.journal.startup import file_check
 
 _SECOND_NS = 10**9
 
@@ -25,7 +25,7 @@ def seal(database: Path) -> None:
 def is_sealed(database: Path) -> bool:
     """Returns whether the file is unchanged since ``seal``. Call it before SQLite opens the file."""
     try:
-        stamp, at_ns = startup_check.stamp_of(database), database.stat().st_mtime_ns
+        stamp, at_ns = file_check.stamp_of(database), database.stat().st_mtime_ns
     except OSError:
         return False
-    return stamp == startup_check.CLOSED and at_ns % _SECOND_NS == 0 and not os.path.lexists(f"{database}-wal")
+    return stamp == file_check.CLOSED and at_ns % _SECOND_NS == 0 and not os.path.lexists(f"{database}-wal")

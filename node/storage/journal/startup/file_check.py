@@ -46,11 +46,11 @@ def check(data_dir: Path, database: Path) -> None:
     if not header:
         what = "is missing" if header is None else "is empty"
         if log.exists() and log.stat().st_size > 0:
-            raise _damaged(f"{database.name} {what}, and there is a log of it")
+            raise _damaged(f"{database.name} {what}, but its write-ahead log exists")
         if repositories := repositories_in(data_dir):
-            raise _damaged(f"{database.name} {what}, and there are repositories ({', '.join(repositories)} …)")
+            raise _damaged(f"{database.name} {what}, but there are repositories ({', '.join(repositories)} …)")
     elif stamp_in(header) != CLOSED and not log.exists():
-        raise _damaged(f"{log.name} is missing, and what was acknowledged last is in it")
+        raise _damaged(f"{log.name} is missing, and it held the latest acknowledged writes")
 
 
 def stamp_of(database: Path) -> int:

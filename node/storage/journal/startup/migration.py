@@ -53,7 +53,7 @@ def stored_format(database: Path) -> int | None:
 def migrate(db: sqlite3.Connection, database: Path, stamp: int, owner: tuple[str, str], schema: Schema) -> None:
     """Does nothing unless the journal has format 4.
 
-    ``stamp`` is the file's (``startup_check.py``), ``owner`` the configured node and cluster, and ``schema`` that of format 10.
+    ``stamp`` is the file's (``file_check.py``), ``owner`` the configured node and cluster, and ``schema`` that of format 10.
 
     Raises:
         JournalRefused: the operator has to act first.
@@ -106,7 +106,7 @@ def _check(db: sqlite3.Connection) -> None:
         raise JournalDamaged(None, DamagedPart.DATABASE, verdict)
     schema = db.execute("SELECT type, name, tbl_name, sql FROM sqlite_schema ORDER BY type, name")
     if row_sum("schema", *schema) != OLD_SCHEMA_SUM:
-        raise JournalDamaged(None, DamagedPart.DATABASE, "its tables are not those of format 4")
+        raise JournalDamaged(None, DamagedPart.DATABASE, "its tables do not match format 4")
     if db.execute("SELECT 1 FROM registers WHERE repository = ? AND (present OR in_doubt)", (REGISTER.key,)).fetchone():
         raise JournalRefused(ACCESS_REPOSITORY_EXISTS)
 

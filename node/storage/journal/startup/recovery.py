@@ -29,7 +29,7 @@ from node.storage.errors import permission_denied
 from node.storage.journal.errors import DAMAGE, primary_code, storage_error
 from node.storage.journal.schema import FILE_NAME, FOLDER_NAME, check_sqlite, open_database, sync_directory
 from node.storage.journal.startup.file_check import CLOSED, abandon, repositories_in, stamp_of
-from node.storage.journal.startup.file_check import check as check_whole
+from node.storage.journal.startup.file_check import check as check_files
 from node.storage.journal.tables import epochs
 from node.storage.journal.tables.rows import read_record_row
 from node.storage.lock import LOCK_NAME
@@ -53,9 +53,9 @@ _FILES = (FILE_NAME, f"{FILE_NAME}-wal", f"{FILE_NAME}-shm")
 log = structlog.get_logger()
 
 
-def open_or_lose(data_dir: Path, node: NodeId, cluster: str, lost: str, untouched: bool) -> tuple[sqlite3.Connection, Identity]:
+def open_checked(data_dir: Path, node: NodeId, cluster: str, lost: str, untouched: bool) -> tuple[sqlite3.Connection, Identity]:
     """Like ``open_database``, but recovers from damage. ``lost`` is the reason, if writes are known to be missing."""
-    connection, identity = _open_or_lose(data_dir, node, cluster, untouched)
+    connection, identity = _open_checked(data_dir, node, cluster, untouched)
     try:
         if reason := lost or _earlier_use(connection, data_dir):
             lose(connection, reason)
@@ -91,17 +91,17 @@ def _earlier_use(db: sqlite3.Connection, data_dir: Path) -> str:
     if kept := moved_aside(data_dir / FOLDER_NAME):
         reason = f"its journal was moved to {FOLDER_NAME}/{kept[0].name} (gitquorum doctor tells whether it can be put back)"
     elif repositories := repositories_in(data_dir):
-        reason = f"{FILE_NAME} is new, and there are repositories ({', '.join(repositories)} …)"
+        reason = f"{FILE_NAME} is new, but there are repositories ({', '.join(repositories)} …)"
     else:
         return ""
     log.error("journal lost", reason=reason, kept=str(kept[0]) if kept else "nothing was left of it")
     return reason
 
 
-def _open_or_lose(data_dir: Path, node: NodeId, cluster: str, untouched: bool) -> tuple[sqlite3.Connection, Identity]:
+def _open_checked(data_dir: Path, node: NodeId, cluster: str, untouched: bool) -> tuple[sqlite3.Connection, Identity]:
     try:
         check_header(data_dir / FOLDER_NAME / FILE_NAME)
-        check_whole(data_dir, data_dir / FOLDER_NAME / FILE_NAME)
+        check_files(data_dir, data_dir / FOLDER_NAME / FILE_NAME)
         connection, identity = open_database(data_dir, node, cluster, untouched)
         if epochs.is_torn(connection):
             reason = epochs.read_member_record(connection).reason
@@ -116,7 +116,7 @@ def _open_or_lose(data_dir: Path, node: NodeId, cluster: str, untouched: bool) -
     try:
         if not untouched and (damaged := damaged_records(connection)):
             log.error("acceptor record lost", found=damaged)
-            lose(connection, f"acceptor records are not what was written: {', '.join(damaged[:3])}")
+            lose(connection, f"acceptor records are corrupt: {', '.join(damaged[:3])}")
     except sqlite3.Error as error:
         abandon(connection, data_dir / FOLDER_NAME / FILE_NAME)
         if primary_code(error) not in DAMAGE:
@@ -177,7 +177,7 @@ def check_header(path: Path) -> None:
         b"\x02\x02\x00\x40\x20\x20",
     )
     if len(header) < 100 or not fixed or header[56:60] not in (b"\0\0\0\0", b"\0\0\0\1"):
-        raise JournalDamaged(None, DamagedPart.DATABASE, "its header is not what was written")
+        raise JournalDamaged(None, DamagedPart.DATABASE, "its header is corrupt")
 
 
 def _move_aside(folder: Path) -> str:

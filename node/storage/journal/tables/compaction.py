@@ -42,7 +42,7 @@ def piece(db: sqlite3.Connection, repository: RepoId, before_ms: int) -> Piece |
         row.check()
     block = Block.of(rows)
     if block.rows() != rows:
-        raise StorageError(f"invariant: a block of {repository} does not give its rows back; nothing was written")
+        raise StorageError(f"invariant: a block of {repository} does not decode to its rows; nothing was written")
     return Piece(block, rows)
 
 

@@ -96,10 +96,10 @@ def mark_torn(db: sqlite3.Connection) -> None:
     db.execute("UPDATE life SET reason = ? || reason WHERE state = ? AND substr(reason, 1, length(?)) != ?", (*mark, TORN))
     _seal(db)
     if not is_torn(db):
-        raise StorageError("a journal is written anew by a node that is rejoining only")
+        raise StorageError("a journal may be rewritten only while its node is rejoining")
 
 
-def mark_whole(db: sqlite3.Connection) -> None:
+def mark_intact(db: sqlite3.Connection) -> None:
     db.execute("UPDATE life SET reason = substr(reason, length(?) + 1) WHERE substr(reason, 1, length(?)) = ?", (TORN,) * 3)
     _seal(db)
 

@@ -30,7 +30,7 @@ def named(db: sqlite3.Connection, prefix: str) -> NamedFiles:
     listed = set()
     for *row, kept_sum in db.execute("SELECT * FROM files WHERE name >= ? AND name < ?", (prefix, f"{prefix}g")):
         if row_sum("files", *row) != kept_sum:
-            raise JournalDamaged(row[0], DamagedPart.REFS, "the files are not what was written")
+            raise JournalDamaged(row[0], DamagedPart.REFS, "the table of files is corrupt")
         listed.add(LargeFile(*row[1:4]))
     changes = (read_accepted(text).change for (text,) in db.execute(_UPLOADS_IN_DOUBT))
     requests = (request for change in changes if change for request in change.requests)

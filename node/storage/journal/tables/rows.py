@@ -117,13 +117,13 @@ class HistoryRow(NamedTuple):
         """Raises ``JournalDamaged``."""
         self.check_change()
         if certificate_sum(self.repository, self.version, self.certificate) != self.certificate_sum:
-            detail = "a certificate is not what was written"
+            detail = "a certificate is corrupt"
             raise JournalDamaged(RepoId(self.repository), DamagedPart.CERTIFICATE, detail, self.version)
 
     def check_change(self) -> None:
         """Like ``check``, without the certificate."""
         if history_sum(self.repository, self.version, self.digest, self.change, self.committed_at_ms) != self.sum:
-            detail = "a committed change is not what was written"
+            detail = "a committed change is corrupt"
             raise JournalDamaged(RepoId(self.repository), DamagedPart.HISTORY, detail, self.version)
 
 
@@ -176,7 +176,7 @@ def read_row(db: sqlite3.Connection, repository: RepoId) -> tuple[RegisterRow | 
         return None, None
     fields, value_sum = row
     if fields.value_sum != value_sum:
-        raise JournalDamaged(repository, DamagedPart.VALUE, "the register's value is not what was written")
+        raise JournalDamaged(repository, DamagedPart.VALUE, "the register's value is corrupt")
     return fields, text
 
 
@@ -190,10 +190,10 @@ def read_record_row(db: sqlite3.Connection, repository: RepoId) -> tuple[tuple[R
     *columns, record_sum, value_sum, accepted, kept_sum = found
     row = RegisterRow(*columns)
     if row.record_sum != record_sum:
-        raise JournalDamaged(repository, DamagedPart.RECORD, "the acceptor record is not what was written")
+        raise JournalDamaged(repository, DamagedPart.RECORD, "the acceptor record is corrupt")
     held = 0 if accepted is None else accepted_sum(repository, accepted)
     if (held, kept_sum or 0) != (row.accepted_sum, row.accepted_sum):
-        raise JournalDamaged(repository, DamagedPart.RECORD, "the accepted change is not what was written")
+        raise JournalDamaged(repository, DamagedPart.RECORD, "the accepted change is corrupt")
     return (row, value_sum), accepted
 
 

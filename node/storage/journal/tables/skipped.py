@@ -11,7 +11,7 @@ from node.ports.errors import JournalDamaged
 from node.protocol.messages import HistoryEntry
 from node.protocol.model.ids import RepoId
 from node.storage.journal.tables.rows import read_row, write_row
-from node.storage.journal.tables.versions import no_news
+from node.storage.journal.tables.versions import old_sequence
 from node.storage.journal.writes import add_history
 
 
@@ -39,7 +39,7 @@ def fill(db: sqlite3.Connection, repository: RepoId, entries: Sequence[HistoryEn
         return  # it was forgotten and learned again meanwhile
     for entry in reversed(entries):
         if db.execute(_HAS, (repository, entry.change.position.version)).fetchone() is None:
-            add_history(db, entry.change, entry.certificate, entry.committed_at_ms, no_news(db))
+            add_history(db, entry.change, entry.certificate, entry.committed_at_ms, old_sequence(db))
     write_row(db, row.with_skipped(range(row.skipped.start, first)))
 
 

@@ -57,7 +57,7 @@ class SqliteTree:
 
     def _damage(self) -> StorageError:
         self._damaged = True
-        return StorageError("the hash tree is damaged, and is made again")
+        return StorageError("the hash tree is damaged, and will be rebuilt")
 
 
 def _grow(db: sqlite3.Connection, limit: int, *, anew: bool, per_peer: bool) -> str | None:

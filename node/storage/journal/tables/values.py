@@ -39,7 +39,7 @@ class _Rows:
             total ^= row_sum(self._table, repository, *row[:-1])
             found[row[0]] = row[1:-1]
         if total != wanted_sum:
-            raise JournalDamaged(RepoId(repository), DamagedPart.REFS, f"the {self._table} are not what was written")
+            raise JournalDamaged(RepoId(repository), DamagedPart.REFS, f"the table of {self._table} is corrupt")
         return found
 
     def change(self, db: sqlite3.Connection, repository: str, total: int, changes: Mapping[Any, Columns | None]) -> int:

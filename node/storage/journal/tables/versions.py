@@ -44,7 +44,7 @@ def packed_at(db: sqlite3.Connection, repository: str, version: int) -> HistoryR
     holders = list(_blocks(db, repository, version - 1, version))
     found = next((row for block in holders for row in block.rows(version - 1, version)), None)
     if holders and found is None:
-        raise JournalDamaged(RepoId(repository), DamagedPart.HISTORY, "old history is not what was written", version)
+        raise JournalDamaged(RepoId(repository), DamagedPart.HISTORY, "old history is corrupt", version)
     return found
 
 
@@ -59,10 +59,10 @@ def thaw(db: sqlite3.Connection, repository: str, version: int) -> None:
     for found in db.execute(_THAW, (repository, version)).fetchall():
         for row in Block._make(found).rows():
             taken = db.execute("SELECT 1 FROM history WHERE sequence = ?", (row.sequence,)).fetchone()
-            db.execute(_RESTORE, row._replace(sequence=no_news(db)) if taken else row)
+            db.execute(_RESTORE, row._replace(sequence=old_sequence(db)) if taken else row)
 
 
-def no_news(db: sqlite3.Connection) -> int:
+def old_sequence(db: sqlite3.Connection) -> int:
     """Returns an unused sequence for a backfilled row. It is negative, so peers and users do not see the row as new."""
     (lowest,) = db.execute("SELECT COALESCE(MIN(sequence), 0) FROM history").fetchone()
     return min(int(lowest), 0) - 1
