@@ -117,7 +117,7 @@ def look_us(journal: SqliteJournal, count: int = 20_000) -> float:
     """Returns the CPU microseconds that each transaction spends checking that the journal's files are in place."""
     began = time.thread_time()
     for _ in range(count):
-        assert not journal.place.moved()
+        assert not journal.path_guard.moved()
     return (time.thread_time() - began) / count * 1e6
 
 

@@ -280,7 +280,7 @@ class Runtime:
         spawn(supervisor("the compression of old history", self._old_history.run))
         spawn(supervisor("the rebalancer", self.rebalancer.run))
         spawn(supervisor("pack maintenance", self._packing.run))
-        spawn(supervisor("the large file check", self._reconciler.look))
+        spawn(supervisor("the large file check", self._reconciler.compare))
         spawn(supervisor("the download of large files", self._reconciler.fetch))
         spawn(supervisor("the large file scrub", self._reconciler.scrub))
         spawn(supervisor("the bucket monitor", self.service.files.check_bucket))

@@ -67,7 +67,7 @@ from node.storage.git.store import DiskObjects
 from node.storage.hook_marks import SqliteMarks
 from node.storage.journal.journal import SqliteJournal
 from node.storage.journal.startup.migration_settings import STAYS_OPEN, migrate_settings
-from node.storage.journal.startup.reopen import Open, another
+from node.storage.journal.startup.reopen import Open, reopen_journal
 from node.storage.node_list import DiskFolder, load_nodes
 from node.storage.reset import reset_if_requested
 from node.telemetry.port import MetricsPort
@@ -155,7 +155,7 @@ async def _serve(config: Config) -> None:
             if not again:
                 raise
             log.error("journal not reopened", reason=str(error))  # lost again, before /health could say so
-            following = await another(journal, open_, lambda wants: None)
+            following = await reopen_journal(journal, open_, lambda wants: None)
         again = True
     log.info("node stopped", node=config.node_id)
 
@@ -236,13 +236,15 @@ async def _live(
         upstream=upstream,
         ssh=ssh_context,
     )
-    ssh = SshListener(ssh_context, host_keys, partial(runtime.status.takes, "read"), partial(setattr, runtime.status, "ssh"))
+    ssh = SshListener(
+        ssh_context, host_keys, partial(runtime.status.accepts_clients, "read"), partial(setattr, runtime.status, "ssh")
+    )
     adapters = partial(_readings, config, request_log, connections, ssh, codec, journal, store, workers, for_rest)
     cut = asyncio.Event()
 
     async def follow() -> SqliteJournal:
         await runtime.parted.wait()
-        following = await another(journal, open_, lambda wants: setattr(runtime.membership, "wants", wants))
+        following = await reopen_journal(journal, open_, lambda wants: setattr(runtime.membership, "wants", wants))
         cut.set()
         return following
 

@@ -204,7 +204,7 @@ class ClientService:
         replica = await self._registry.get(register.repository)
         if not await replica.place(register.position.version, HEAL_S, patient=True):
             raise ReadUnavailable(f"this node cannot write the files of {register.name} now; try again, or ask another node")
-        await self._read_repair.whole(register)
+        await self._read_repair.ensure_intact(register)
         for run in range(1, RUNS_MAX + 1):
             if await self._deleted_at(register.repository) > register.position.version:
                 raise RepositoryAbsent(f"repository {register.name} was deleted while this fetch waited")
@@ -213,7 +213,7 @@ class ClientService:
                 git = self._context.store.reader.upload_pack(register.name, protocol=wanted.protocol, request=wanted.body)
                 async with aclosing(git) as pieces:
                     piece = await anext(pieces, b"")
-                    await self._read_repair.whole(register)  # git silently copies bytes that were corrupted meanwhile
+                    await self._read_repair.ensure_intact(register)  # git silently copies bytes that were corrupted meanwhile
                     if run == RUNS_MAX or self._read_repair.repair_number(register.repository) == repairs:
                         begun = True
                         while piece:

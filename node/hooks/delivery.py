@@ -38,7 +38,7 @@ class DeliveryResult(NamedTuple):
     version: int
 
 
-class Overtaken(Exception):
+class Superseded(Exception):
     """The repository or the hook is no longer the one that the event was meant for."""
 
 
@@ -46,7 +46,7 @@ class Delivery:
     """Makes and sends the events of one node."""
 
     def __init__(self, context: Context, registry: Registry, access: AccessControl, edges: HookEdges) -> None:
-        self.told = Counter({"ok": 0, "failed": 0})
+        self.results = Counter({"ok": 0, "failed": 0})
         """Event counts by result, excluding test events."""
         self._context = context
         self._registry = registry
@@ -74,7 +74,7 @@ class Delivery:
         access = self._access
         return rules.decide(access.snapshot, Credential(maker=hook.by), access.now, Right.READ, RepoId(on)).answer
 
-    async def tell(self, name: str, hook: Hook, repository: RepoId, taken: int, version: int) -> DeliveryResult | None:
+    async def deliver(self, name: str, hook: Hook, repository: RepoId, taken: int, version: int) -> DeliveryResult | None:
         """Sends the changes after ``taken`` (0: since the hook was created). Returns ``None`` if there is nothing to send.
 
         The caller has read the access rights from a majority after this node had ``version``. The repository is then read from
@@ -82,7 +82,7 @@ class Delivery:
         one with the same name.
 
         Raises:
-            Overtaken, NodeError: nothing was sent.
+            Superseded, NodeError: nothing was sent.
         """
         past = EventHistory(self._context.journal, repository)
         start = taken or await past.version_at(hook.since, version)
@@ -91,7 +91,7 @@ class Delivery:
         register = await self._reader.linearizable(await self._registry.get(repository))
         deleted_at = register.deleted_at_version
         if deleted_at > version or (deleted_at == version and register.exists):
-            raise Overtaken
+            raise Superseded
         end = version if register.exists else deleted_at  # handovers may follow a deletion
         if start >= end:
             return None
@@ -101,7 +101,7 @@ class Delivery:
                 return None
             moved.exists, moved.refs, moved.changes_left_out = False, {}, 0
         if self._access.snapshot.hooks.get(name) != hook:
-            raise Overtaken
+            raise Superseded
         if not moved.is_event or not self._may_read(hook, repository):
             return None
         if hook.format == "github":  # this format cannot say that changes are left out, so they follow
@@ -157,7 +157,7 @@ class Delivery:
             added = await commits.added(self._context.store.reader, register.name, old, new, base)
             deleted = (await self._registry.get(key)).register.deleted_at_version != register.deleted_at_version
             if deleted or self._access.snapshot.hooks.get(name) != hook or not self._may_read(hook, key):
-                raise Overtaken
+                raise Superseded
             access = self._access.snapshot
             shown = github.repository(config, key, access.lists.shown(register), head, access.repository(key), at_ms // 1000)
             body = msgspec.json.encode(github.push(shown, github.user(config, pusher), ref, old, new, added))
@@ -168,7 +168,7 @@ class Delivery:
 
     async def _send(self, name: str, hook: Hook, event: str, body: bytes) -> Reception:
         reception = await self._post(name, hook, "push", event, body)
-        self.told["ok" if reception.ok else "failed"] += 1
+        self.results["ok" if reception.ok else "failed"] += 1
         return reception
 
     async def _post(self, name: str, hook: Hook, kind: str, event: str, body: bytes) -> Reception:

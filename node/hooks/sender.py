@@ -21,7 +21,7 @@ from node.access.hooks import Hook, patterns_of
 from node.access.records import SYSTEM
 from node.common.tasks import Tasks
 from node.hooks.backlog import Backlog, id_of
-from node.hooks.delivery import Delivery, Overtaken
+from node.hooks.delivery import Delivery, Superseded
 from node.hooks.exchange import Exchange
 from node.hooks.marks import Marks
 from node.ports.errors import NodeError
@@ -207,7 +207,7 @@ class Sender:
             return
         alive = self.exchange.able - self._context.peers.heartbeats.unanswering
         due = self._due(alive, await self.exchange.fetch_marks(alive, self._marks.hooks_digest))
-        if any(due.values()) and await self._access.ask():  # after the journal was read: see ``Delivery.tell``
+        if any(due.values()) and await self._access.ask():  # after the journal was read: see ``Delivery.deliver``
             for backlog, turns in due.items():
                 backlog.turns.extend(turns)
             self._start()
@@ -241,7 +241,7 @@ class Sender:
     async def _run_turn(self, backlog: Backlog, repository: RepoId, version: int) -> None:
         try:
             await self._send(backlog, repository, version)
-        except Overtaken:
+        except Superseded:
             log.debug("hook event is made again in the next round", hook=backlog.name, repository=repository)
         except Exception as error:
             ours = not isinstance(error, NodeError)
@@ -257,7 +257,7 @@ class Sender:
 
     async def _send(self, backlog: Backlog, repository: RepoId, version: int) -> None:
         taken = self._marks.of(backlog.id, repository).taken
-        result = await self.delivery.tell(backlog.name, backlog.hook, repository, taken, version)
+        result = await self.delivery.deliver(backlog.name, backlog.hook, repository, taken, version)
         if result is None:
             self._mark([HookMark(backlog.id, repository, taken, version)])
         elif (reception := result.reception).ok:

@@ -77,7 +77,7 @@ def compare(values: Values, contains: Contains) -> Verdict:
     return Verdict.CONFLICT
 
 
-class Taken(NamedTuple):
+class Processed(NamedTuple):
     """An outpost's value of a ref that home has processed."""
 
     ref: RefName
@@ -95,12 +95,12 @@ class Receipt:
     job: str = ""
     files_version: int = 0
     """Home has all large files that clients had uploaded to the outpost up to this version (H9)."""
-    taken: tuple[Taken, ...] = ()
+    processed: tuple[Processed, ...] = ()
 
     @property
     def content(self) -> bytes:
-        lines = (f"{self.number} {self.job} {self.files_version}", *(f"{ref} {oid} {at_ms}" for ref, oid, at_ms in self.taken))
-        return "\n".join(lines).encode()
+        lines = (f"{ref} {oid} {at_ms}" for ref, oid, at_ms in self.processed)
+        return "\n".join((f"{self.number} {self.job} {self.files_version}", *lines)).encode()
 
     @property
     def oid(self) -> Oid:
@@ -110,8 +110,8 @@ class Receipt:
     @classmethod
     def parse(cls, content: bytes) -> "Receipt":
         (number, job, files_version), *lines = (line.split(" ") for line in content.decode().split("\n"))
-        taken = tuple(Taken(RefName(ref), Oid(oid), int(at_ms)) for ref, oid, at_ms in lines)
-        return cls(int(number), job, int(files_version), taken)
+        processed = tuple(Processed(RefName(ref), Oid(oid), int(at_ms)) for ref, oid, at_ms in lines)
+        return cls(int(number), job, int(files_version), processed)
 
 
 class Push(NamedTuple):
@@ -157,7 +157,7 @@ class Ends:
         """Return the push that copies home's receipt to the outpost. It leaves the branches alone, since they may have moved.
         It names every old common value, even an unchanged one: the outpost may have followed home since it was read."""
         refs, name = self.outpost.refs, self.receipt_ref
-        updates = (RefUpdate(common_ref(ref), self.values(ref).common, oid) for ref, oid, _ in self.receipt.taken)
+        updates = (RefUpdate(common_ref(ref), self.values(ref).common, oid) for ref, oid, _ in self.receipt.processed)
         return Push((*updates, RefUpdate(name, oid_of(refs, name), self.receipt.oid)), self.receipt)
 
     def send(
@@ -177,9 +177,9 @@ class Ends:
                 updates.append(move)
             if later or not wins:  # store the losing value in the same push (H3)
                 updates += self._keep(draft, ref, values.home if wins else values.outpost)
-        taken = tuple(Taken(ref, self.values(ref).outpost, at_ms) for ref, at_ms in pushed_ms.items())
+        processed = tuple(Processed(ref, self.values(ref).outpost, at_ms) for ref, at_ms in pushed_ms.items())
         return self._with_receipt(
-            updates, Receipt(self.receipt.number + 1, self.receipt.job, self.outpost.position.version, taken)
+            updates, Receipt(self.receipt.number + 1, self.receipt.job, self.outpost.position.version, processed)
         )
 
     def _keep(self, draft: Draft, ref: RefName, loser: Oid) -> list[RefUpdate]:

@@ -267,7 +267,7 @@ class Reconciler:
         times = {ref: at_ms for ref, (at_ms, _) in pushes.items()}
         for oid in {oid for _, oid in pushes.values() if oid}:
             for receipt in (await self._receipts(ends.home, {oid})).values():
-                times |= {ref: at_ms for ref, _, at_ms in receipt.taken if ref in pushes and pushes[ref][1] == oid}
+                times |= {ref: at_ms for ref, _, at_ms in receipt.processed if ref in pushes and pushes[ref][1] == oid}
         return times
 
     # ------------------------------------------------------------ from home
@@ -358,7 +358,7 @@ class Reconciler:
 def _subjects(push: Push) -> set[RefName]:
     """The clients' refs that a push deals with."""
     if push.receipt:
-        return {each.ref for each in push.receipt.taken}
+        return {each.ref for each in push.receipt.processed}
     return {subject_of(update.ref) for update in push.updates if not is_receipt(update.ref)}
 
 

@@ -108,14 +108,14 @@ class Readings:
         config, scrub = self.context.config, self.scrub.state()
         yield Reading("disk_reserve_bytes", config.free_bytes_min)
         yield Reading("disk_failed", bool(self.disk.failed))
-        yield Reading("looked_timestamp_seconds", self.scrub.looked_at_ms / 1000)
+        yield Reading("looked_timestamp_seconds", self.scrub.checked_at_ms / 1000)
         yield Reading("look_interval_seconds", config.scrub_interval_s)
         yield from each("damage_total", {"repaired": scrub.repaired, "not": scrub.found - scrub.repaired})
         counts = self.context.report
         yield Reading("history_saved_bytes_total", counts.history_bytes_saved)
         yield from each("packs_total", {"replaced": counts.packs_replaced, "deleted": counts.packs_deleted})
         yield Reading("packs_saved_bytes_total", counts.bytes_saved)
-        yield Reading("history_whole", self.backfill.whole)
+        yield Reading("history_whole", self.backfill.complete)
         if (missing := self.reconciler.missing) is not None:
             yield Reading("lfs_missing", missing)
 
@@ -142,7 +142,7 @@ class Readings:
         yield Reading("outpost_conflicts", sum(each.conflicts for each in reports))
 
     def _hooks(self) -> Iterator[Reading]:
-        yield from each("hook_events_total", self.hooks.delivery.told)
+        yield from each("hook_events_total", self.hooks.delivery.results)
         yield Reading("hook_oldest_seconds", self.hooks.oldest_s())
 
 

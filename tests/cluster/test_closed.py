@@ -109,7 +109,7 @@ def test_operator_can_mirror_a_repository_from_an_isolated_node(closed: Cluster)
     closed.kill(3)
 
     def unknown() -> bool:
-        return "cannot ask the others" in git("ls-remote", closed.url(1, "ada/web"), cwd=closed.folder, ok=False).err
+        return "cannot confirm access rights" in git("ls-remote", closed.url(1, "ada/web"), cwd=closed.folder, ok=False).err
 
     wait(unknown, 60, "node-1 no longer knows who may do what")
     one = ("repo", "mirror", "ada/web", str(copy), "--node", "1")

@@ -91,10 +91,8 @@ def test_a_hook_works_from_its_first_event_to_its_removal(people: People, tmp_pa
     work.git("-c", f"http.extraHeader=Authorization: Bearer {people.tokens['bob']}", "push", cluster.url(1, "bob/web"), "main")
     wait(lambda: min(people.metric("hook_oldest_seconds")) > 1, 60, "every node knows that an event waits")
     wait(lambda: sum(people.metric('hook_events_total{told="failed"}')), 60, "a failure is counted")
-    wait(lambda: "cannot be connected to" in people.sees("bob", "/hooks"), 60, "the reason is known")
-    assert re.search(
-        r"ci +http\S+ +bob/\* +bob +1 waiting for \d+ s: the receiver cannot", people.types("bob", "hook list").out
-    )
+    wait(lambda: "connection to the receiver failed" in people.sees("bob", "/hooks"), 60, "the reason is known")
+    assert re.search(r"ci +http\S+ +bob/\* +bob +1 waiting for \d+ s: the connection to", people.types("bob", "hook list").out)
     tested = people.types("bob", "hook test ci --json", ok=False)
     assert (tested.code, tested.json()["status"]) == (Exit.FAILED, None)
 

@@ -64,7 +64,7 @@ def test_a_push_that_lacks_a_large_file_needs_the_missing_files_option(direct: C
     work.git("push", url, "main")
     track(work, four=b"4" * 5000)
     next(work.path.glob(f".git/lfs/objects/*/*/{file_of(b'4' * 5000).sha256}")).write_bytes(b"5" * 5000)
-    assert "do not have that SHA-256" in work.git("-c", "lfs.transfer.maxretries=1", "lfs", "push", url, "main", ok=False).err
+    assert "does not match its SHA-256" in work.git("-c", "lfs.transfer.maxretries=1", "lfs", "push", url, "main", ok=False).err
 
 
 def test_an_interrupted_download_resumes_and_a_corrupt_copy_is_replaced(direct: Cluster, work: Work, tmp_path: Path) -> None:

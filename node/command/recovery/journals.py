@@ -9,7 +9,7 @@ from io import StringIO
 from pathlib import Path
 
 from node.storage.journal.schema import FILE_NAME, FOLDER_NAME, connect_reader, open_database
-from node.storage.journal.startup import file_check as startup_check
+from node.storage.journal.startup import file_check
 from node.storage.journal.startup.migration import OLD_FORMAT, stored_format
 
 COPIES_MAX = 5
@@ -26,7 +26,7 @@ def copied(data: Path, kept_in: Path | None = None) -> Iterator[sqlite3.Connecti
         OSError, StorageError, sqlite3.Error: the journal is missing, incomplete or damaged.
     """
     database = (kept_in or data / FOLDER_NAME) / FILE_NAME
-    startup_check.check(data, database)
+    file_check.check(data, database)
     with tempfile.TemporaryDirectory(prefix="gitquorum-journal-") as folder:
         copy = Path(folder, FOLDER_NAME, FILE_NAME)
         copy.parent.mkdir()

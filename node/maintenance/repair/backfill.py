@@ -38,7 +38,7 @@ class Backfill:
         self._complete = False
 
     @property
-    def whole(self) -> bool:
+    def complete(self) -> bool:
         """Whether this node has the full history of all its repositories. Until then it does not count as a copy."""
         return self._complete and self._registry.open and not (self._context.skipped.is_set() or self._context.fence.restoring)
 

@@ -1,9 +1,9 @@
 """Keeps on this node's disk the large files that its journal lists, and no others (L1, L6).
 
-    look    compares journal and disk: queues missing files, removes unreferenced ones
-    fetch   downloads the queued files
-    scrub   reads each file once in 30 days
-    verify  reads the files of one repository now, for an operator
+    compare  compares journal and disk: queues missing files, removes unreferenced ones
+    fetch    downloads the queued files
+    scrub    reads each file once in 30 days
+    verify   reads the files of one repository now, for an operator
 
 A node without large files does none of it.
 """
@@ -37,7 +37,8 @@ log = structlog.get_logger()
 
 
 class LfsReconciler:
-    """Reconciles this node's large files with its journal. ``look``, ``fetch`` and ``scrub`` run until they are cancelled."""
+    """Reconciles this node's large files with its journal. ``compare``, ``fetch`` and ``scrub`` run until they are
+    cancelled."""
 
     def __init__(self, context: Context) -> None:
         context.fence.components.append(self)
@@ -68,7 +69,7 @@ class LfsReconciler:
 
     # ------------------------------------------------------------ comparing
 
-    async def look(self) -> None:
+    async def compare(self) -> None:
         clock, activity = self._context.clock, self._copies.activity
         pause_s: float | None = None
         while True:
@@ -179,7 +180,7 @@ class LfsReconciler:
         await self._any.wait()
         while True:
             if (turn := int(context.clock.wall_ms() / 1000 / SCRUB_S)) != done and not context.fence.refusal:
-                with suppress(NodeError):  # as in ``look``
+                with suppress(NodeError):  # as in ``compare``
                     for file in (await context.journal.integrity.named_files(f"{turn % 256:02x}")).listed:
                         await self._read(file, self._slowly)
                     done = turn

@@ -1,14 +1,14 @@
 """Handles damage that requests run into. The repository is checked and repaired while the request waits.
 
-    before git reads a repository    whole()     compares the stat of its files; checks those that another program changed
-    git, or a read, failed           failed()    the same, then the packs that the error names, then everything
-    a client may have received       doubt()     everything, in the background
+    before git reads a repository  ensure_intact()  compares the stat of its files; checks those that another program changed
+    git, or a read, failed         failed()         the same, then the packs that the error names, then everything
+    a client may have received     doubt()          everything, in the background
     broken data
 
-``whole`` costs milliseconds, names the files, and clients cannot provoke it. The other two read whole repositories, and clients
-can provoke them. So each check that finds nothing doubles the pause before the next one of that repository. Symptoms that only
-this disk can cause are counted separately from those that any client can cause. The register defines what must exist: a request
-for an absent object, a bad pack or a broken connection is not damage.
+``ensure_intact`` takes milliseconds and names the files, and clients cannot provoke it. The other two read whole repositories,
+and clients can provoke them. So each check that finds nothing doubles the pause before that repository's next one. Symptoms
+that only this disk can cause are counted separately from those that any client can cause. The register defines what must exist:
+a request for an absent object, a bad pack or a broken connection is not damage.
 
 A request waits for ``HEAL_S`` at most. The repair continues without it.
 """
@@ -50,7 +50,7 @@ DISK_PAUSE_S, DISK_PAUSE_S_MAX = 10.0, 600.0
 CLIENT_PAUSE_S, CLIENT_PAUSE_S_MAX = 60.0, 6 * 3600.0
 """The pauses after a full check that found nothing: for symptoms that only the disk can cause, and for those of clients."""
 
-LOOKS_MAX = 64
+CHECKS_MAX = 64
 """The most full checks that wait or run per kind of symptom; further symptoms start none. One per kind runs at a time."""
 
 REPOSITORIES_MAX = 4096
@@ -135,7 +135,7 @@ class ReadRepair:
 
     # ------------------------------------------------------------ reports
 
-    async def whole(self, register: Register, *, lately: bool = False) -> None:
+    async def ensure_intact(self, register: Register, *, lately: bool = False) -> None:
         """Called before git reads the repository. Normally returns at once, otherwise when the repository is repaired.
         With ``lately``, a recent comparison is enough (``LATELY_S``).
 
@@ -152,7 +152,7 @@ class ReadRepair:
         ``repairs`` the ``repair_number`` from before it began: another request may have repaired the damage already.
 
         Returns true if the caller should try again: the repository was damaged and is repaired; or only the disk can be the
-        cause, and nothing is wrong any more (a push may have written the file meanwhile). Raises what ``whole`` raises."""
+        cause, and nothing is wrong any more (a push may have written the file meanwhile). Raises like ``ensure_intact``."""
         repository, said = register.repository, _REPEATED.sub("", said)
         async with _patience(repository):
             before = self.repair_number(repository) if repairs is None else repairs
@@ -183,7 +183,7 @@ class ReadRepair:
     def _worth_it(self, repository: RepoId, pauses: Pauses) -> bool:
         """Whether a full check may start now."""
         checks = sum(kind is pauses for _, kind in self._checks)
-        return pauses.over(repository) and checks < LOOKS_MAX and not self._closed
+        return pauses.over(repository) and checks < CHECKS_MAX and not self._closed
 
     def _pauses(self, sign: str) -> Pauses:
         return self._disk if _PACK.search(sign) or _DISK.search(sign) else self._client
@@ -193,7 +193,7 @@ class ReadRepair:
         return self._scrub.repair_number(repository)
 
     async def wait_in_service(self, repository: RepoId) -> bool:
-        """Waits for the repair of a replica that is set aside. Returns whether one was running. Raises as ``whole`` does."""
+        """Waits for the repair of a replica that is set aside. Returns whether there was one. Raises like ``ensure_intact``."""
         replica = self._registry.peek(repository)
         if replica is not None and not replica.aside:
             return False

@@ -65,7 +65,7 @@ class Scrub:
         self._registry = registry
         self._state = ScrubState(0, False, "", 0, 0, 0, 0, 0, 0, 0, ())
         self._reports: deque[RepairReport] = deque(maxlen=REPORTS_MAX)
-        self.looked_at_ms = context.clock.wall_ms()
+        self.checked_at_ms = context.clock.wall_ms()
         """When a pass last checked a repository, or ended. A whole pass may take a week."""
         self._wanted: set[RepoId] = set()
         self._opened = False
@@ -285,8 +285,8 @@ class Scrub:
                 self._context.journal.repaired(damage)  # the pass has found the cause by now, and its repository
         if self._registry.open:
             await scan_folders(self._context, self._registry)
-        self.looked_at_ms = self._context.clock.wall_ms()
-        self._state = replace(self._state, ended_at_ms=self.looked_at_ms)
+        self.checked_at_ms = self._context.clock.wall_ms()
+        self._state = replace(self._state, ended_at_ms=self.checked_at_ms)
         log.info("scrubbed", repositories=self._state.repositories, bytes=self._checker.pace.bytes)
 
     async def _changed(self, since: int) -> set[RepoId]:
@@ -301,7 +301,7 @@ class Scrub:
         """Checks one repository as part of a pass, and counts it."""
         self._state = replace(self._state, repository=repository, repositories=self._state.repositories + 1)
         if await self._guarded(repository, fsck=fsck, files=self._requested):
-            self.looked_at_ms = self._context.clock.wall_ms()
+            self.checked_at_ms = self._context.clock.wall_ms()
         else:
             self._state = replace(self._state, skipped=self._state.skipped + 1)
 

@@ -83,7 +83,7 @@ class Access:
         self._tasks = Tasks()
         self._issuers = Issuers(context.config.issuers, context.clock, self._tasks)
         self._now = float("-inf"), datetime.fromtimestamp(0, UTC)
-        self._taken = 0, 0
+        self._loaded = 0, 0
         """The incarnation in which the records were read, and their version."""
         self._unread: frozenset[RefName] = frozenset()
         self._started_at = context.clock.now()
@@ -243,7 +243,7 @@ class Access:
     @property
     def _version(self) -> int:
         """The version of the records. Rejoining may replace a divergent history, so versions from before it do not count."""
-        incarnation, version = self._taken
+        incarnation, version = self._loaded
         return version if incarnation == self._context.journal.identity.incarnation else 0
 
     async def run(self) -> None:
@@ -356,7 +356,7 @@ class Access:
             if register.position.version > self._version:
                 self._queried_at = float("-inf")  # a client that was just locked out is refused without a pause
             version = register.position.version
-            self.refs, self._taken = refs, (incarnation, version)
+            self.refs, self._loaded = refs, (incarnation, version)
             self._catalog.advance(self.stored.lists, version, [tag for tag in changed if tag.startswith(LIST_PREFIXES)])
 
     async def _updated(self, register: Register, read: Mapping[RefName, bytes | None]) -> Snapshot:

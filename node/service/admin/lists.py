@@ -36,7 +36,7 @@ from node.protocol.model.refs import Ref
 from node.replica.context import Context
 from node.service.access.authorizer import Access
 from node.service.read.reads import Reads
-from node.service.write.push import Pushes, PushRequest, whole
+from node.service.write.push import Pushes, PushRequest, as_stream
 from node.service.write.pusher import InternalPusher
 from node.service.write.writes import Admit, Writes, always
 
@@ -90,7 +90,9 @@ class ListWriter:
             return await self._writes.submit(ChangeKind.UPDATE, REGISTER, request, admit, atomic=True)
         if not old:
             await self._writes.make(REGISTER, actor, admit)  # REJECTED only means that it already exists
-        return await self._pushes.run(PushRequest(REGISTER, commands, whole(pack), atomic=True), InternalPusher(actor, admit))
+        return await self._pushes.run(
+            PushRequest(REGISTER, commands, as_stream(pack), atomic=True), InternalPusher(actor, admit)
+        )
 
     def _is_stored(self, oid: Oid, refs: Mapping[RefName, Ref]) -> bool:
         """Whether the blob is known to be stored. ``gitquorum/access`` is never swept, so it keeps every blob ever tagged."""

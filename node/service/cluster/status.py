@@ -61,13 +61,13 @@ class NodeStatus:
         serves = self.started and not self._context.fence.refusal and not self._disk.failed
         return serves and (role == "read" or (self._in_reach >= self._quorum and not self._disk.short))
 
-    def takes(self, role: str) -> bool:
+    def accepts_clients(self, role: str) -> bool:
         """Like ``ready``, but also requires current access records, without which the node refuses every client."""
         return self.ready(role) and self._access.known
 
     def passes_probe(self, role: str) -> bool:
         """The result for /readyz. Rolling disk replacements wait for it, so every repository must also be restored."""
-        return self.takes(role) and not self._context.fence.restoring and not self.stopping
+        return self.accepts_clients(role) and not self._context.fence.restoring and not self.stopping
 
     @property
     def behind_s(self) -> float:
@@ -129,7 +129,7 @@ class NodeStatus:
             repositories=progress.voting if progress.version else None,
             without_quorum=progress.without_quorum,
             unrestored=context.fence.restoring,
-            history_whole=self._backfill.whole,
+            history_whole=self._backfill.complete,
             clock_skew_s=clock_skew_s(peers, context.clock),
             lfs_missing=self._reconciler.missing,
             lfs_store=config.lfs_store or "",

@@ -217,7 +217,7 @@ class BundleCache:
                 if len(held) >= WRITE_BYTES:
                     await self._append(bundle, held)
         await self._append(bundle, held)
-        await self._read_repair.whole(register)  # git copies damaged bytes without noticing
+        await self._read_repair.ensure_intact(register)  # git copies damaged bytes without noticing
 
     async def _append(self, bundle: SpooledBundle, held: bytearray) -> None:
         """Append ``held`` to the bundle. To make room, drop the least recently requested bundles."""

@@ -34,7 +34,7 @@ class RepositoryContents:
         replica = await self._registry.get(register.repository)
         if not await replica.place(register.position.version, HEAL_S, patient=True):
             raise ReadUnavailable(f"this node cannot write the files of {register.name} now; try again, or ask another node")
-        await self._read_repair.whole(register, lately=True)
+        await self._read_repair.ensure_intact(register, lately=True)
         await self.check(register)
         return Folder(self._context.store.path(register.name), await self._copy(register))
 

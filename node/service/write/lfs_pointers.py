@@ -24,5 +24,5 @@ async def lacking_files(registry: Registry, name: RepositoryName, quarantine: Qu
         if files := {file for oid, file in lacking.items() if oid not in known}:
             what = f"large file {min(files)[:10]} " + (f"and {len(files) - 1:,} more were" if len(files) > 1 else "was")
             advice = f"run git lfs install, and push again; if a file is lost for good, push with -o {OPTION.decode()}"
-            return f"{what} not uploaded: {advice}{revalidation.excuse}"
+            return f"{what} not uploaded: {advice}{revalidation.lag_note}"
     return ""

@@ -114,7 +114,7 @@ class Protector:
             if descends is None and await revalidation.recover_from("missing necessary objects"):
                 descends = await quarantine.descends(update.old, update.new)
             if not descends:
-                found[update.ref] = f"fetch first{revalidation.excuse}" if descends is None else if_rewound[update.ref]
+                found[update.ref] = f"fetch first{revalidation.lag_note}" if descends is None else if_rewound[update.ref]
         too_many = f"more than {REWINDS_MAX} protected refs in one push, push it again"
         return ProtectionVerdict(
             found | dict.fromkeys((update.ref for update in doubtful[REWINDS_MAX:]), too_many), grounds, head
@@ -130,7 +130,7 @@ class Protector:
         revalidation: Revalidation,
     ) -> str:
         if not await self._here(name) and not (await revalidation.moved() and await self._here(name)):
-            return f"repository does not exist{revalidation.excuse}"
+            return f"repository does not exist{revalidation.lag_note}"
         assert self._program is not None
         replica = await self._registry.get(name.key)
         await replica.place()  # the program reads refs from disk, so they must be placed first (F2)

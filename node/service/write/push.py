@@ -208,7 +208,7 @@ class Pushes:
             return await self._quarantine(push, start, None if small else _Arriving(pack, push.watch, clock))
         except PackRefused as error:
             if not await push.revalidation.recover_from(str(error)):
-                raise PackRefused(f"{error}{push.revalidation.excuse}") from error
+                raise PackRefused(f"{error}{push.revalidation.lag_note}") from error
             if not small:
                 raise PackRefused(f"{error} (this node lacked data, and has now caught up: push again)") from error
         return await self._quarantine(push, start, None)
@@ -231,7 +231,7 @@ class Pushes:
         await push.revalidation.write_objects(replica)
         push.deleted_at_version = min(push.deleted_at_version, replica.placed_register.deleted_at_version)
         if replica.placed_register.exists:
-            await self._read_repair.whole(replica.placed_register, lately=True)
+            await self._read_repair.ensure_intact(replica.placed_register, lately=True)
         if not await replica.is_swept():
             push.unswept = True
 
@@ -240,7 +240,7 @@ class Pushes:
         fitting, faults = await quarantine.examine(push.updates)
         if faults and await push.revalidation.recover_from("; ".join(faults.values())):
             fitting, faults = await quarantine.examine(push.updates)
-        refusals = {ref: f"{reason}{push.revalidation.excuse}" for ref, reason in faults.items()}
+        refusals = {ref: f"{reason}{push.revalidation.lag_note}" for ref, reason in faults.items()}
         if fitting:
             barred, _, push.head = await push.pusher.protect(fitting, quarantine, push.revalidation)
             refusals |= barred
@@ -359,7 +359,7 @@ def _rejected(txn: TxnId, refusals: Refusals) -> Outcome:
     return Outcome(OutcomeKind.REJECTED, txn, rejections=tuple(refusals.items()), sent=False)
 
 
-async def whole(pack: bytes) -> AsyncIterator[bytes]:
+async def as_stream(pack: bytes) -> AsyncIterator[bytes]:
     """Wraps a pack that is already in memory as a stream."""
     yield pack
 

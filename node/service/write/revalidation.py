@@ -40,14 +40,14 @@ class Revalidation:
         self._uncompared = ""
 
     @property
-    def excuse(self) -> str:
+    def lag_note(self) -> str:
         """A suffix for a refusal that says why this node may lack committed data, or "" if it lacks nothing."""
         if self._uncompared:
             return f" (this node could not check whether it is up to date: {self._uncompared}; try again)"
         return "" if self._on_disk else " (this node has not written the latest pushes to its disk yet; try again)"
 
     async def write_objects(self, replica: ReplicaHost) -> None:
-        """Writes committed objects to disk before git reads them. If that fails, ``excuse`` says so."""
+        """Writes committed objects to disk before git reads them. If that fails, ``lag_note`` says so."""
         self._on_disk = await replica.place_objects()
 
     async def recover_from(self, refusal: str) -> bool:

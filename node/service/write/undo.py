@@ -16,7 +16,7 @@ from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.model.change import Change, RefUpdate, Request
 from node.protocol.model.names import HIDDEN_PREFIX, RepositoryName
 from node.protocol.model.register import Register
-from node.service.write.push import whole
+from node.service.write.push import as_stream
 
 VERSIONS_PER_READ = 128
 VERSIONS_MAX, UPDATES_MAX = 4096, 50_000
@@ -90,7 +90,9 @@ async def restore_ref(service: Service, name: RepositoryName, update: RefUpdate,
         output = (output + text)[:HOOK_OUTPUT_MAX]
 
     try:
-        outcome = await service.push(name, [Command(update.ref, update.old, update.new)], whole(EMPTY_PACK), by=by, say=keep)
+        outcome = await service.push(
+            name, [Command(update.ref, update.old, update.new)], as_stream(EMPTY_PACK), by=by, say=keep
+        )
     except PackRefused as error:
         raise NotRestored(str(error)) from error
     if outcome.kind is OutcomeKind.REJECTED:

@@ -332,7 +332,7 @@ class GitProcess:
         await self.end()
 
 
-def git_words(errors: str) -> str:
+def error_line(errors: str) -> str:
     """Returns git's error messages as one line, with local paths removed."""
     lines = [line.removeprefix("remote: ") for line in errors.splitlines()]
     wanted = [line.partition(": ")[2] for line in lines if line.startswith(("error: ", "fatal: "))] or lines[-1:]

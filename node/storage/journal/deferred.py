@@ -4,7 +4,7 @@ None of them carries a promise. After a crash, marks are found again by replay a
 transactions are for people. So notes are written with the next transaction that is needed anyway. Until then this process reads
 them here, so it always sees its own notes. A newer note replaces an older one about the same thing.
 
-Contract: the event loop adds and reads notes. The writer calls ``take``, then ``written`` or ``put_back``.
+Contract: the event loop adds and reads notes. The writer calls ``drain``, then ``written`` or ``put_back``.
 """
 
 from dataclasses import dataclass, field
@@ -35,7 +35,7 @@ class Deferred:
         self._waiting_max = waiting_max
         self._lock = Lock()
         self._waiting = Notes()
-        self._taken = Notes()
+        self._writing = Notes()
 
     def __len__(self) -> int:
         with self._lock:
@@ -60,27 +60,27 @@ class Deferred:
     def synced(self, repository: RepoId) -> int:
         """The highest version that was noted as synced and is not written yet; 0 if there is none."""
         with self._lock:
-            return max(self._taken.synced.get(repository, 0), self._waiting.synced.get(repository, 0))
+            return max(self._writing.synced.get(repository, 0), self._waiting.synced.get(repository, 0))
 
     def transaction(self, txn: TxnId) -> TransactionRecord | None:
         with self._lock:
-            return self._waiting.transactions.get(txn) or self._taken.transactions.get(txn)
+            return self._waiting.transactions.get(txn) or self._writing.transactions.get(txn)
 
-    def take(self) -> Notes:
+    def drain(self) -> Notes:
         """Returns all waiting notes, to be written now. They stay visible until ``written``."""
         with self._lock:
-            self._taken, self._waiting = self._waiting, Notes()
-            return self._taken
+            self._writing, self._waiting = self._waiting, Notes()
+            return self._writing
 
     def written(self) -> None:
-        """The notes that were taken are durable."""
+        """The drained notes are durable."""
         with self._lock:
-            self._taken = Notes()
+            self._writing = Notes()
 
     def put_back(self) -> None:
-        """The notes that were taken were not written. Notes that were added meanwhile are newer."""
+        """The drained notes were not written. Notes that were added meanwhile are newer."""
         with self._lock:
-            newer, self._waiting, self._taken = self._waiting, self._taken, Notes()
+            newer, self._waiting, self._writing = self._waiting, self._writing, Notes()
             for repository, version in newer.synced.items():
                 _raise_to(self._waiting.synced, repository, version)
             for key, certificate in newer.certificates.items():
@@ -92,7 +92,7 @@ class Deferred:
             raise DiskRefused("journal overloaded: too many deferred writes are queued; try again later")
 
     def __repr__(self) -> str:
-        return f"<Deferred {len(self._waiting)} waiting, {len(self._taken)} being written>"
+        return f"<Deferred {len(self._waiting)} waiting, {len(self._writing)} being written>"
 
 
 def _raise_to(marks: dict[RepoId, int], repository: RepoId, version: int) -> None:

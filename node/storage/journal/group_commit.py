@@ -222,7 +222,7 @@ class GroupCommit:
         if writes and writes[0].alone:
             self._alone(writes[0])
             return
-        notes = self._deferred.take()
+        notes = self._deferred.drain()
         if not writes and not notes:
             return
         try:

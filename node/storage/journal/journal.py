@@ -96,7 +96,7 @@ class SqliteJournal:
         self._queued: WeakValueDictionary[RepoId, asyncio.Future[Any]] = WeakValueDictionary()
         """Each repository's last commit that was submitted with ``later``."""
         self._file = data_dir / FOLDER_NAME / FILE_NAME
-        self.place = PathGuard(data_dir, self._file)
+        self.path_guard = PathGuard(data_dir, self._file)
         self._wal_guard = WalGuard(self._file, connection)
         self._reads = reads.ReadPool(self._file)
         self._writer = GroupCommit(
@@ -208,7 +208,7 @@ class SqliteJournal:
         with suppress(StorageError):  # the writer remembers it
             await self._writer.submit(lambda db: None)  # the writer checks the files after every transaction, even an empty one
             return
-        if (reason := await asyncio.to_thread(self.place.moved)) and not self._closed:
+        if (reason := await asyncio.to_thread(self.path_guard.moved)) and not self._closed:
             self._writer.lose(reason)
 
     @property
@@ -220,7 +220,7 @@ class SqliteJournal:
         return self._moved()
 
     def _moved(self) -> str:
-        return self.place.moved() or self._wal_guard.overwritten()
+        return self.path_guard.moved() or self._wal_guard.overwritten()
 
     def write(
         self,

@@ -21,7 +21,7 @@ from node.protocol.model.change import Change
 from node.protocol.model.ids import ZERO_OID, Ballot, NodeId, RefName
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.register import Register
-from node.service.write.push import whole
+from node.service.write.push import as_stream
 from tests.longruns.crash.subject import Subject
 from tests.longruns.crash.values import NAME, A, B, C, Chain, Packed, packed
 from tests.support.in_process.insides import context, packing_parts, sweeping
@@ -187,7 +187,7 @@ async def _with_a_deleted_branch(script: Script, node: Subject) -> bool:
     register = (await node.replica()).register
     ref = next(ref for ref in register.refs if ref != register.head)
     outcome = await node.runtime.service.push(
-        NAME, [Command(ref, register.refs[ref].oid, ZERO_OID)], whole(EMPTY_PACK), by=Credential()
+        NAME, [Command(ref, register.refs[ref].oid, ZERO_OID)], as_stream(EMPTY_PACK), by=Credential()
     )
     await node.settle()
     return outcome.kind is OutcomeKind.COMMITTED

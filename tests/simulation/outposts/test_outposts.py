@@ -23,7 +23,7 @@ def test_a_record_from_an_old_read_also_checks_an_unchanged_common_value():
     explorer = Explorer(Bound(LAST, 1, 2, 0))
     home, outpost = explorer._first().ends
     ends = explorer._ends(1, outpost.refs, home.refs)
-    assert [ref for ref, *_ in ends.receipt.taken] == [model.BRANCH]
+    assert [ref for ref, *_ in ends.receipt.processed] == [model.BRANCH]
     assert common_ref(model.BRANCH) in [each.ref for each in ends.record().updates]
 
 
@@ -78,7 +78,9 @@ BUGS = {
     "H8 a ref that has moved on is not recorded": (
         "repetition",
         Bound("keep-both", 1, 1, 2, exists=False),
-        rewritten(Ends, "record", ("in self.receipt.taken", "in self.receipt.taken if self.values(ref).outpost == oid")),
+        rewritten(
+            Ends, "record", ("in self.receipt.processed", "in self.receipt.processed if self.values(ref).outpost == oid")
+        ),
     ),
 }
 

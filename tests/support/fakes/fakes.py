@@ -663,7 +663,7 @@ class FakeObjects:
         if found is not None:
             await spend(len(found.pack))
         whole = found is not None and sha256(found.pack).hexdigest() == pack.sha256
-        return None if whole else Finding("pack", f"{pack.name} is not what was written", pack)
+        return None if whole else Finding("pack", f"{pack.name} is corrupt", pack)
 
     async def verify_objects(self, name: str) -> Finding | None:
         return None

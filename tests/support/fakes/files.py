@@ -86,7 +86,7 @@ class _IncomingFile:
 
     async def finish(self) -> None:
         if sha256(self._content).hexdigest() != self._file.sha256:
-            raise FileRefused("the bytes do not have that SHA-256")
+            raise FileRefused("the content does not match its SHA-256")
         self._files.whole[self._file.sha256] = bytes(self._content)
 
     def close(self) -> None:

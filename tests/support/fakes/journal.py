@@ -100,7 +100,7 @@ class MemoryJournal:
         self.epochs.next_start()
         self.levels.current = self.levels.current.restarted()
         self._queue.clear()
-        self._deferred.take()
+        self._deferred.drain()
         self._deferred.written()
 
     def copy(self) -> "MemoryJournal":
@@ -373,7 +373,7 @@ class MemoryJournal:
     def _commit(self, row: Row, op: CommitOp | SnapshotOp, entry: HistoryEntry) -> None:
         change, certificate, since = op.change, entry.certificate, row.record.committed.version
         if certificate and (certificate.repository, certificate.position) != (change.repository, change.position):
-            raise StorageError("a certificate of another change came with a commit; nothing was written")
+            raise StorageError("a commit came with the certificate of another change; nothing was written")
         before = row.register or Register(change.repository, change.voters or VoterSet((self._identity.node,)))
         row.register = op.register if isinstance(op, SnapshotOp) else before.applied(change)
         self.files_removed.update(name[:2] for name, each in before.files.items() if row.register.files.get(name) != each)
@@ -387,7 +387,7 @@ class MemoryJournal:
     def _written(self, *, counts: bool = True) -> None:
         """Completes one transaction, which includes the pending notes."""
         self.commits += counts
-        self._keep(self._deferred.take())
+        self._keep(self._deferred.drain())
         self._deferred.written()
         kept = {sha256 for row in self._rows.values() for sha256, version in _uses(row) if version > row.synced}
         self._packs = {sha256: pack for sha256, pack in self._packs.items() if sha256 in kept}

@@ -47,17 +47,17 @@ def test_a_missing_repository_is_reported_as_not_found(monkeypatch: pytest.Monke
 def test_without_yes_only_the_plan_is_printed(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str], status: int
 ) -> None:
-    asked = answers(monkeypatch, NodeAnswer(status, {}), ("pack: p is not what was written",), "the whole node would rejoin")
+    asked = answers(monkeypatch, NodeAnswer(status, {}), ("pack: p is corrupt",), "the whole node would rejoin")
     command.repair(HOME, "alice/one", "node-2", Output(), yes=False)
     said = capsys.readouterr().out
-    assert "pack: p is not what was written" in said
+    assert "pack: p is corrupt" in said
     assert "alice/one on node-2: the whole node would rejoin" in said
     assert "to repair it, add --yes" in said
     assert not any(path.startswith("POST") for path in asked)
 
 
 def test_with_yes_the_repair_runs(monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]) -> None:
-    asked = answers(monkeypatch, NodeAnswer(200, {}), ("pack: p is not what was written",))
+    asked = answers(monkeypatch, NodeAnswer(200, {}), ("pack: p is corrupt",))
     command.repair(HOME, "alice/one", "node-2", Output(), yes=True)
     assert "pack fetched" in capsys.readouterr().out
     assert asked[-1] == "POST /repair/alice/one"

@@ -37,8 +37,8 @@ async def test_requests_use_no_redirect_proxy_or_cookie(
     ("answer", "said"),
     [
         (b"HTTP/1.1 200 private\r\nContent-Length: 9999999999\r\n\r\nprivate", "the receiver answered 200"),
-        (b"SSH-2.0-private\r\n", "the receiver gave no HTTP answer"),
-        (b"HTTP/1.1 200 OK\r\nX: " + b"private" * 5000, "the receiver gave no HTTP answer"),
+        (b"SSH-2.0-private\r\n", "the receiver did not send an HTTP response"),
+        (b"HTTP/1.1 200 OK\r\nX: " + b"private" * 5000, "the receiver did not send an HTTP response"),
         (b"HTTP/1.1 100 Continue\r\n\r\n", "the receiver did not answer within 0.2 s"),
     ],
     ids=["endless body", "no HTTP", "endless header", "hangs"],
@@ -63,7 +63,7 @@ async def test_a_failed_connection_is_reported_without_the_url(receivers: HttpRe
     with HttpReceiver() as receiver:
         assert (await receivers.post(f"https://127.0.0.1:{receiver.port}/s3cr3t", {}, b"")).status == 0
         receiver.leave()
-        assert (await receivers.post(f"{receiver.url}/s3cr3t", {}, b"")).said == "the receiver cannot be connected to"
+        assert (await receivers.post(f"{receiver.url}/s3cr3t", {}, b"")).said == "the connection to the receiver failed"
 
 
 async def test_a_receiver_whose_certificate_is_not_known_gets_nothing(receivers: HttpReceivers, tmp_path: Path) -> None:
@@ -72,7 +72,7 @@ async def test_a_receiver_whose_certificate_is_not_known_gets_nothing(receivers:
     async with await asyncio.start_server(lambda *streams: served.append(streams), "127.0.0.1", 0, ssl=context) as server:
         reception = await receivers.post(f"https://localhost:{server.sockets[0].getsockname()[1]}/", {}, b"{}")
         await asyncio.sleep(0.05)  # the server closes its side
-    assert ("certificate is not accepted" in reception.said, served) == (True, [])
+    assert ("certificate is not trusted" in reception.said, served) == (True, [])
 
 
 @pytest.mark.parametrize(

@@ -9,7 +9,7 @@ from structlog.testing import capture_logs
 from node.access.edit import MAKER_HOOKS_MAX, HookAbsent, HookExists
 from node.access.records import RecordRefused, as_json
 from node.access.rules import Credential
-from node.hooks.delivery import Overtaken
+from node.hooks.delivery import Superseded
 from node.ports.errors import AccessRefused, Busy
 from tests.support.fakes.hooks import HANGS
 from tests.support.in_process.runtime import A, B, C, Cluster, simulated
@@ -140,12 +140,12 @@ async def test_a_sender_that_missed_a_revocation_sends_nothing_about_a_new_repos
         await world.hook("eve/web")
         await world.settle()
         access = world[world.sender("eve/web")].service.access
-        old, refs, taken = access.snapshot, access.refs, access._taken
+        old, refs, taken = access.snapshot, access.refs, access._loaded
         await world.drop("eve/web")
         await world.make("eve/web")
         await world.move("eve/web", ["secret"])
         await world.settle(0.001)
-        access.snapshot, access.refs, access._taken = old, refs, taken  # as if it had missed the change
+        access.snapshot, access.refs, access._loaded = old, refs, taken  # as if it had missed the change
         await world.settle()
         assert not [posted for posted in world.receiver.tried if posted.data["exists"]]
 
@@ -165,8 +165,8 @@ async def test_rights_on_a_new_repository_reveal_nothing_of_an_earlier_one() -> 
         await world.settle()
         hook = world.service.access.snapshot.hooks["hook:ci"]
         for version in (pushed, pushed + 1):
-            with pytest.raises(Overtaken):
-                await world[A].runtime.hooks.delivery.tell("hook:ci", hook, "eve/web", 0, version)  # type: ignore[arg-type]
+            with pytest.raises(Superseded):
+                await world[A].runtime.hooks.delivery.deliver("hook:ci", hook, "eve/web", 0, version)  # type: ignore[arg-type]
         assert not any(posted.data["refs"] or posted.data["by"] for posted in world.receiver.tried)
 
 

@@ -111,7 +111,7 @@ async def test_an_unavailable_receiver_is_retried_rarely_and_catches_up_quickly(
         world.receiver.status = lambda posted: 200
         await world.settle(back_s)
         assert sorted(world.spans()) == sorted((name, 0, 2) for name in MANY)
-        told = sum((box.runtime.hooks.delivery.told for box in world.boxes.values()), Counter[str]())
+        told = sum((box.runtime.hooks.delivery.results for box in world.boxes.values()), Counter[str]())
         assert told == {"ok": len(MANY), "failed": len(world.receiver.tried) - len(MANY)}
         await world.settle(2)
         assert [box.runtime.hooks.oldest_s() for box in world.boxes.values()] == [0, 0, 0]

@@ -19,7 +19,7 @@ from node.protocol.model.ids import ZERO_OID, Oid, RefName
 from node.protocol.model.register import Register
 from node.replica import applier
 from node.storage.git.packs import repacker
-from node.storage.git.packs.multi_pack_index import beside_index, bitmap_of, named_in_index, trailed
+from node.storage.git.packs.multi_pack_index import beside_index, bitmap_of, has_valid_trailer, named_in_index
 from node.storage.git.process import GitLimits
 from node.storage.git.read.upload_pack import SETTINGS
 from node.storage.git.store import DiskObjects
@@ -201,10 +201,10 @@ async def test_a_damaged_bitmap_is_detected_and_rebuilt(tmp_path: Path) -> None:
         os.chmod(bitmap, 0o644)
         bitmap.write_bytes(content)
         cluster[A].runtime.integrity.begin(None)
-        await until(lambda: not bitmap.exists() or trailed(bitmap))
+        await until(lambda: not bitmap.exists() or has_valid_trailer(bitmap))
         anew = bitmap_of(await covered(cluster, 1))
         assert anew is not None
-        assert trailed(anew)
+        assert has_valid_trailer(anew)
 
 
 async def test_a_failure_is_logged_once_and_delays_nothing(tmp_path: Path) -> None:

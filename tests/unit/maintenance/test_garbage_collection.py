@@ -247,7 +247,7 @@ async def test_a_node_cancels_its_slow_sweep_when_a_peer_has_the_pack(tmp_path: 
         with capture_logs() as logs:
             go_on.set()
             assert await swept(cluster) == names(*main)
-        assert f"{B} was faster" in {line["reason"] for line in logs if line["event"] == "packing called off"}
+        assert f"{B} finished first" in {line["reason"] for line in logs if line["event"] == "packing called off"}
         await until(lambda: cluster[A].service.state().maintenance.startswith("1 sweep replaced"))
 
 

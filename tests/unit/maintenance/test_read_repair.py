@@ -9,7 +9,7 @@ from unittest.mock import AsyncMock
 
 import pytest
 
-from node.maintenance.repair.read_repair import HEAL_S, LOOKS_MAX, ReadRepair
+from node.maintenance.repair.read_repair import CHECKS_MAX, HEAL_S, ReadRepair
 from node.ports.errors import DamagedPart, JournalDamaged, ReadUnavailable, RepositoryAbsent, WrongKind
 from node.ports.object_checker import Finding, Spend, Suspicion
 from node.ports.service import Wanted
@@ -70,7 +70,7 @@ async def test_a_push_waits_for_the_repair_and_an_intact_file_is_trusted_again()
         assert (await cluster.push(B, 3, 2)).kind is OutcomeKind.COMMITTED
         assert scrub(cluster, B).repaired == 1
         cluster[B].store.suspicions[str(NAME)] = Suspicion(False, {"HEAD": 1})
-        await read_repair(cluster).whole(await applied(cluster))
+        await read_repair(cluster).ensure_intact(await applied(cluster))
         assert scrub(cluster, B).found == 1
         assert not cluster[B].store.suspicions
 
@@ -83,7 +83,7 @@ async def test_a_node_that_sends_a_corrupt_pack_to_a_peer_repairs_its_own_copy()
         await cluster[B].journal.flush()  # drops its copies of small packs
         damaged_pack(cluster, noticed=False)
         damaged_pack(cluster, noticed=True, node=A)  # it asks B first
-        await cluster[A].runtime.read_repair.whole((await cluster[A].replica()).applied_register)
+        await cluster[A].runtime.read_repair.ensure_intact((await cluster[A].replica()).applied_register)
         await cluster.settle(1)
         assert [scrub(cluster, node).repaired for node in (A, B)] == [1, 1]
 
@@ -103,11 +103,11 @@ async def test_a_slow_repair_continues_after_the_request_times_out() -> None:
         cluster[B].store.suspicions[str(NAME)] = Suspicion(False, {"refs/heads/main": 1})
         began_at = asyncio.get_running_loop().time()
         with pytest.raises(ReadUnavailable, match="is being repaired on this node; try again in a moment"):
-            await read_repair(cluster).whole(await applied(cluster))
+            await read_repair(cluster).ensure_intact(await applied(cluster))
         assert asyncio.get_running_loop().time() - began_at == pytest.approx(HEAL_S, abs=0.1)
         assert "damaged, being repaired" in cluster[B].service.state().problem
         await cluster.settle(2 * HEAL_S)
-        await read_repair(cluster).whole(await applied(cluster))
+        await read_repair(cluster).ensure_intact(await applied(cluster))
         assert cluster[B].store.repositories[str(NAME)].refs[MAIN] == oid(2)
 
 
@@ -126,9 +126,9 @@ async def test_a_folder_deleted_during_a_repair_is_found_by_the_next_check() -> 
         store.repairer.repair_refs = gone
         store.repositories[str(NAME)].refs[MAIN] = Oid("f" * 40)
         store.suspicions[str(NAME)] = Suspicion(False, {"refs/heads/main": 1})
-        await read_repair(cluster).whole(await applied(cluster))
+        await read_repair(cluster).ensure_intact(await applied(cluster))
         (report,) = scrub(cluster, B).reports
-        assert "taken back" not in report.actions  # it was never set aside
+        assert "returned to service" not in report.actions  # it was never set aside
         assert store.repositories[str(NAME)].refs[MAIN] == oid(2)
 
 
@@ -150,7 +150,7 @@ async def test_a_pack_whose_repair_was_disturbed_is_read_again() -> None:
             raise WrongKind("nothing is where a folder should be")
 
         store.repairer.restage = swept
-        await read_repair(cluster).whole(await applied(cluster))
+        await read_repair(cluster).ensure_intact(await applied(cluster))
         assert disturbed == 1
         assert store.repositories[str(NAME)].packs == good
 
@@ -162,7 +162,7 @@ async def test_a_replica_that_cannot_be_repaired_yet_is_set_aside_and_reported()
         name = damaged_pack(cluster, noticed=True)
         cluster.network.down |= {A, C}
         with pytest.raises(ReadUnavailable, match=f"damaged on this node, and not repaired yet: {name} cannot be downloaded"):
-            await read_repair(cluster).whole(await applied(cluster))
+            await read_repair(cluster).ensure_intact(await applied(cluster))
         assert str((await cluster[B].replica()).aside).startswith("damaged")
         cluster.network.down.clear()
         await cluster.settle(60)
@@ -283,7 +283,7 @@ async def test_checks_caused_by_disk_errors_never_wait_for_checks_caused_by_clie
         value = await applied(cluster)
         name = damaged_pack(cluster, noticed=False)
         async with read_repair(cluster)._client.turn:  # held as during a full check of a large repository
-            for repository in (KEY, *(RepoId(f"mallory/{number}") for number in range(LOOKS_MAX))):
+            for repository in (KEY, *(RepoId(f"mallory/{number}") for number in range(CHECKS_MAX))):
                 read_repair(cluster).doubt(replace(value, repository=repository), "the same fetch again")
             assert await read_repair(cluster).failed(value, f"packed object 12 (stored in {name}.pack) is corrupt")
             assert scrub(cluster, B).repaired == 1
@@ -327,7 +327,7 @@ async def test_requests_that_hit_unrepairable_damage_do_not_postpone_the_next_at
         cluster.network.down |= {A, C}
         for _ in range(10):  # pushes: reads are refused as soon as the replica is set aside
             with pytest.raises(ReadUnavailable):
-                await read_repair(cluster).whole(await applied(cluster))
+                await read_repair(cluster).ensure_intact(await applied(cluster))
         cluster.network.down.clear()
         await cluster.settle(20)
         assert (await cluster[B].replica()).aside is None
@@ -347,7 +347,7 @@ async def test_damage_found_by_two_checks_is_repaired_once() -> None:
         cluster[B].store.repairer.restage = slow  # type: ignore[method-assign]
         value = await applied(cluster)
         read_repair(cluster).doubt(value, f"{name} cannot be read")
-        await read_repair(cluster).whole(value)
+        await read_repair(cluster).ensure_intact(value)
         await cluster.settle(5)
         assert fetched == [name]
 
@@ -366,7 +366,7 @@ async def test_a_pack_of_a_deleted_repository_is_not_put_into_its_successor() ->
             await asyncio.sleep(2)
 
         store.stage_downloaded = slow  # type: ignore[method-assign]
-        repair = asyncio.create_task(read_repair(cluster).whole(await applied(cluster)))
+        repair = asyncio.create_task(read_repair(cluster).ensure_intact(await applied(cluster)))
         await cluster.settle(1)
         assert (await cluster.delete(A)).kind is OutcomeKind.COMMITTED
         await cluster.create()
@@ -430,7 +430,7 @@ async def test_a_damaged_ref_is_repaired_without_checking_every_pack() -> None:
         store.checker.verify_presence = AsyncMock(wraps=store.checker.verify_presence)
         store.repositories[str(NAME)].refs[MAIN] = Oid("f" * 40)
         store.suspicions[str(NAME)] = Suspicion(False, {"refs/heads/main": 1})
-        await read_repair(cluster).whole(await applied(cluster))
+        await read_repair(cluster).ensure_intact(await applied(cluster))
         assert store.repositories[str(NAME)].refs[MAIN] == oid(2)
         assert not store.checker.verify_presence.called
 
@@ -446,11 +446,11 @@ async def test_fetches_share_a_comparison_but_none_that_began_before_them() -> N
 
         compared = cluster[B].store.checker.suspicion = AsyncMock(wraps=slow)
         value = await applied(cluster)
-        await asyncio.gather(*(read_repair(cluster).whole(value) for _ in range(16)))
+        await asyncio.gather(*(read_repair(cluster).ensure_intact(value) for _ in range(16)))
         assert compared.call_count == 2
-        await read_repair(cluster).whole(value, lately=True)
+        await read_repair(cluster).ensure_intact(value, lately=True)
         assert compared.call_count == 2
-        await read_repair(cluster).whole(value)
+        await read_repair(cluster).ensure_intact(value)
         assert compared.call_count == 3
 
 
@@ -463,7 +463,7 @@ async def test_the_report_on_many_lost_packs_is_short() -> None:
         await cluster.settle(3)
         cluster[B].store.repositories[str(NAME)].packs.clear()
         cluster[B].store.suspicions[str(NAME)] = Suspicion(True)
-        await read_repair(cluster).whole(await applied(cluster))
+        await read_repair(cluster).ensure_intact(await applied(cluster))
         (report,) = scrub(cluster, B).reports
         assert report.found[20:] == ("and 10 more",)
         assert len(cluster[B].store.repositories[str(NAME)].packs) == 30
@@ -483,7 +483,7 @@ async def test_a_pack_that_is_lost_again_while_it_is_repaired_is_downloaded_agai
 
         store.repairer.restore_pack = lost_again
         damaged_pack(cluster, noticed=True)
-        await read_repair(cluster).whole(await applied(cluster))
+        await read_repair(cluster).ensure_intact(await applied(cluster))
         assert packs == before
 
 

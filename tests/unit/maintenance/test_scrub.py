@@ -358,11 +358,11 @@ async def test_a_dry_run_reports_what_a_repair_would_do() -> None:
         integrity = box.runtime.integrity
         assert (await integrity.examine(KEY)) == RepairPlan((), "")
         await box.journal.set_aside(KEY, TWO_DIGESTS)
-        assert "no repair ends: version 2 has two digests" in (await integrity.examine(KEY)).would
+        assert "no repair can fix: version 2 has two digests" in (await integrity.examine(KEY)).would
         assert await box.journal.integrity.take_back(KEY, SetAside(Cause.DAMAGED, "found before")) == TWO_DIGESTS
         assert await box.journal.integrity.take_back(KEY, TWO_DIGESTS) is None
         await box.journal.set_aside(KEY, SetAside(Cause.DAMAGED, "found before"))
-        assert "would be taken back" in (await integrity.examine(KEY)).would
+        assert "would return to service" in (await integrity.examine(KEY)).would
         box.store.repositories[str(NAME)].refs.clear()
         plan = await integrity.examine(KEY)
         assert (len(plan.found), plan.would) == (1, "it would be set aside and repaired from the other nodes")
@@ -412,7 +412,7 @@ async def test_a_replica_stopped_by_an_internal_error_is_named_at_restart_and_re
         runtime = cluster[B].runtime
         assert "alarm on alice/project: internal error" in runtime.service.state().problem
         assert str((await cluster[B].replica()).aside).startswith("internal error")  # a scrub does not readmit it automatically
-        assert "it would be taken back, as its journal has it" in (await runtime.integrity.examine(KEY)).would
+        assert "it would be reloaded from the journal" in (await runtime.integrity.examine(KEY)).would
         assert (await runtime.integrity.repair(KEY)).problem == ""
         assert runtime.service.state().problem == ""
         await cluster.settle(5)
@@ -599,7 +599,7 @@ async def test_a_rejoin_interrupts_a_repair_which_then_resumes_afterwards() -> N
             await asyncio.sleep(0.01)
         assert ended == ["its own disk, to write that down"], "before anything is learned"
         await cluster.settle(60)
-        assert [report.problem for report in scrub(cluster, B).reports] == ["broken off, this node rejoins", ""]
+        assert [report.problem for report in scrub(cluster, B).reports] == ["aborted for a rejoin", ""]
         assert (await box.replica()).aside is None
         assert box.service.state().problem == ""
 

@@ -129,7 +129,7 @@ async def test_a_repository_is_not_given_up_while_its_last_voter_is_only_restart
         await cluster.settle(60)
         await cluster[C].crash()
         await cluster.settle(3)
-        with pytest.raises(RecoveryRefused, match="no copy of it answers: start node-3"):
+        with pytest.raises(RecoveryRefused, match="no copy is reachable: start node-3"):
             await recover(cluster, key, D)
 
 

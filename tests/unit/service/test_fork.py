@@ -118,4 +118,4 @@ async def test_a_fork_overtaken_by_a_push_is_not_reported_as_complete() -> None:
         forking = asyncio.create_task(fork(cluster))
         await cluster.settle(0.5)
         await cluster.push(A, 2, name=FORK)
-        assert "others have written" in (await forking).outcome.reason
+        assert "changed by others" in (await forking).outcome.reason

@@ -63,5 +63,5 @@ async def test_a_node_that_does_not_know_the_rights_says_so() -> None:
         await furnish(cluster)
         cluster.network.cut |= {frozenset((A, C)), frozenset((B, C))}
         await cluster.settle(11)
-        with pytest.raises(AccessRefused, match="cannot ask the others"):
+        with pytest.raises(AccessRefused, match="cannot confirm access rights"):
             await cluster[C].service.outcome_at(TxnId("lost"), Base(NAME.key, 0), by=Credential.of("alice-all"))

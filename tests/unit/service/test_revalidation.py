@@ -168,7 +168,7 @@ async def test_a_node_whose_disk_is_behind_says_so(node: Behind, monkeypatch: py
     monkeypatch.setattr(revalidation, "CATCH_UP_S", 30.0)
     monkeypatch.setattr(node.cluster[C].runtime.read_repair, "failed", lambda *_: asyncio.sleep(0, False))
     monkeypatch.setattr(
-        node.cluster[C].runtime.read_repair, "whole", lambda *_, **__: asyncio.sleep(0)
+        node.cluster[C].runtime.read_repair, "ensure_intact", lambda *_, **__: asyncio.sleep(0)
     )  # it may wait for still()
     async with (await node.cluster[C].replica()).still():
         answer = await node.push(node.seen, EMPTY_PACK)
@@ -179,7 +179,7 @@ async def test_without_a_majority_the_refusal_says_that_this_node_may_be_behind(
     node.cluster.network.down = {A, B}
     answer = await node.push(node.seen, EMPTY_PACK)
     excuse = (
-        b"(this node could not compare itself with the others: "
+        b"(this node could not check whether it is up to date: "
         b"an up-to-date read needs 2 of 3 voters; no answer from node-1, node-2; try again)"
     )
     assert b"ng refs/heads/x missing necessary objects " + excuse in answer.body
@@ -214,7 +214,7 @@ async def test_silent_peers_cost_one_timeout_in_total() -> None:
         assert not await check.moved()
         assert not await check.moved()
         assert asyncio.get_running_loop().time() - began_at == pytest.approx(revalidation.CATCH_UP_S)
-        assert check.excuse == " (this node could not compare itself with the others: not within 1 s; try again)"
+        assert check.lag_note == " (this node could not check whether it is up to date: not within 1 s; try again)"
 
 
 @pytest.mark.parametrize("more", [0, 1])

@@ -11,11 +11,11 @@ from node.service.read import shared_fetches
 from node.service.read.shared_answer import (
     GRACE_S,
     MEMORY_BYTES,
+    NOTICE_S,
     PACE_BYTES_PER_S,
     POLL_S,
     QUICK_BYTES_PER_S,
     READ_BYTES,
-    WORD_S,
     AnswerReader,
 )
 from node.service.read.shared_fetches import KEEP_S, WAIT_S, Fetches
@@ -244,7 +244,7 @@ async def test_queued_fetches_get_their_position_and_are_served_in_order() -> No
     await asyncio.gather(*map(fetch, range(3)))
     assert served == [0, 1, 2]
     assert words == [[], [0, 0], [1, 1, 0, 0]]
-    assert WORD_S * 2 < 12 < WORD_S * 3
+    assert NOTICE_S * 2 < 12 < NOTICE_S * 3
 
 
 @simulated
@@ -276,7 +276,7 @@ async def test_the_queue_order_is_computed_once_a_second(monkeypatch: pytest.Mon
     waiting = [node.fetch(number, Git()) for number in range(100)]
     await asyncio.gather(*map(wait, waiting))
     assert heard.count(Waiting(99)) == 3
-    assert len(found) <= 3 * WORD_S
+    assert len(found) <= 3 * NOTICE_S
     await node.fetches.close()
     await endless.aclose()
 
@@ -285,7 +285,7 @@ async def test_the_queue_order_is_computed_once_a_second(monkeypatch: pytest.Mon
 async def test_the_wait_for_a_slot_is_long_but_bounded() -> None:
     node = Node(turns=1)
     endless = reading(node.fetch("a", Git(takes_s=10 * WAIT_S)))
-    with pytest.raises(Busy, match="no turn came free within 60 minutes"):
+    with pytest.raises(Busy, match="did not start within 60 minutes"):
         await read(node.fetch("b", Git()))
     endless.cancel()
     await asyncio.gather(endless, return_exceptions=True)

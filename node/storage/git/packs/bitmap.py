@@ -16,7 +16,7 @@ from node.ports.object_checker import INDEX_OVER_PACKS, PART_INDEX
 from node.protocol.model.change import PackRef
 from node.protocol.model.ids import Oid
 from node.storage.files import fsync
-from node.storage.git.packs.multi_pack_index import beside_index, bitmap_of, named_in_index, trailed
+from node.storage.git.packs.multi_pack_index import beside_index, bitmap_of, has_valid_trailer, named_in_index
 from node.storage.git.packs.scratch_repository import ScratchRepository
 
 
@@ -26,7 +26,7 @@ def make_bitmap(scratch: ScratchRepository, repository: Path, packs: Sequence[Pa
     names = {pack.name for pack in packs}
     _link(source, linked, names)
     with suppress(FileNotFoundError):  # git reuses the previous bitmap, and need not walk that history again
-        if (old := bitmap_of(repository)) and trailed(old) and trailed(repository / INDEX_OVER_PACKS):
+        if (old := bitmap_of(repository)) and has_valid_trailer(old) and has_valid_trailer(repository / INDEX_OVER_PACKS):
             _link(source, linked, named_in_index(repository) - names)
             for file in (*beside_index(source), source / PART_INDEX):
                 os.link(file, linked / file.name)

@@ -75,7 +75,7 @@ def bitmap_of(folder: Path) -> Path | None:
     return path if path.is_file() else None
 
 
-def trailed(path: Path) -> bool:
+def has_valid_trailer(path: Path) -> bool:
     """Whether a file ends in the SHA-1 of everything before it."""
     body, tail = sha1(usedforsecurity=False), b""
     with path.open("rb", buffering=0) as file:

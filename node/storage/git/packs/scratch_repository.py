@@ -10,7 +10,7 @@ from typing import IO, TypeVar, cast
 
 from node.ports.errors import DiskFull, DiskRefused, PackRefused
 from node.protocol.messages import InlinePack
-from node.storage.git.process import Git, Spawned, git_words
+from node.storage.git.process import Git, Spawned, error_line
 from node.storage.git.receive.index_pack import name_alternate, remove
 
 T = TypeVar("T")
@@ -100,5 +100,5 @@ class ScratchRepository:
         if "No space left on device" in errors or "Disk quota exceeded" in errors:
             raise DiskFull("disk full")
         if code:
-            raise PackRefused(f"git {arguments[0]} ended with {code}: {git_words(errors)}")
+            raise PackRefused(f"git {arguments[0]} ended with {code}: {error_line(errors)}")
         return output

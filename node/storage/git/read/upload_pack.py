@@ -16,7 +16,7 @@ from pathlib import Path
 from node.ports.errors import FetchBroke, FetchRefused
 from node.ports.object_reader import Export, Log, RemoteArchive
 from node.protocol.model.ids import ZERO_OID, Oid
-from node.storage.git.process import READ_BYTES, Git, GitProcess, Spawned, git_words
+from node.storage.git.process import READ_BYTES, Git, GitProcess, Spawned, error_line
 from node.storage.git.receive.index_pack import objects_of
 
 HELD_BYTES = 1024**2
@@ -144,7 +144,7 @@ async def _streamed(git: Git, spawn: Callable[[], Spawned], request: bytes, held
 
 def _failure(code: int, errors: str, held: bytes) -> FetchBroke:
     """Classifies a failure as the client's or the node's (W1). upload-pack exits with ``DIED`` on an invalid request."""
-    said, answer = git_words(errors) or f"git upload-pack failed ({code})", held if _says_why(held) else b""
+    said, answer = error_line(errors) or f"git upload-pack failed ({code})", held if _says_why(held) else b""
     return (FetchRefused if code == DIED and not _OURS.match(errors) else FetchBroke)(said, answer)
 
 

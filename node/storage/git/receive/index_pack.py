@@ -24,7 +24,7 @@ from node.ports.errors import DiskFull, DiskRefused, PackRefused
 from node.protocol.messages import INLINE_PACK_BYTES_MAX, InlinePack
 from node.protocol.model.change import PackRef
 from node.storage.git.packs.packfile import MalformedPack, Pack, Parents, describe, describe_small
-from node.storage.git.process import Git, Spawned, git_words
+from node.storage.git.process import Git, Spawned, error_line
 
 IGNORED = (
     "badName",
@@ -196,7 +196,7 @@ class IndexPack:
     def _refusal(self, code: int, errors: str) -> PackRefused | DiskRefused:
         if "No space left on device" in errors or "Disk quota exceeded" in errors:
             return DiskFull("disk full")
-        words = git_words(errors)
+        words = error_line(errors)
         if "ut of memory" in words or "unable to create thread" in words:
             return OutOfMemory(f"{words}; {WHOLE_FILES}")
         if code < 0:

@@ -26,7 +26,7 @@ from node.storage.errors import is_environmental, mentions_environment
 from node.storage.files import fsync
 from node.storage.git.layout import CONFIG, usable
 from node.storage.git.locations import Locations
-from node.storage.git.packs.multi_pack_index import beside_index, trailed
+from node.storage.git.packs.multi_pack_index import beside_index, has_valid_trailer
 from node.storage.git.packs.pack_files import holds, pack_base
 from node.storage.git.process import Git
 from node.storage.git.stat_cache import FOREIGN
@@ -225,7 +225,7 @@ def verify_index(locations: Locations, name: str) -> Finding | None:
         return None
     for path in (folder / INDEX_OVER_PACKS, *beside_index(folder / "objects" / "pack")):
         with suppress(FileNotFoundError):  # there is none, or it was replaced meanwhile
-            if (not _readable(path) and os.path.lexists(path)) or not trailed(path):
+            if (not _readable(path) and os.path.lexists(path)) or not has_valid_trailer(path):
                 return Finding(PART_INDEX, "its checksum is wrong")
     return None
 

@@ -16,7 +16,7 @@ _Known = tuple[str, tuple[int, int]]
 
 
 class PathGuard:
-    """The files of an open journal. Any thread may call ``moved`` and ``wanting``."""
+    """The files of an open journal. Any thread may call ``moved`` and ``obstacle``."""
 
     def __init__(self, data_dir: Path, database: Path) -> None:
         """Raises ``OSError`` if the files at the paths are not those that this process has just opened."""
@@ -39,7 +39,7 @@ class PathGuard:
                 return f"{path} cannot be reached any more: {error.strerror}"
         return ""
 
-    def wanting(self) -> str:
+    def obstacle(self) -> str:
         """Returns what is missing before a journal can be reopened here, or an empty string. An unmounted mount point does not
         qualify: it is still a folder, but on the wrong disk."""
         try:

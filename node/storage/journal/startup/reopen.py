@@ -21,12 +21,12 @@ Open = Callable[[str], SqliteJournal]
 """Opens a journal; blocking. The argument is ``lost`` of ``SqliteJournal.open``."""
 
 
-async def another(old: SqliteJournal, open_: Open, say: Callable[[str], None]) -> SqliteJournal:
+async def reopen_journal(old: SqliteJournal, open_: Open, say: Callable[[str], None]) -> SqliteJournal:
     """Closes ``old``, and returns its replacement. Calls ``say`` with what it waits for, whenever that changes."""
     told = ""
     while True:
         await asyncio.sleep(PAUSE_S)
-        wants, fault = await asyncio.to_thread(old.place.wanting), False
+        wants, fault = await asyncio.to_thread(old.path_guard.obstacle), False
         if not wants:
             lost = await asyncio.to_thread(lambda: old.lost)
             try:

@@ -371,10 +371,10 @@ def test_a_queued_client_is_told_its_position(filled: Server, protocol: str, env
 @pytest.mark.parametrize(("protocol", "environment"), [("0", {}), ("2", {}), ("2", OLDER)])
 def test_a_queued_client_is_told_why_it_failed(filled: Server, protocol: str, environment: dict[str, str]) -> None:
     filled.service.queue = (1,)
-    filled.service.fails["upload_pack"] = Busy("no turn came free within 60 minutes; try again later")
+    filled.service.fails["upload_pack"] = Busy("the fetch did not start within 60 minutes; try again later")
     ran = filled.git("-c", f"protocol.version={protocol}", "clone", filled.url(), "copy", ok=False, **environment)
     assert ran.code == 128
-    assert "remote: no turn came free within 60 minutes" in ran.err or "remote error: no turn came free" in ran.err
+    assert "remote: the fetch did not start within 60 minutes" in ran.err or "remote error: the fetch did not" in ran.err
     del filled.service.fails["upload_pack"]
     filled.git("init", "--quiet", "stranger")
     fetch = ("fetch", filled.url(), "12" * 20)

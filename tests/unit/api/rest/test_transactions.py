@@ -67,7 +67,7 @@ async def test_without_a_majority_no_transaction_is_reported_absent() -> None:
         hidden = await furnish(cluster)
         cluster.network.cut |= {frozenset((A, B)), frozenset((A, C))}
         for txn in (NONE, hidden["private"]):
-            with pytest.raises(AccessRefused, match="cannot ask the others"):
+            with pytest.raises(AccessRefused, match="cannot confirm access rights"):
                 await find(cluster[A].service, EVE, txn, None, admin=False)
 
 

@@ -15,7 +15,7 @@ from dulwich.protocol import pkt_line
 
 from node.ports.errors import DiskRefused, FetchBroke, RepositoryAbsent, StorageError
 from node.storage.git import store as store_module
-from node.storage.git.process import Git, GitLimits, Spawned, git_words
+from node.storage.git.process import Git, GitLimits, Spawned, error_line
 from node.storage.git.read.upload_pack import HELD_BYTES, safe_protocol
 from node.storage.git.store import DiskObjects
 from node.storage.threads import Threads
@@ -142,8 +142,8 @@ async def test_a_slow_reader_holds_git_back(git: Git, tmp_path: Path) -> None:
 
 def test_git_errors_are_reported_without_paths() -> None:
     text = "error: object 12ab: hasDotgit: contains '.git'\nfatal: cannot open '/srv/data/.quarantine/x/pack/tmp_1': No"
-    assert git_words(text) == "object 12ab: hasDotgit: contains '.git'; cannot open tmp_1: No"
-    assert git_words("") == ""
+    assert error_line(text) == "object 12ab: hasDotgit: contains '.git'; cannot open tmp_1: No"
+    assert error_line("") == ""
 
 
 async def test_an_os_error_in_a_thread_is_a_refusal() -> None:

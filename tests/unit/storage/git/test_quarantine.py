@@ -350,7 +350,7 @@ async def test_a_slow_large_pack_loses_its_slot_to_waiting_pushes(tmp_path: Path
     await asyncio.sleep(0.2)
     assert not task.done()
     await (await receive(store, large)).discard()
-    with pytest.raises(PackRefused, match="too slow while other pushes wait"):
+    with pytest.raises(PackRefused, match="too slow while other pushes were waiting"):
         await task
     await store.close()
 
@@ -404,7 +404,7 @@ async def test_the_depth_of_nested_tags_is_limited(objects: DiskObjects) -> None
         things.append(tag(things[-1], b"v%d" % number))
     async with await receive(objects, pack_of(*things)) as received:
         _, refused = await received.examine([RefUpdate(RefName("refs/tags/v"), ZERO_OID, things[-1].oid)])
-    assert "tags of tags" in refused[RefName("refs/tags/v")]
+    assert "nested tags" in refused[RefName("refs/tags/v")]
 
 
 async def test_a_warm_process_sees_what_was_applied_after_it_started(tmp_path: Path) -> None:

@@ -84,7 +84,7 @@ async def test_a_plausible_index_for_wrong_content_is_refused(objects: DiskObjec
     index = index[:-40] + content[-20:]
     index += sha1(index).digest()
     lie = PackRef(f"pack-{content[-20:].hex()}", digest(content), len(content), digest(index), len(index))
-    with pytest.raises(PackRefused, match="git makes another index"):
+    with pytest.raises(PackRefused, match="git builds a different index"):
         await objects.repacker.check(REPOSITORY, await staged(objects, lie, content, index), register.needs(0).packs)
 
 
@@ -105,7 +105,7 @@ async def test_a_joined_pack_in_memory_is_checked_too(objects: DiskObjects, tmp_
     pack, index = indexed(tmp_path, content := pack_of(*things))
     await objects.stage_inline([(pack, InlinePack(pack.sha256, content, index))])
     await objects.repacker.check(REPOSITORY, pack, register.needs(0).packs)
-    with pytest.raises(PackRefused, match="another index"):
+    with pytest.raises(PackRefused, match="different index"):
         await objects.repacker.check(REPOSITORY, replace(pack, index_sha256=pack.sha256), register.needs(0).packs)
 
 

@@ -194,7 +194,7 @@ async def test_a_missing_pack_and_dangling_refs_are_detected(objects: DiskObject
     index.unlink()
     found = await objects.checker.verify_pack(value.name, ref, spend)
     assert found is not None
-    assert "not here" in found.detail
+    assert "is absent" in found.detail
     wrong = await objects.checker.verify_objects(value.name)
     assert wrong is not None
     assert wrong.part == "objects"

@@ -9,7 +9,7 @@ import pytest
 
 from node.protocol.levels import FINAL
 from node.storage.journal.journal import SqliteJournal
-from node.storage.journal.startup import file_check as startup_check
+from node.storage.journal.startup import file_check
 
 
 @pytest.mark.parametrize("fails", ["while running", "while closing"])
@@ -21,7 +21,7 @@ async def test_the_journal_survives_a_disk_that_can_create_no_file(tmp_path, mon
         if fails == "while running":
             journal.fail("an fsync failed")
         else:
-            patch.setattr(startup_check, "mark_closed", Mock(side_effect=sqlite3.OperationalError("database or disk is full")))
+            patch.setattr(file_check, "mark_closed", Mock(side_effect=sqlite3.OperationalError("database or disk is full")))
         await journal.close()
     assert journal.failed
     reopened = SqliteJournal.open(tmp_path, node="node-1", cluster="test")

@@ -316,7 +316,7 @@ async def test_the_creation_of_database_and_folder_is_synced(tmp_path: Path, mon
 
 
 async def test_a_second_opening_in_one_process_is_refused_too(journal: SqliteJournal, tmp_path: Path) -> None:
-    with pytest.raises(DataDirectoryInUse, match="this very process"):
+    with pytest.raises(DataDirectoryInUse, match="by this process"):
         open_(tmp_path)
 
 
@@ -350,7 +350,7 @@ async def test_an_unknown_format_is_refused(tmp_path: Path) -> None:
 async def test_somebody_elses_database_is_refused(tmp_path: Path) -> None:
     (tmp_path / FILE).parent.mkdir()
     alter(tmp_path, "CREATE TABLE holidays (day TEXT)")
-    with pytest.raises(JournalRefused, match="no journal of gitquorum"):
+    with pytest.raises(JournalRefused, match="not a gitquorum journal"):
         open_(tmp_path)
 
 

@@ -344,7 +344,7 @@ async def test_the_reopened_journal_trusts_nothing_that_it_finds(tmp_path: Path,
     journal, data, old = await lived(tmp_path)
     strike(data, old)
     await journal.look()
-    following = await reopen.another(journal, lambda lost: open_(data, lost), lambda wants: None)
+    following = await reopen.reopen_journal(journal, lambda lost: open_(data, lost), lambda wants: None)
     assert following.epochs.member_record.state is MemberState.REJOINING
     assert following.epochs.member_record.reason
     await promised(following, 9)
@@ -358,7 +358,7 @@ async def test_the_same_files_are_trusted_when_they_return(tmp_path: Path) -> No
     with pytest.raises(StorageError, match="was removed"):
         await promised(journal, 3)
     data.with_name("aside").rename(data)
-    following = await reopen.another(journal, lambda lost: open_(data, lost), lambda wants: None)
+    following = await reopen.reopen_journal(journal, lambda lost: open_(data, lost), lambda wants: None)
     assert following.epochs.member_record.state is MemberState.MEMBER
     assert following.identity.journal == journal.identity.journal
     await following.close()
@@ -386,7 +386,7 @@ async def test_reopening_waits_for_a_disk_and_reports_what_it_waits_for(
     remove(data, old)
     await journal.look()
     wants, said, opened = ["a disk", "a disk", ""], list[str](), list[str]()
-    monkeypatch.setattr(PathGuard, "wanting", lambda self: wants.pop(0) if wants else "")
+    monkeypatch.setattr(PathGuard, "obstacle", lambda self: wants.pop(0) if wants else "")
 
     def open_late(lost: str) -> SqliteJournal:
         opened.append(lost)
@@ -394,7 +394,7 @@ async def test_reopening_waits_for_a_disk_and_reports_what_it_waits_for(
             raise StorageError("no room")
         return open_(data, lost)
 
-    following = await reopen.another(journal, open_late, said.append)
+    following = await reopen.reopen_journal(journal, open_late, said.append)
     assert said == ["a disk", "its disk: no room"]
     assert len(opened) == 2
     await following.close()
@@ -411,9 +411,9 @@ def test_an_unmounted_mount_point_is_not_accepted_as_the_disk(tmp_path: Path, mo
         PathGuard(tmp_path / "disk" / "data", database)
     with database.open(), Path(f"{database}-wal").open():
         place = PathGuard(tmp_path / "disk" / "data", database)
-    assert place.wanting() == ""
+    assert place.obstacle() == ""
     mounted.discard(tmp_path / "disk")
-    assert place.wanting() == f"a disk: nothing is mounted at {tmp_path / 'disk'}"
+    assert place.obstacle() == f"a disk: nothing is mounted at {tmp_path / 'disk'}"
 
 
 # ---------------------------------------------------------------- restarting

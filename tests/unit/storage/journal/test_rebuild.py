@@ -94,7 +94,7 @@ async def test_a_file_beyond_repair_ends_all_writes_and_the_next_start_keeps_it_
     later = journal.write(promise(ballot(9)), at_ms=1)
     with pytest.raises(JournalDamaged, match="still wrong"):
         await waiting
-    with pytest.raises(DiskRefused, match="until the node is started again"):
+    with pytest.raises(DiskRefused, match="until the node is restarted"):
         await later
     assert "still wrong" in journal.failed
     await journal.close()
@@ -113,7 +113,7 @@ async def test_pages_that_cannot_be_read_are_given_up(tmp_path: Path, journal: S
     await journal.mark_rejoining("damaged", 1)
     with pytest.raises(StorageError):
         await journal.integrity.rebuild()
-    assert "started again" in journal.failed
+    assert "restarted" in journal.failed
 
 
 async def test_a_schema_with_invalid_utf8_is_damage_too(tmp_path: Path, journal: SqliteJournal) -> None:
@@ -137,7 +137,7 @@ async def test_a_schema_with_invalid_utf8_is_damage_too(tmp_path: Path, journal:
 
 
 async def test_a_rebuild_requires_the_rejoin_mark(journal: SqliteJournal) -> None:
-    with pytest.raises(StorageError, match="rejoining only"):
+    with pytest.raises(StorageError, match="only while its node is rejoining"):
         await journal.integrity.rebuild()
 
 

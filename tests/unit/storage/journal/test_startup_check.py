@@ -112,7 +112,7 @@ async def test_an_empty_journal_beside_its_log_is_refused_and_the_log_is_kept(ki
     log = (killed / LOG).read_bytes()
     assert log
     (killed / FILE).write_bytes(b"")
-    assert re.search("there is a log of it", await lost(killed))
+    assert re.search("its write-ahead log exists", await lost(killed))
     assert kept(killed, LOG) == log
 
 
@@ -121,7 +121,7 @@ async def test_a_journal_of_zeros_is_refused(killed: Path, with_log: bool) -> No
     (killed / FILE).write_bytes(bytes((killed / FILE).stat().st_size))
     if not with_log:
         (killed / LOG).unlink()
-    assert re.search("its header is not what was written", await lost(killed))
+    assert re.search("its header is corrupt", await lost(killed))
 
 
 @pytest.mark.parametrize("tail", ["zeros", "half", "noise"])
