@@ -15,7 +15,7 @@ from api.rest.schemas.common import example
 from api.rest.tagged import TaggedRoute
 from api.web.contents import QUERY_LENGTH_MAX
 from api.web.revisions import rev_of
-from node.ports.errors import FetchBroke
+from node.ports.errors import FetchFailed
 from node.ports.service import Service
 from node.workers.html.links import PATH_LENGTH_MAX
 from node.workers.jobs import Job
@@ -93,7 +93,7 @@ class SearchRoutes:
         await contents.check(register)
         if made.unreadable:
             contents.doubt(register, made.unreadable)
-            raise FetchBroke(made.unreadable)
+            raise FetchFailed(made.unreadable)
         if made.status != 200:
             raise problem("no-such-path" if made.status == 404 else "invalid-request", made.title)
         return answer(SearchResult.model_validate_json(made.html), headers=read_headers(register, fresh.consistency))

@@ -59,8 +59,8 @@ class Replay:
         self.sync()
         times.accepted(ME, 0.001, monotonic())
         for peer in PEERS:
-            self.report.asked[peer] += 1
-            times.hear(peer, self.vote, monotonic())
+            self.report.prepares_sent[peer] += 1
+            times.record_reply(peer, self.vote, monotonic())
             self.report.heard(peer, self.vote, 1.0)
         times.close("decide", monotonic())
         for phase in ("answer", ""):

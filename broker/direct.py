@@ -94,11 +94,11 @@ class HttpPeers:
             for node, url in self._urls.items() - before.items():
                 pools[node] = HttpPeer(url, size, partial(self.tls, node))
 
-    async def ask(self, to: NodeId, message: DirectRequest, *, timeout_s: float) -> DirectReply:
+    async def request(self, to: NodeId, message: DirectRequest, *, timeout_s: float) -> DirectReply:
         sealed = self._seal(to, message)
         return self._open(sealed, await self._answer_to(sealed, timeout_s))[sealed.messages[0].id]
 
-    async def ask_together(self, to: NodeId, queries: Collection[Query], *, timeout_s: float) -> Answers:
+    async def query_batch(self, to: NodeId, queries: Collection[Query], *, timeout_s: float) -> Answers:
         if to not in self._urls:
             raise PeerUnreachable(f"{to} is no peer")
         asked = {self.codec.origins.next_id(): query for query in queries}
@@ -180,7 +180,7 @@ class HttpPeers:
             return await self._post_once(sealed, word, answer_bytes_max)
         except Dropped as error:
             # Most likely an idle connection that the peer was just closing.
-            if not error.silent or (self._budget is not None and not self._budget.take()):
+            if not error.silent or (self._budget is not None and not self._budget.try_spend()):
                 raise NoAnswer(f"{sealed.receiver} did not answer: {error}") from error
         try:
             return await self._post_once(sealed, word, answer_bytes_max)

@@ -118,7 +118,7 @@ class Runtime:
         self._bucket = bucket
         self._tasks = Tasks()
         self._supervisor = supervisor = Supervisor(clock)
-        self.parted = asyncio.Event()
+        self.journal_abandoned = asyncio.Event()
         """Set when the journal is gone and no longer in use. ``serve.py`` then starts over with a new one."""
         self._disk = disk = Disk(config, journal, store)
         self.nodes = nodes = nodes or Nodes(config)
@@ -195,7 +195,7 @@ class Runtime:
         self._overview = overview = NodeOverview(context, registry, records, disk, usage)
         self._node_list = NodeListKeeper(context)
         self.shared_keys = SharedKeyService(config, nodes, signer, self._node_list)
-        probe = probe or (lambda node, _: peers.ask(node, Ping(), timeout_s=config.suspect_after_s))
+        probe = probe or (lambda node, _: peers.request(node, Ping(), timeout_s=config.suspect_after_s))
         self.service = ClientService(
             context,
             registry,
@@ -260,7 +260,7 @@ class Runtime:
         """Replay the journal, remove leftovers, connect, and contact the peers. Earlier doubts are then settled. A rejoining
         node replays its journal only after restoring it. Raises ``StorageError``."""
         if self._context.journal.epochs.member_record.state is not MemberState.REJOINING:
-            await self._registry.place_all()
+            await self._registry.replay_once()
         peers, spawn, supervisor = self._context.peers, self._tasks.spawn, self._supervisor.run
         await peers.outbox.start(self.serving)
         spawn(peers.heartbeats.run())
@@ -344,12 +344,12 @@ class Runtime:
         journal = self._context.journal
         while not journal.gone:
             await asyncio.sleep(JOURNAL_WATCH_S)
-            await journal.look()
-        if await self.membership.part():
-            self.parted.set()
+            await journal.check_gone()
+        if await self.membership.abandon_journal():
+            self.journal_abandoned.set()
 
     def _on_pong(self, peer: NodeId, pong: Pong) -> None:
-        self.membership.met(peer, pong)
+        self.membership.on_heartbeat(peer, pong)
         self._node_list.pongs[peer] = pong
         self._context.outposts.heard[peer] = pong.outposts or ()
         self.hooks.exchange.versions[peer] = pong.version

@@ -100,7 +100,7 @@ def serve(config_path: Path, log_file: Path | None = None) -> None:
     one_heap()
     faulthandler.enable(2)  # if the interpreter crashes, the log says where
     sys.setswitchinterval(SWITCH_INTERVAL_S)
-    take_descriptors()
+    raise_file_limit()
     try:
         check_environment()
         opened = migrate_settings(config_path)
@@ -123,7 +123,7 @@ def one_heap() -> None:
         mallopt(M_ARENA_MAX, 1)
 
 
-def take_descriptors() -> None:
+def raise_file_limit() -> None:
     """Raise the limit of open files to ``DESCRIPTORS``, or as far as the system allows."""
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     wanted = DESCRIPTORS if hard == resource.RLIM_INFINITY else min(DESCRIPTORS, hard)
@@ -243,7 +243,7 @@ async def _live(
     cut = asyncio.Event()
 
     async def follow() -> SqliteJournal:
-        await runtime.parted.wait()
+        await runtime.journal_abandoned.wait()
         following = await reopen_journal(journal, open_, lambda wants: setattr(runtime.membership, "wants", wants))
         cut.set()
         return following
@@ -295,7 +295,7 @@ async def _learn_access(runtime: Runtime) -> None:
     requests. A load balancer may not have noticed a quick restart."""
     give_up_at = asyncio.get_running_loop().time() + LEARN_ACCESS_S
     while runtime.status.ready("write") and asyncio.get_running_loop().time() < give_up_at:
-        if await runtime.service.access.ask():
+        if await runtime.service.access.try_refresh():
             return
 
 
@@ -347,7 +347,7 @@ async def _probe(config: Config, own: Keyring, epochs: SeenEpochs, node: NodeId,
     mutual = None if config.mutual_tls == "off" else PeerTls(signer.private, signer.public_keys)
     peers = HttpPeers(Codec(config.signed_cluster, config.me, signer, epochs), {node: record.url}, mutual=mutual)
     try:
-        return cast(Pong, await peers.ask(node, Ping(), timeout_s=PROBE_S))
+        return cast(Pong, await peers.request(node, Ping(), timeout_s=PROBE_S))
     finally:
         await peers.stop()
 

@@ -10,12 +10,12 @@ from node.hooks.sender import Sender
 from node.maintenance.repair.read_repair import HEAL_S, ReadRepair
 from node.outposts.carrier import Carrier
 from node.outposts.service import OutpostService
-from node.ports.errors import FetchBroke, ReadUnavailable, RepositoryAbsent, TransportError
+from node.ports.errors import FetchFailed, ReadUnavailable, RepositoryAbsent, TransportError
 from node.ports.large_files import Bucket
 from node.ports.levels import Upgrades
 from node.ports.nodes import NodeAdministration
 from node.ports.objects import Stored
-from node.ports.service import ReplicaView, Waiting, Wanted
+from node.ports.service import ReplicaView, UploadPackRequest, Waiting
 from node.protocol.messages import History, HistoryEntry, Query, Status
 from node.protocol.model.ids import NodeId, RepoId
 from node.protocol.model.names import RepositoryName
@@ -86,7 +86,7 @@ class ClientService:
         self.upgrade = upgrade
         self.nodes = nodes
         self.reads = reads = Reads(context, registry, read_repair)
-        self.read, self.look = reads.read, reads.look
+        self.read, self.require_exists = reads.read, reads.require_exists
         self.writes = writes = Writes(context, registry, records, disk, read_repair, reads, access)
         self.routing = NodeRouting(context, registry, writes.limiter, disk)
         directory = Directory(context, registry)
@@ -160,7 +160,7 @@ class ClientService:
         if peer in self._context.peers.silent:
             return None
         with suppress(TransportError):
-            return await self._context.peers.ask(peer, Query(repository), timeout_s=1.0)
+            return await self._context.peers.request(peer, Query(repository), timeout_s=1.0)
         return None
 
     async def history(self, name: RepositoryName, since: int, limit: int, *, earlier: bool = False) -> Sequence[HistoryEntry]:
@@ -177,7 +177,7 @@ class ClientService:
         question = History(repository, since if earlier else max(since, found.deleted_at_version), limit, with_packs=False)
         for voter in locator.ranked(repository, found.voters.others(self._context.config.me)):
             with suppress(TransportError):
-                return (await self._context.peers.ask(voter, question, timeout_s=2.0)).entries
+                return (await self._context.peers.request(voter, question, timeout_s=2.0)).entries
         raise ReadUnavailable("no node that stores this repository is reachable; try again")
 
     async def _deleted_at(self, repository: RepoId) -> int:
@@ -186,9 +186,11 @@ class ClientService:
 
     def expect_fetch(self, register: Register) -> None:
         if (replica := self._registry.peek(register.repository)) is not None:
-            replica.place_soon()
+            replica.write_out_soon()
 
-    def upload_pack(self, register: Register, wanted: Wanted, *, client: str = "") -> AsyncIterator[bytes | Stored | Waiting]:
+    def upload_pack(
+        self, register: Register, wanted: UploadPackRequest, *, client: str = ""
+    ) -> AsyncIterator[bytes | Stored | Waiting]:
         repository = register.repository
         key = repository, register.position, self._read_repair.repair_number(repository), wanted.protocol, wanted.same
         return self._fetches.fetch(
@@ -199,10 +201,10 @@ class ClientService:
             lambda: self._read_repair.settled(repository),
         )
 
-    async def _pieces(self, register: Register, wanted: Wanted) -> AsyncGenerator[bytes, None]:
+    async def _pieces(self, register: Register, wanted: UploadPackRequest) -> AsyncGenerator[bytes, None]:
         """Yields git's output. If damage is found before anything has been sent, git runs again after the repair."""
         replica = await self._registry.get(register.repository)
-        if not await replica.place(register.position.version, HEAL_S, patient=True):
+        if not await replica.write_out(register.position.version, HEAL_S, patient=True):
             raise ReadUnavailable(f"this node cannot write the files of {register.name} now; try again, or ask another node")
         await self._read_repair.ensure_intact(register)
         for run in range(1, RUNS_MAX + 1):
@@ -223,16 +225,16 @@ class ClientService:
             except RepositoryAbsent as absent:  # its folder was removed a moment ago; or it was deleted
                 if run == RUNS_MAX or not await self._read_repair.failed(register, f"not a git repository: {absent}", repairs):
                     raise
-            except FetchBroke as broke:
+            except FetchFailed as broke:
                 if begun:
                     self._read_repair.doubt(register, str(broke))
                     raise
                 if run == RUNS_MAX:  # each run showed damage, so the request is not the cause
-                    raise FetchBroke(str(broke), broke.answer) from broke
+                    raise FetchFailed(str(broke), broke.answer) from broke
                 if not await self._read_repair.failed(register, str(broke), repairs):
                     raise
 
     async def size_bytes(self, name: RepositoryName) -> int:
         replica = await self._registry.get(name.key)
-        await replica.place()
+        await replica.write_out()
         return await self._context.store.reader.size_bytes(replica.applied_register.name or str(name))

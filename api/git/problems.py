@@ -13,7 +13,7 @@ from api.problems import Problem, ProblemType, problem
 from node.ports.errors import (
     AccessRefused,
     Busy,
-    FetchBroke,
+    FetchFailed,
     FetchRefused,
     ReadUnavailable,
     RepositoryAbsent,
@@ -23,7 +23,7 @@ from node.ports.errors import (
 from node.protocol.model.names import BadRepositoryName
 
 FAILURES = (
-    Problem, AccessRefused, BadRepositoryName, RepositoryAbsent, ReadUnavailable, Busy, StorageError, FetchBroke,
+    Problem, AccessRefused, BadRepositoryName, RepositoryAbsent, ReadUnavailable, Busy, StorageError, FetchFailed,
     BadPktLine, BadPushRequest, BadFetchRequest, BodyRefused,
 )  # fmt: skip
 
@@ -67,7 +67,7 @@ def problem_of(error: Exception) -> Problem:
             return problem("busy", str(error))
         case FetchRefused():
             return git_problem("malformed-git-request", str(error))
-        case StorageError() | FetchBroke():
+        case StorageError() | FetchFailed():
             return problem("storage-failed", str(error))
         case TooManyBytes() | BodyTooLarge():
             return problem("body-too-large", str(error))

@@ -30,7 +30,7 @@ async def read(service: Service, exchange: GitExchange, name: RepositoryName, fr
 async def look(service: Service, exchange: GitExchange, name: RepositoryName, fresh: Freshness) -> Register:
     """Reads locally for the v2 capabilities, which only reveal that the repository exists. Refs come in a separate request,
     which consults the peers. Whatever that request would refuse is refused here already, where git reports errors best."""
-    register = await service.look(name, fresh.consistency, client=exchange.client)
+    register = await service.require_exists(name, fresh.consistency, client=exchange.client)
     exchange.position, exchange.consistency = register.position, Consistency.LOCAL
     return register
 

@@ -22,7 +22,7 @@ from api.problems import Problem
 from api.request_log import RequestLogEntry, Told
 from node.access.rules import Credential, Ruling
 from node.config import Config
-from node.ports.errors import AccessRefused, DiskRefused, NodeError, PackRefused, PreReceiveBroke, RepositoryAbsent
+from node.ports.errors import AccessRefused, DiskRefused, NodeError, PackRefused, PreReceiveFailed, RepositoryAbsent
 from node.ports.objects import EMPTY_PACK
 from node.ports.service import Command, Consistency, Service
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
@@ -154,7 +154,7 @@ async def _push(
             progress=band.progress,
             say=band.say,
         )
-    except (PackRefused, DiskRefused, PreReceiveBroke) as error:
+    except (PackRefused, DiskRefused, PreReceiveFailed) as error:
         return error, {}
     except NodeError as error:
         if exchange.started or exchange.stock_git:

@@ -10,7 +10,7 @@ from types import MappingProxyType
 from api.addresses import transaction_path
 from api.git.pkt import FLUSH_PKT, pkt
 from node.common.text.printable import printable
-from node.ports.errors import Busy, NodeError, PreReceiveBroke
+from node.ports.errors import Busy, NodeError, PreReceiveFailed
 from node.ports.service import Command
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 
@@ -43,7 +43,7 @@ def report(
             reasons |= {ref: None for ref, copy in written_as.items() if copy is None and not atomic}
         case Busy():
             unpack, reasons = f"{BUSY}: {outcome}", {command.ref: BUSY for command in commands}
-        case PreReceiveBroke() | LimitExceeded():
+        case PreReceiveFailed() | LimitExceeded():
             unpack, reasons = "ok", {command.ref: str(outcome) for command in commands}
         case _:
             unpack, reasons = str(outcome), {command.ref: UNPACK_FAILED for command in commands}

@@ -16,9 +16,9 @@ from api.git.fetch_request import BundleUri, FetchRequest, LsRefs, Nothing, Obje
 from api.git.pkt import FLUSH_PKT
 from api.request_log import RequestLogEntry, Told
 from node.config import Config
-from node.ports.errors import FetchBroke, FetchRefused, NodeError, RepositoryAbsent, TooSlow
+from node.ports.errors import FetchFailed, FetchRefused, NodeError, RepositoryAbsent, TooSlow
 from node.ports.objects import Stored
-from node.ports.service import Service, Waiting, Wanted
+from node.ports.service import Service, UploadPackRequest, Waiting
 from node.protocol.model.register import Register
 
 BundleList = Callable[[Register], Awaitable[bytes]]
@@ -68,7 +68,7 @@ async def answer_fetch(
         await send_pieces(exchange, RESULT, ls_refs(register, asked))
     else:
         body = share.one_copy((register.repository, version, asked.same), body)
-        wanted = Wanted(body, "version=2" if version == 2 else "", asked.same)
+        wanted = UploadPackRequest(body, "version=2" if version == 2 else "", asked.same)
         await _stream(exchange, asked, service.upload_pack(register, wanted, client=exchange.client))
 
 
@@ -114,7 +114,7 @@ async def _send_all(client: FetchAnswer, log_entry: RequestLogEntry, answer: Asy
         log_entry.alias = "fetch cut short" if client.begun else ""
         if client.begun:
             return  # leave the response truncated: one that ended normally would look complete to the client
-        if isinstance(error, FetchBroke) and error.answer:
+        if isinstance(error, FetchFailed) and error.answer:
             await client.write(error.answer)
         elif client.waited:
             await client.refuse(str(error))

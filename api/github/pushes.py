@@ -9,7 +9,7 @@ from api.freshness import position_headers
 from api.github.request import ApiRequest
 from api.problems import Problem, ProblemType, problem
 from api.rest.outcomes import note, raise_aborted
-from node.ports.errors import PackRefused, PreReceiveBroke
+from node.ports.errors import PackRefused, PreReceiveFailed
 from node.ports.objects import EMPTY_PACK
 from node.ports.service import Command
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
@@ -96,7 +96,7 @@ async def _push(req: ApiRequest, commands: Sequence[Command], made: Made, key: s
         outcome = await req.service.push(await req.target(), commands, pack, by=req.by, say=hear, key=key, stores=stores)
     except PackRefused as error:
         raise problem("push-refused", f"Git refuses these objects: {error}.") from error
-    except PreReceiveBroke as error:
+    except PreReceiveFailed as error:
         raise problem("not-ready", f"Nothing was written: {error}.") from error
     if outcome.kind is OutcomeKind.REJECTED:
         what, reason = outcome.rejections[0] if outcome.rejections else ("Refused", outcome.reason)

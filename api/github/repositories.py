@@ -107,7 +107,7 @@ async def create(req: ApiRequest) -> Response:
     if (public or asked.description) and not req.service.access.open:
         patch = {str(name).lower(): {"public": public, "about": asked.description or ""}}
         require_committed(req, await req.service.edit_access(req.by, patch))
-        await req.service.access.ask()
+        await req.service.access.try_refresh()
     if asked.auto_init:
         body = msgspec.json.encode({"message": "Initial commit", "content": b64encode(f"# {name.name}\n".encode()).decode()})
         await contents.write_file("put_file", replace(new, parts={**new.parts, "path": "README.md"}, body=body))

@@ -204,7 +204,7 @@ class AccessRoutes:
     async def show(self, request: Request, cursor: Cursor = None, limit: Limit = 100) -> Response:
         """The records that the caller may edit."""
         access, after = self._service.access, read_cursor(cursor)
-        await access.ask()  # refresh if possible; without a majority, local records are still useful
+        await access.try_refresh()  # refresh if possible; without a majority, local records are still useful
         who = await visitor(access, by(request))
         records = access.snapshot.records
         async with self._listing:
@@ -253,9 +253,9 @@ class AccessRoutes:
 
     async def of_repository(self, request: Request, name: Name) -> Response:
         """Who may do what with a repository, and why."""
-        register = await self._service.look(name, Consistency.LINEARIZABLE)
+        register = await self._service.require_exists(name, Consistency.LINEARIZABLE)
         access = self._service.access
-        await access.ask()
+        await access.try_refresh()
         roles = [
             Role(who=who, may=str(right), because=why) for who, right, why in roles_of(access.snapshot, name.key, access.now)
         ]

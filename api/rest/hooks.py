@@ -115,7 +115,7 @@ class HookRoutes:
     async def test(self, request: Request, hook: HookPath) -> Response:
         """Send a test event from this node, and wait up to 10 s for the receiver."""
         reception = await self._service.hooks.test(by(request), hook)
-        return answer(HookTested(name=hook, ok=reception.ok, status=reception.status or None, detail=reception.said))
+        return answer(HookTested(name=hook, ok=reception.ok, status=reception.status or None, detail=reception.summary))
 
 
 def _shown(state: HookState) -> HookShown:

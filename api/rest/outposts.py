@@ -17,7 +17,7 @@ from api.rest.parameters import Cursor, Fresh, Limit, Name, only, read_cursor, w
 from api.rest.schemas.outposts import Conflict, ConflictPage, OutpostInfo, OutpostPage
 from api.rest.tagged import TaggedRoute
 from node.catalog.node_edits import REGION_PATTERN
-from node.catalog.repositories import Writes, asked_of
+from node.catalog.repositories import Writes, requested_name
 from node.config import Config
 from node.ports.errors import RepositoryAbsent
 from node.ports.outposts import OutpostState
@@ -154,7 +154,7 @@ class OutpostRoutes:
 
     def _of(self, name: RepositoryName) -> Response:
         if not self._service.access.snapshot.lists.is_live(name.key):
-            raise RepositoryAbsent(f"repository {asked_of(name)} does not exist")
+            raise RepositoryAbsent(f"repository {requested_name(name)} does not exist")
         return answer(OutpostPage(outposts=_shown(self._service.outposts.of(name.key)), next=None))
 
 

@@ -46,7 +46,7 @@ class QuotaRoutes:
 
     async def of_repository(self, name: Name) -> Response:
         """The usage and quota of a repository. Its owner's quota applies too."""
-        await self._service.look(name, Consistency.LINEARIZABLE)
+        await self._service.require_exists(name, Consistency.LINEARIZABLE)
         used, limit = await self._service.quotas.usage(name.key)
         return answer(Quota(name=str(name), used_bytes=used, quota_bytes=limit))
 

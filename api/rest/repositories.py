@@ -54,7 +54,7 @@ from api.rest.schemas.repositories import (
 from api.rest.tagged import TaggedRoute
 from node.access.records import REGISTER, RecordRefused
 from node.access.rules import Right, Who, right_of
-from node.catalog.repositories import asked_of
+from node.catalog.repositories import requested_name
 from node.config import Config
 from node.ports.lfs import Forked
 from node.ports.service import Consistency, Service
@@ -251,7 +251,7 @@ class RepositoryRoutes:
     ) -> Response:
         """Delete a repository: into the trash if the cluster has one. Otherwise its refs are gone, and its history stays."""
         key = key_of(request)
-        content = Content(ChangeKind.DELETE, asked_of(name).key)
+        content = Content(ChangeKind.DELETE, requested_name(name).key)
         self._keys.check(_of(request, key), content)
         outcome = await self._service.delete(name, by=by(request), key=key, permanent=permanent == "true")
         note(request, outcome)

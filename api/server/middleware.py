@@ -29,7 +29,7 @@ from node.config import Config
 from node.ports.errors import (
     AccessRefused,
     Busy,
-    FetchBroke,
+    FetchFailed,
     QuotaExceeded,
     ReadUnavailable,
     RepositoryAbsent,
@@ -123,7 +123,7 @@ def noted(error: Exception, scope: Scope) -> Problem:
     what, log_entry = as_problem(error), log_entry_of(scope)
     if what.kind.slug == "internal-error":
         log.error("internal error", path=scope["path"], request_id=log_entry.request_id, exc_info=error)
-    elif isinstance(error, StorageError | FetchBroke):
+    elif isinstance(error, StorageError | FetchFailed):
         log.error("storage failed", error=str(error), request_id=log_entry.request_id)
     log_entry.refuse(what)
     return what
@@ -157,7 +157,7 @@ def as_problem(error: Exception) -> Problem:
             return problem("quota-exceeded", f"{_sentence(str(error))}.")
         case Busy():
             return problem("busy", f"{_sentence(str(error))}.")
-        case StorageError() | FetchBroke():
+        case StorageError() | FetchFailed():
             return problem("storage-failed")
         case _:
             return problem("internal-error")

@@ -8,7 +8,7 @@ from api.git.budget import SMALL_BYTES, Share
 from api.git.fetch_request import BadFetchRequest
 from api.git.pkt import packets
 from api.ssh.call import Call
-from node.ports.errors import FetchBroke
+from node.ports.errors import FetchFailed
 from node.ports.object_reader import RemoteArchive
 
 _ARGUMENT = re.compile(rb"argument (?:--(?:format|prefix)(?:=[^\0]*)?|-[0-9vl]|--verbose|--list|--|[^-\0][^\0]*)")
@@ -33,6 +33,6 @@ async def archive(call: Call) -> None:
 
         try:
             await exchange.until_gone(send())
-        except FetchBroke as broke:
+        except FetchFailed as broke:
             await call.channel.write([broke.answer])  # pass on git's own error message
             raise

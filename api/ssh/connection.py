@@ -101,7 +101,7 @@ class SshConnection:
         if not access.known or (fingerprint not in access.snapshot.keys and not self._asked):
             self._asked = True
             for _ in range(TRIES):
-                if await access.ask():
+                if await access.try_refresh():
                     break
             else:
                 raise _Ended("this node cannot ask the others for access rights: try again, or ask another node")

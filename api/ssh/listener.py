@@ -99,7 +99,7 @@ class SshListener:
 
     async def _keep(self, host_keys: HostKeys) -> None:
         while self._ends_at is None:
-            if host_keys.look():
+            if host_keys.reload():
                 log.info("new host keys in use", keys=" ".join(host_keys.fingerprints))
                 self._fork_server.retire()
             state = self._adjust(host_keys)
@@ -113,7 +113,7 @@ class SshListener:
             await asyncio.sleep(POLL_S if self._listener or state.problem else CLOSED_POLL_S)
 
     def _adjust(self, host_keys: HostKeys) -> SshState:
-        if (strange := host_keys.strange) or not self._serves():
+        if (strange := host_keys.mismatch) or not self._serves():
             self._close()
             return SshState("closed", strange and f"the SSH port is closed, because {strange}")
         try:

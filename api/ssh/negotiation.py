@@ -17,7 +17,7 @@ from api.git.upload_pack import look_at
 from api.ssh.call import Call
 from node.ports.errors import TooSlow
 from node.ports.objects import Stored
-from node.ports.service import Waiting, Wanted
+from node.ports.service import UploadPackRequest, Waiting
 from node.protocol.model.register import Register
 
 NAK = pkt(b"NAK\n")
@@ -104,7 +104,9 @@ class _Dialogue:
         await self._call.check()
         ssh_context.rate_limiter.count(self._exchange.client)
         parser, before, lines = PktParser(ssh_context.config.fetch_request_bytes_max), list[bytes](), list[bytes]()
-        answer = ssh_context.service.upload_pack(self._register, Wanted(body, "", asked.same), client=self._exchange.client)
+        answer = ssh_context.service.upload_pack(
+            self._register, UploadPackRequest(body, "", asked.same), client=self._exchange.client
+        )
         async with aclosing(answer):  # type: ignore[type-var]
             async for piece in answer:
                 await asyncio.sleep(0)

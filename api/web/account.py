@@ -24,7 +24,7 @@ DAYS = {"7": "a week", "30": "30 days", "90": "90 days", "365": "a year", "never
 async def show(req: PageRequest, typed: Typed | None = None) -> Page:
     """Shows the account. As in REST, only a token with full permissions can list the other tokens."""
     access, typed = req.service.access, typed or Typed()
-    await access.ask()  # refresh if possible; without a majority, local records are still useful
+    await access.try_refresh()  # refresh if possible; without a majority, local records are still useful
     who = req.who = await access.require(req.by, Right.FETCH, SELF)
     snapshot, current = access.snapshot, who.name.rpartition("/")[2]
     user, manages = snapshot.user(who.holder), who.may >= Right.ADMIN

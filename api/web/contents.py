@@ -9,7 +9,7 @@ from starlette.responses import RedirectResponse, Response
 from api.web.page_request import NotFound, Page, PageRequest
 from api.web.revisions import Rev, branches, default_branch, guess, place_of, qualified, rev_of
 from node.access.rules import Right
-from node.ports.errors import FetchBroke
+from node.ports.errors import FetchFailed
 from node.workers.html.links import fits
 from node.workers.jobs import Job, Made
 
@@ -84,7 +84,7 @@ async def refs(req: PageRequest) -> Page:
 
 
 async def make(req: PageRequest, kind: str, rev: Rev, path: str = "", **options: Any) -> Made:
-    """Runs a job for this repository in a worker process. Raises ``Busy``, ``ReadRefused``, ``FetchBroke``."""
+    """Runs a job for this repository in a worker process. Raises ``Busy``, ``ReadRefused``, ``FetchFailed``."""
     contents, register = req.service.contents, req.register
     folder = await contents.folder(register)
     job = Job(kind, str(folder.path), str(req.name), folder.copy, rev.word, rev.oid, path, root=req.root, **options)
@@ -92,7 +92,7 @@ async def make(req: PageRequest, kind: str, rev: Rev, path: str = "", **options:
     await contents.check(register)
     if made.unreadable:
         contents.doubt(register, made.unreadable)
-        raise FetchBroke(made.unreadable)
+        raise FetchFailed(made.unreadable)
     return made
 
 

@@ -20,7 +20,7 @@ from api.web.contents import make
 from api.web.frame import GUARDS
 from api.web.page_request import Page, PageRequest
 from api.web.revisions import place_of, rev_of
-from node.ports.errors import Busy, FetchBroke, NodeError, TooSlow
+from node.ports.errors import Busy, FetchFailed, NodeError, TooSlow
 from node.ports.object_reader import Export
 from node.protocol.model.ids import Digest
 from node.protocol.model.lfs import LargeFile
@@ -104,7 +104,7 @@ async def download(req: PageRequest, wanted: Export | LargeFile, media_type: str
         except (ClientStalled, TooSlow) as error:
             exchange.log_entry.tell("left", str(error))
         except NodeError as error:
-            beyond = isinstance(error, FetchBroke) and BEYOND_GIT.search(str(error))
+            beyond = isinstance(error, FetchFailed) and BEYOND_GIT.search(str(error))
             if beyond and not exchange.started:
                 raise problem("invalid-request", "Git cannot make this download. Clone the repository.") from error
             if not exchange.started:

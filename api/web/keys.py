@@ -14,7 +14,7 @@ async def add(req: PageRequest, holder: str, fields: Fields) -> Page | None:
         key = public_key(fields.get("key", ""))
     except ValueError as error:
         raise NotDone(f"Not done: {error}.", at="key") from error
-    await req.service.access.ask()
+    await req.service.access.try_refresh()
     if (old := keys_of(req.service.access.snapshot.records.get(holder)).get(name)) and old.key.split()[:2] != key.split():
         raise NotDone(f"Not done: there is a key {name} already. Choose another name, or remove that one.", 409)
     said = f"Anyone with the private key can {'read and push' if may == 'write' else 'read'} as {holder}."

@@ -90,7 +90,7 @@ async def _create(req: PageRequest, fields: dict[str, str]) -> RepositoryName:
 async def _describe(req: PageRequest, name: RepositoryName, about: str) -> None:
     """Sets the description only if there is none, so that a form that is resubmitted much later cannot overwrite one."""
     access = req.service.access
-    await req.service.look(name, Consistency.LINEARIZABLE, client=req.client)
+    await req.service.require_exists(name, Consistency.LINEARIZABLE, client=req.client)
     if about and not access.open and not access.snapshot.named(name.key).about:
         forms.check(req, await req.service.edit_access(req.by, {name.key: {"about": about}}))
-        await access.ask()  # refresh the records, so that the next page shows the description
+        await access.try_refresh()  # refresh the records, so that the next page shows the description

@@ -17,7 +17,7 @@ from node.access.records import REGISTER, RESERVED, SYSTEM, Name, keys_of, token
 from node.access.snapshot import Snapshot
 from node.access.ssh_keys import Key
 from node.access.tokens import Token, sha256_of
-from node.catalog.repositories import asked_of
+from node.catalog.repositories import requested_name
 from node.protocol.model.ids import NodeId, OwnerId, RepoId
 from node.protocol.model.names import RepositoryName
 
@@ -292,7 +292,7 @@ def decide(access: Snapshot, credential: Credential, now: datetime, right: Right
 
     To create a repository takes ``ADMIN`` on its owner, not on its name: an account may still have a grant on an earlier one.
     """
-    key, shown = (on, on) if isinstance(on, str) else (on.key, asked_of(on).key)
+    key, shown = (on, on) if isinstance(on, str) else (on.key, requested_name(on).key)
     on = access.lists.subject(key) if access.lists.enabled else key
     who = identify(access, credential, now, on, shown)
     if credential.only and who.may > (

@@ -248,7 +248,7 @@ class Lists:
         """Resolves a name at this version only. Requests use ``Access.resolve``, which fetches a newer version if needed."""
         if not self.enabled:
             return name
-        asked = asked_of(name)
+        asked = requested_name(name)
         listing = self.get(repository := self.id_of(asked.key))
         present = RepositoryName.parse(listing.name) if listing and listing.state == "live" else asked
         return Resolved(present.owner, present.name, repository, asked, has_outposts=bool(listing and listing.outposts))
@@ -258,7 +258,7 @@ NO_ENTRY = Entry()
 _ENTRY = msgspec.json.Decoder(Entry)
 
 
-def asked_of(name: RepositoryName) -> RepositoryName:
+def requested_name(name: RepositoryName) -> RepositoryName:
     """The name as the client gave it."""
     return name.asked if isinstance(name, Resolved) else name
 

@@ -76,7 +76,7 @@ class HostKeys:
         self._seen = state_of(path)
         self._install(read_host_keys(path))
 
-    def look(self) -> bool:
+    def reload(self) -> bool:
         """Reloads the file if it has changed. Returns whether the keys have changed."""
         if (seen := state_of(self._path)) == self._seen:
             return False
@@ -88,7 +88,7 @@ class HostKeys:
         return self.public != before
 
     @property
-    def strange(self) -> str:
+    def mismatch(self) -> str:
         """Why clients must not see these keys, or empty if they may (S8)."""
         told = {peer: set(keys) for peer, keys in self.peers.items() if keys}
         if not told or any(keys.issuperset(self.fingerprints[: len(PAIR)]) for keys in told.values()):

@@ -6,7 +6,7 @@ from contextlib import aclosing, suppress
 from dataclasses import dataclass, field
 from itertools import islice
 
-from node.ports.errors import FetchBroke
+from node.ports.errors import FetchFailed
 from node.ports.object_reader import Log, ObjectReader
 from node.protocol.model.ids import ZERO_OID, Oid
 
@@ -53,7 +53,7 @@ async def added(reader: ObjectReader, name: str, old: Oid, new: Oid, base: Oid) 
 async def _log(reader: ObjectReader, name: str, wanted: Log) -> list[Commit]:
     """Returns no commits if a limit is exceeded or garbage collection has removed them. The event is sent anyway."""
     output = bytearray()
-    with suppress(FetchBroke, TimeoutError):
+    with suppress(FetchFailed, TimeoutError):
         async with asyncio.timeout(LOG_S), aclosing(reader.export(name, wanted)) as pieces:
             async for piece in pieces:
                 output += piece

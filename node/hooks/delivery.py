@@ -151,7 +151,7 @@ class Delivery:
             event = f"{key} {moved.start} {ref} {new} {at_ms}"
             if (id_of(name, hook), event) in self._delivered:
                 continue
-            if not await (await self._registry.get(key)).place(register.position.version, WRITE_OUT_S, patient=True):
+            if not await (await self._registry.get(key)).write_out(register.position.version, WRITE_OUT_S, patient=True):
                 raise ReadUnavailable(f"this node cannot write the files of {key} now")
             base = register.refs[head].oid if ref != head and head in register.refs else ZERO_OID
             added = await commits.added(self._context.store.reader, register.name, old, new, base)

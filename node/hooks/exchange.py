@@ -60,7 +60,7 @@ class Exchange:
         while True:
             question = replace(self._next.get(peer, HookMarks()), with_waiting=with_waiting or UNSET)
             try:
-                page = await self._peers.ask(peer, question, timeout_s=QUERY_TIMEOUT_S)
+                page = await self._peers.request(peer, question, timeout_s=QUERY_TIMEOUT_S)
             except TransportError as error:
                 log.debug("asked for hook marks again in the next round", peer=peer, error=str(error))
                 return None

@@ -207,7 +207,7 @@ class Sender:
             return
         alive = self.exchange.able - self._context.peers.heartbeats.unanswering
         due = self._due(alive, await self.exchange.fetch_marks(alive, self._marks.hooks_digest))
-        if any(due.values()) and await self._access.ask():  # after the journal was read: see ``Delivery.deliver``
+        if any(due.values()) and await self._access.try_refresh():  # after the journal was read: see ``Delivery.deliver``
             for backlog, turns in due.items():
                 backlog.turns.extend(turns)
             self._start()
@@ -265,10 +265,12 @@ class Sender:
             self._mark([HookMark(backlog.id, repository, result.version, result.version)])
         else:
             if not backlog.trouble:
-                log.warning("hook event not taken", hook=backlog.name, repository=repository, reason=reception.said)
-            backlog.refused(repository, reception.said, self._context.clock.now())
+                log.warning("hook event not taken", hook=backlog.name, repository=repository, reason=reception.summary)
+            backlog.refused(repository, reception.summary, self._context.clock.now())
             now_ms = self._now_ms()
             if reception.status == HTTPStatus.GONE:
-                backlog.set_pause(now_ms, None, f"{reception.said}: paused until gitquorum hook test succeeds")
+                backlog.set_pause(now_ms, None, f"{reception.summary}: paused until gitquorum hook test succeeds")
             elif seconds := reception.retry_after_s:
-                backlog.set_pause(now_ms, now_ms + int(1000 * seconds), f"{reception.said}, and asked to wait {seconds:.0f} s")
+                backlog.set_pause(
+                    now_ms, now_ms + int(1000 * seconds), f"{reception.summary}, and asked to wait {seconds:.0f} s"
+                )

@@ -151,16 +151,16 @@ class Membership:
             )
         return View("member", since_ms=record.since_ms, waits_for=self._restorer.waits_for)
 
-    def met(self, peer: NodeId, message: Ping | Pong) -> None:
+    def on_heartbeat(self, peer: NodeId, message: Ping | Pong) -> None:
         """Handles a peer's heartbeat, which reports the peer's own state and what it has seen of this node."""
         self.upgrade.observe(peer, message.levels)
         self._known_incarnation = max(self._known_incarnation, message.granted, message.seen.incarnation if message.seen else 0)
         if message.seen is not None:
-            self._told(peer, self._epochs.epoch.behind(message.seen))
+            self._on_outdated(peer, self._epochs.epoch.behind(message.seen))
         if message.granted > self._epochs.epoch.incarnation:
             # Perhaps no process ever used that number. Still, none of this node's answers count until it rejoins.
             mine = self._epochs.epoch.incarnation
-            self._told(peer, f"incarnation {message.granted} of it was granted, this one is {mine}")
+            self._on_outdated(peer, f"incarnation {message.granted} of it was granted, this one is {mine}")
         if isinstance(message, Pong) and message.others:
             self._seen.learn(each for each in message.others if each[0] != self._context.config.me)
         if message.life is None or message.member_record is None:
@@ -216,14 +216,14 @@ class Membership:
 
     async def _hello(self, peer: NodeId, ping: Ping, timeout_s: float = HELLO_S) -> Pong | None:
         try:
-            pong = await self._context.peers.ask(peer, ping, timeout_s=timeout_s)
+            pong = await self._context.peers.request(peer, ping, timeout_s=timeout_s)
         except TransportError as error:
             log.debug("a peer says nothing at the start", peer=peer, error=str(error))
             return None
-        self.met(peer, pong)
+        self.on_heartbeat(peer, pong)
         return pong
 
-    async def ask_about(self, starting: NodeId, unreached: tuple[NodeId, ...]) -> None:
+    async def query_on_behalf(self, starting: NodeId, unreached: tuple[NodeId, ...]) -> None:
         """Learn what these peers have seen of a starting node that cannot reach them."""
         ping = self._context.peers.heartbeats.ping
         peers = (peer for peer in self._others if peer in unreached)
@@ -284,7 +284,7 @@ class Membership:
 
     # ------------------------------------------------------------ loss
 
-    def _told(self, peer: NodeId, reason: str) -> None:
+    def _on_outdated(self, peer: NodeId, reason: str) -> None:
         if not reason or self._losing or self._stopped or self._epochs.member_record.state is MemberState.REJOINING:
             return
         if self._rejoined:
@@ -341,7 +341,7 @@ class Membership:
         if self._task is None:  # an operator may have started one meanwhile: never two attempts at once
             self._begin(None)
 
-    async def part(self) -> bool:
+    async def abandon_journal(self) -> bool:
         """Stops everything that uses the vanished journal. Returns false if this node has stopped permanently."""
         log.error("journal gone", reason=self._context.journal.gone)
         await self.close()
@@ -349,7 +349,7 @@ class Membership:
         return not self._stopped
 
     def plan(self, sources: frozenset[NodeId], *, accept_loss: bool) -> str:
-        """Implements ``ports.Rejoins``: describes what ``take`` would do."""
+        """Implements ``ports.Rejoins``: describes what ``rejoin_from`` would do."""
         me, state = self._context.config.me, self._epochs.member_record.state
         if self._stopped:
             raise RejoinRefused(self._stopped)
@@ -388,7 +388,7 @@ class Membership:
         named = f", which must include {', '.join(sorted(sources))}" if sources else ""
         return f"{waiting}; it restores them from the nodes that answer{named}; whatever only other nodes held is lost"
 
-    async def take(self, sources: frozenset[NodeId]) -> None:
+    async def rejoin_from(self, sources: frozenset[NodeId]) -> None:
         """Rejoins from the members that an operator chose, however few, and accepts the loss of everything else.
 
         Raises:

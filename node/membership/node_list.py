@@ -79,7 +79,7 @@ class NodeListKeeper:
 
         async def query(peer: NodeId) -> None:
             with suppress(TransportError):
-                pongs[peer] = await peers.ask(peer, peers.heartbeats.ping(peer), timeout_s=ANSWER_S)
+                pongs[peer] = await peers.request(peer, peers.heartbeats.ping(peer), timeout_s=ANSWER_S)
 
         await asyncio.gather(*map(query, self._nodes.others))
         return pongs

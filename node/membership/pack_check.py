@@ -34,7 +34,7 @@ async def report_missing_packs(context: Context) -> None:
     while page := await context.journal.integrity.keys(after, KEYS_PAGE):
         for repository in page:
             if lack := await _lack(context, repository):
-                context.damage_signs.tell((await context.journal.load(repository, context.nodes.founders)).register, lack)
+                context.damage_signs.add((await context.journal.load(repository, context.nodes.founders)).register, lack)
         after = page[-1]
 
 

@@ -33,7 +33,7 @@ async def survey(
 
     async def query(node: NodeId) -> None:
         with suppress(TransportError):
-            page = await context.peers.ask(node, question, timeout_s=ANSWER_S)
+            page = await context.peers.request(node, question, timeout_s=ANSWER_S)
             if isinstance(page, AcceptorPage) and page.granted:
                 context.peers.epochs.learn(each for each in page.seen if each[0] != me)
                 if context.peers.epochs.accept(node, page.life) or sources is not None:

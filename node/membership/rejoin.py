@@ -137,7 +137,7 @@ class Rejoining:
 
     async def _request(self, to: NodeId, message: Enrol | AcceptorRecords) -> None:
         try:
-            answer = await self._context.peers.ask(to, message, timeout_s=ANSWER_S)
+            answer = await self._context.peers.request(to, message, timeout_s=ANSWER_S)
         except TransportError as error:
             log.debug("no answer to a rejoining node", peer=to, error=str(error))
             return
@@ -212,7 +212,7 @@ class Rejoining:
                 if damage.repository is not None and damage.part is DamagedPart.RECORD:  # no other node remembers it
                     await context.journal.epochs.forget(damage.repository)
                     context.journal.repaired(damage)
-            await self._registry.place_all()
+            await self._registry.replay_once()
             await context.journal.integrity.erase_deleted()  # history has brought back small packs that were swept (K3)
             await check_packs(context)
             await self._seen.keep_all()

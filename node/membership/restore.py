@@ -20,7 +20,7 @@ from node.protocol.model.quorum import VoterSet
 from node.protocol.model.register import Register
 from node.protocol.recovery.catch_up import HistoryRefused, Step
 from node.protocol.recovery.rejoin import Restore
-from node.replica.catch_up import CatchUpFailed, TakeSnapshot, staged_history
+from node.replica.catch_up import CatchUpFailed, SnapshotNeeded, staged_history
 from node.replica.context import Context
 from node.replica.replay import replay_one, set_aside
 from node.replica.snapshots import staged_snapshot
@@ -116,7 +116,7 @@ class Restoring:
                     async for part in parts:
                         self._deleted_at_version = max(self._deleted_at_version, part.deleted_at_version)
                         await self._learn(part.steps)
-            except TakeSnapshot:
+            except SnapshotNeeded:
                 if version and not self._register.voters.number and self._has_replaced_voters:
                     # A snapshot would overwrite the refs before anything shows whether these voters went on alone.
                     raise HistoryRefused("it predates its first handover, and is too old to compare", divergent=True) from None
@@ -222,6 +222,6 @@ class Restoring:
     async def _set_aside(self, reason: str) -> str:
         """Sets this divergent replica aside, since it never counts as newer. The node rejoins with its other replicas."""
         log.error("alarm", repository=self._repository, reason=reason, set_aside=True)
-        self._context.alarms.tell(self._repository, reason)
+        self._context.alarms.record(self._repository, reason)
         await self._context.journal.set_aside(self._repository, SetAside(Cause.HISTORY, reason))
         return ""

@@ -88,7 +88,7 @@ class Upgrade:
     async def _query_levels(self, peer: NodeId) -> MemberLevels:
         peers = self._context.peers
         try:
-            pong = await peers.ask(peer, peers.heartbeats.ping(peer), timeout_s=ANSWER_S)
+            pong = await peers.request(peer, peers.heartbeats.ping(peer), timeout_s=ANSWER_S)
         except TransportError as error:
             outdated = "wrong version" in str(error)  # how every release refuses an envelope that it cannot read
             return MemberLevels(peer, "", None, "its version is too old: upgrade it" if outdated else f"no answer ({error})")

@@ -109,7 +109,7 @@ class Carrier:
         """Waits until the registers' objects are on disk, because git is about to read them (F2)."""
         for register in registers:
             replica = await self._registry.get(register.repository)
-            if not await replica.place(register.position.version, HEAL_S, patient=True):
+            if not await replica.write_out(register.position.version, HEAL_S, patient=True):
                 raise ReadUnavailable(f"this node cannot write the files of {register.name} now")
 
     async def share_packs(self, source: Register, target: Register) -> None:

@@ -173,7 +173,7 @@ class Ends:
             move = RefUpdate(ref, values.home, values.outpost)  # name home's old value, so no push to home is lost (H1)
             wins = (verdict is Verdict.SEND or later) and ref not in refused and not draft.refuses(move)
             if wins:
-                draft.take(move)
+                draft.apply(move)
                 updates.append(move)
             if later or not wins:  # store the losing value in the same push (H3)
                 updates += self._keep(draft, ref, values.home if wins else values.outpost)
@@ -187,7 +187,7 @@ class Ends:
             if oid_of(self.home.refs, name) == loser:
                 break
             if not draft.refuses(update := RefUpdate(name, ZERO_OID, loser)):
-                draft.take(update)
+                draft.apply(update)
                 return [update]
         return []
 
@@ -205,7 +205,7 @@ class Ends:
                 continue
             move = RefUpdate(values.ref, values.outpost, values.home)  # name the old value, so no outpost push is lost (H2)
             if not draft.refuses(move):
-                draft.take(move)
+                draft.apply(move)
                 updates += _moving((move, RefUpdate(common_ref(values.ref), values.common, values.home)))
         receipt = oid_of(self.outpost.refs, self.receipt_ref)
         fence = [] if receipt == ZERO_OID else [RefUpdate(self.receipt_ref, receipt, receipt)]

@@ -131,7 +131,7 @@ async def history_page(context: Context, register: Register, since: int, limit: 
     question = History(register.repository, since, limit, with_packs=False)
     for voter in set(register.voters.others(context.config.me)) - context.peers.silent:
         with suppress(TransportError):
-            entries = (await context.peers.ask(voter, question, timeout_s=QUERY_TIMEOUT_S)).entries
+            entries = (await context.peers.request(voter, question, timeout_s=QUERY_TIMEOUT_S)).entries
             if entries and entries[0].change.base.version == since:
                 return entries[:limit]
     raise ReadUnavailable(f"no reachable node has the history of {register.repository} after version {since}")

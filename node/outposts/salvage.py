@@ -80,7 +80,7 @@ class Salvage:
                 if name in self._home.refs and self._home.refs[name].oid == oid:
                     break
                 if not draft.refuses(update := RefUpdate(name, ZERO_OID, oid)):
-                    draft.take(update)
+                    draft.apply(update)
                     updates.append(update)
                     break
         return updates

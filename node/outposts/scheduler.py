@@ -70,7 +70,7 @@ class Scheduler:
                 if not self._here:
                     await self._relisted.wait()
                     continue
-                context.outposts.look()
+                context.outposts.check_cut_off()
                 if silent != (silent := (context.peers.silent, context.peers.heartbeats.unanswering)):
                     self._due |= dict.fromkeys(self._here)
                     self._pauses = dict.fromkeys(self._pauses, (0.0, RETRY_S))

@@ -10,7 +10,7 @@ from node.access.records import SYSTEM, RecordRefused
 from node.access.rules import CLUSTER, Credential, Right
 from node.access.snapshot import Snapshot
 from node.catalog import outpost_edits as outposts
-from node.catalog.repositories import Listing, Lists, Outpost, Writes, asked_of
+from node.catalog.repositories import Listing, Lists, Outpost, Writes, requested_name
 from node.catalog.repository_edits import Tags
 from node.outposts.carrier import Carrier
 from node.outposts.reconciler import ReconcilerServices
@@ -70,11 +70,11 @@ class OutpostService:
         if name.owner_id == SYSTEM:
             raise RecordRefused(f"repositories below {SYSTEM}/ have no outposts")
         if region == catalog.home_of(name.key):
-            raise RecordRefused(f"the home region of {asked_of(name)} is {region}; an outpost belongs in another one")
+            raise RecordRefused(f"the home region of {requested_name(name)} is {region}; an outpost belongs in another one")
         await catalog.enable(actor)
         await catalog.confirm(name)
         if not (await self._context.locator.find(name.key, fresh=True)).exists:
-            raise RepositoryAbsent(f"repository {asked_of(name)} does not exist")
+            raise RepositoryAbsent(f"repository {requested_name(name)} does not exist")
         await self._transitions.change(actor, edit, admit)
 
     async def remove(self, name: RepositoryName, region: str, *, by: Credential, accept_loss: bool) -> None:
@@ -83,13 +83,13 @@ class OutpostService:
         def edit(access: Snapshot) -> Tags:
             by_id = access.lists.outpost(name.key) if accept_loss else None
             if (outpost := by_id or _live(access.lists, name).outpost_in(region)) is None or outpost.region != region:
-                raise RecordRefused(f"{asked_of(name)} has no outpost in {region[:40]!r}")
+                raise RecordRefused(f"{requested_name(name)} has no outpost in {region[:40]!r}")
             if accept_loss:
                 return outposts.abandoned(access.lists, access.lists.home_id(name.key), outpost)
             return outposts.changed(access.lists, name.key, replace(outpost, state="removing"))
 
         if not self._catalog.enabled:
-            raise RecordRefused(f"{asked_of(name)} has no outposts")
+            raise RecordRefused(f"{requested_name(name)} has no outposts")
         await self._transitions.change((await admit()).name, edit, admit)
 
     def of(self, repository: RepoId) -> Sequence[OutpostState]:
@@ -112,6 +112,6 @@ class OutpostService:
 
 def _live(lists: Lists, name: RepositoryName) -> Listing:
     listing = lists.get(name.key)
-    if listing is None or listing.state != "live" or lists.id_of(asked_of(name).key) != name.key:
-        raise RepositoryAbsent(f"repository {asked_of(name)} does not exist")
+    if listing is None or listing.state != "live" or lists.id_of(requested_name(name).key) != name.key:
+        raise RepositoryAbsent(f"repository {requested_name(name)} does not exist")
     return listing

@@ -56,7 +56,7 @@ class ClockQuorum:
     async def _query(self, request_for: Callable[[NodeId], DirectRequest], peers: set[NodeId]) -> list[DirectReply | None]:
         async def query(peer: NodeId) -> DirectReply | None:
             try:
-                return await self._peers.ask(peer, request_for(peer), timeout_s=TIMEOUT_S)
+                return await self._peers.request(peer, request_for(peer), timeout_s=TIMEOUT_S)
             except TransportError:
                 self._candidates.discard(peer)
                 return None

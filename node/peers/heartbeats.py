@@ -257,7 +257,7 @@ class Heartbeats:
         if ping.nodes_version:
             ping = replace(ping, since=self.since(node))
         try:
-            pong = await self._peers.ask(node, ping, timeout_s=self._suspect_after_s)
+            pong = await self._peers.request(node, ping, timeout_s=self._suspect_after_s)
         except TransportError as error:
             # After SIGSTOP, or on a machine that was suspended, a timeout says nothing about the peer.
             if not again and self._clock.now() - began_at > self._suspect_after_s + OVERDUE_S:

@@ -111,7 +111,7 @@ class Locator:
         try:
             if node == self._config.me:
                 return (await self.answer(question)).found
-            answer = await self._peers.ask(node, question, timeout_s=timeout_s)
+            answer = await self._peers.request(node, question, timeout_s=timeout_s)
         except NodeError:
             return ()
         return answer.found if isinstance(answer, Locations) else ()

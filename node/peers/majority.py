@@ -141,9 +141,9 @@ class Majority:
         if peer not in self._queries:
             self._queries[peer] = SharedQueries(self._peers, peer, ASK_TIMEOUT_S)
         try:
-            answer = await self._queries[peer].ask(Query(own.repository))
+            answer = await self._queries[peer].query(Query(own.repository))
             if voters.number and isinstance(answer, Status) and answer.voters != voters.digest and not moved(voters, answer):
-                answer = await self._peers.ask(peer, Query(own.repository, own.committed), timeout_s=ASK_TIMEOUT_S)
+                answer = await self._peers.request(peer, Query(own.repository, own.committed), timeout_s=ASK_TIMEOUT_S)
         except TransportError:
             return None
         if not isinstance(answer, Status) or answer.repository != own.repository:

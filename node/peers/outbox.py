@@ -146,7 +146,7 @@ class Outbox:
         self._watch()
         self._put(self._requests, to, tagged)
 
-    def tell(self, to: NodeId, commit: Commit) -> None:
+    def send_commit(self, to: NodeId, commit: Commit) -> None:
         """Send a commit. It has no reply: a peer that misses it learns of it from the next prepare or heartbeat."""
         if self._breakers.admits(to):
             self._put(self._requests, to, TaggedMessage(self._epochs.next_id(), commit))

@@ -37,7 +37,7 @@ class OutpostView:
         self._first_ms = 0
 
     @property
-    def told(self) -> tuple[OutpostReport, ...]:
+    def outgoing_reports(self) -> tuple[OutpostReport, ...]:
         """The reports to send in heartbeats, with the oldest unsent pushes first."""
         if not self.own:
             return ()
@@ -51,7 +51,7 @@ class OutpostView:
             return None if found.problem == VOTERS_UNREACHABLE else found
         return None if {self._config.me, *live}.isdisjoint(self._catalog.wanted(outpost)) else OutpostReport(outpost)
 
-    def look(self) -> frozenset[NodeId]:
+    def check_cut_off(self) -> frozenset[NodeId]:
         """Records and returns the peers that count as cut off. The scheduler also calls this, so that no cut goes unnoticed."""
         heartbeats = self._peers.heartbeats
         away, now_ms = heartbeats.unheard_for(self._config.outpost_after_s), heartbeats.wall_ms()
@@ -80,7 +80,7 @@ class OutpostView:
             return outpost.state == "active"
         voters = self._catalog.wanted(home)
         majority = len(voters) // 2 + 1
-        if len(set(voters) - self.look()) < majority:
+        if len(set(voters) - self.check_cut_off()) < majority:
             return True
         back_ms = sorted(self._away_at_ms.get(node, self._first_ms) for node in voters)[majority - 1]
         report = self.report(outpost.id)

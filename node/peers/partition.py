@@ -127,11 +127,11 @@ class GatedPeers:
         self._inner = inner
         self._gate = gate
 
-    async def ask(self, to: NodeId, message: DirectRequest, *, timeout_s: float) -> DirectReply:
-        return await self._gated(to, timeout_s, lambda: self._inner.ask(to, message, timeout_s=timeout_s))
+    async def request(self, to: NodeId, message: DirectRequest, *, timeout_s: float) -> DirectReply:
+        return await self._gated(to, timeout_s, lambda: self._inner.request(to, message, timeout_s=timeout_s))
 
-    async def ask_together(self, to: NodeId, queries: Collection[Query], *, timeout_s: float) -> Answers:
-        return await self._gated(to, timeout_s, lambda: self._inner.ask_together(to, queries, timeout_s=timeout_s))
+    async def query_batch(self, to: NodeId, queries: Collection[Query], *, timeout_s: float) -> Answers:
+        return await self._gated(to, timeout_s, lambda: self._inner.query_batch(to, queries, timeout_s=timeout_s))
 
     async def _gated(self, to: NodeId, timeout_s: float, ask: Callable[[], Awaitable[T]]) -> T:
         try:

@@ -15,23 +15,23 @@ TOKENS_MAX = 100.0
 
 
 class RetryBudget:
-    """The budget of one node. ``taken`` and ``refused`` are counters."""
+    """The budget of one node. ``spent`` and ``refused`` are counters."""
 
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
         self._tokens = TOKENS_MAX
         self._filled_at: float | None = None
-        self.taken = 0
+        self.spent = 0
         self.refused = 0
 
     def __repr__(self) -> str:
-        return f"<RetryBudget {self._tokens:.1f} tokens, {self.taken} taken, {self.refused} refused>"
+        return f"<RetryBudget {self._tokens:.1f} tokens, {self.spent} spent, {self.refused} refused>"
 
     def earn(self) -> None:
         """Credits the budget for a request that is not a retry."""
         self._tokens = min(TOKENS_MAX, self._tokens + RATIO)
 
-    def take(self) -> bool:
+    def try_spend(self) -> bool:
         """Whether one more retry may be made now; takes a token."""
         now = self._clock.now()
         self._tokens = min(TOKENS_MAX, self._tokens + (now - (self._filled_at or now)) * FLOOR_PER_S)
@@ -40,5 +40,5 @@ class RetryBudget:
             self.refused += 1
             return False
         self._tokens -= 1.0
-        self.taken += 1
+        self.spent += 1
         return True

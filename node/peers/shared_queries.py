@@ -40,7 +40,7 @@ class SharedQueries:
         """The newest group."""
         self._tasks: set[asyncio.Task[Any]] = set()
 
-    async def ask(self, query: Query) -> DirectReply:
+    async def query(self, query: Query) -> DirectReply:
         """Queries the peer. A query that is left out of a shared answer is repeated alone, in the rest of its time."""
         if not self._under_way:
             return await self._query_alone(query, self._timeout_s)
@@ -72,14 +72,14 @@ class SharedQueries:
         timer.cancel()
         self._under_way += 1
         try:
-            return await self._peers.ask_together(self._to, group.queries, timeout_s=self._timeout_s)
+            return await self._peers.query_batch(self._to, group.queries, timeout_s=self._timeout_s)
         finally:
             self._ended()
 
     async def _query_alone(self, query: Query, timeout_s: float) -> DirectReply:
         self._under_way += 1
         try:
-            return await self._peers.ask(self._to, query, timeout_s=timeout_s)
+            return await self._peers.request(self._to, query, timeout_s=timeout_s)
         finally:
             self._ended()
 

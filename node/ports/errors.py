@@ -21,8 +21,8 @@ NodeError
 ├── PackRefused                 the client's objects, in git's own words
 ├── FileRefused                 bytes that do not match the large file's checksum
 │   └── FileTooLarge            or a limit of large files is reached
-├── PreReceiveBroke             the operator's program did not validate a push
-├── FetchBroke                  git could not answer a fetch
+├── PreReceiveFailed             the operator's program did not validate a push
+├── FetchFailed                  git could not answer a fetch
 │   └── FetchRefused            because of what the client asked for
 ├── Busy                        a stated bound is reached
 │   ├── ShortOfMemory           git processes used too much memory in total
@@ -171,11 +171,11 @@ class FileTooLarge(FileRefused):
     """A limit of large files is reached."""
 
 
-class PreReceiveBroke(NodeError):
+class PreReceiveFailed(NodeError):
     """The program ``pre_receive`` cannot be run, or took too long. Nothing was written, and the client is not the cause."""
 
 
-class FetchBroke(NodeError):
+class FetchFailed(NodeError):
     """``git upload-pack`` failed; the text is git's own."""
 
     def __init__(self, said: str, answer: bytes = b"") -> None:
@@ -184,7 +184,7 @@ class FetchBroke(NodeError):
         """Git's whole response, if it explains the failure to the client and no part of it has been sent yet."""
 
 
-class FetchRefused(FetchBroke):
+class FetchRefused(FetchFailed):
     """git rejected the request, for a missing object or a ``--shallow-since`` date after the last commit."""
 
 

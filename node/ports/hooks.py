@@ -16,7 +16,7 @@ class Reception:
 
     status: int
     """The HTTP status, or 0 if there was no response."""
-    said: str
+    summary: str
     """A readable summary. It reveals nothing of the URL, and only the status of the response."""
     retry_after_s: float = 0.0
     """How long the receiver asks the sender to wait before retrying."""

@@ -103,6 +103,6 @@ class JournalIntegrity(Protocol):
 
     async def drop_pack(self, sha256: Digest) -> None: ...
 
-    async def take_back(self, repository: RepoId, aside: SetAside | None) -> SetAside | None:
+    async def clear_set_aside(self, repository: RepoId, aside: SetAside | None) -> SetAside | None:
         """Undo ``Journal.set_aside`` for this reason. If there is another reason meanwhile, it stays and is returned."""
         ...

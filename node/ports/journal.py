@@ -139,7 +139,7 @@ class Journal(Protocol):
         ``failed`` permanently, and the node continues with another journal."""
         ...
 
-    async def look(self) -> None:
+    async def check_gone(self) -> None:
         """Check whether it is ``gone``, even if there are no writes."""
         ...
 

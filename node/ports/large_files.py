@@ -100,7 +100,7 @@ class Bucket(Protocol):
     async def close(self) -> None: ...
 
 
-async def as_far_as_it_goes(pieces: AsyncGenerator[bytes, None]) -> AsyncIterator[bytes]:
+async def truncated_on_error(pieces: AsyncGenerator[bytes, None]) -> AsyncIterator[bytes]:
     """Streams a large file, and ends early on failure, which the reader detects by size. Damage is logged where it is found."""
     with suppress(NodeError):
         async with aclosing(pieces):

@@ -76,10 +76,10 @@ class Rejoins(Protocol):
     """What an operator may decide about a node that cannot rejoin by itself (``node.membership.membership.Membership``)."""
 
     def plan(self, sources: frozenset[NodeId], *, accept_loss: bool) -> str:
-        """Describes what ``take`` would do. Raises ``RejoinRefused``."""
+        """Describes what ``rejoin_from`` would do. Raises ``RejoinRefused``."""
         ...
 
-    async def take(self, sources: frozenset[NodeId]) -> None:
+    async def rejoin_from(self, sources: frozenset[NodeId]) -> None:
         """Learn what is left from these members, however few, and accept the loss of the rest; returns when it has begun.
         Raises ``RejoinRefused`` or ``StorageError``."""
         ...

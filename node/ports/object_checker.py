@@ -34,7 +34,7 @@ class Suspicion:
     """This process sees the repository for the first time: nothing is known of any file."""
     files: Mapping[str, int] = field(default_factory=dict)
     """A signature of each file's state, by its path in the repository."""
-    looked: int = field(default=0, compare=False)
+    compared: int = field(default=0, compare=False)
     """Number of files that were compared."""
 
     def __bool__(self) -> bool:
@@ -74,7 +74,7 @@ class IntegrityChecker(Protocol):
         """Which of these packs are missing or have the wrong length. Their content is not read."""
         ...
 
-    async def whole_packs(self, name: str, packs: Sequence[PackRef]) -> frozenset[PackRef]:
+    async def intact_packs(self, name: str, packs: Sequence[PackRef]) -> frozenset[PackRef]:
         """Returns those of these small packs whose checksums are correct. ``verify_pack`` gives details on the others."""
         ...
 

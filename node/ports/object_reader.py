@@ -30,7 +30,7 @@ class ObjectReader(Protocol):
 
         Raises, while it is read:
             RepositoryAbsent: it is not on this disk.
-            FetchBroke: git failed. If no piece was returned yet, the error has git's answer until then.
+            FetchFailed: git failed. If no piece was returned yet, the error has git's answer until then.
         """
         ...
 

@@ -23,12 +23,12 @@ EMPTY_PACK = bytes.fromhex("5041434b0000000200000000029d08823bd8a8eab510ad6ac75c
 """The pack that git sends if the server already has all objects. It also stands in for the pack of a push that only deletes."""
 
 
-Place = Callable[[], Awaitable[None]]
+WriteOut = Callable[[], Awaitable[None]]
 """Awaited before git reads the repository's objects for a push, so that they are on disk (F2)."""
 
 
-async def placed() -> None:
-    """The ``Place`` of a repository whose objects are all on disk."""
+async def already_on_disk() -> None:
+    """The ``WriteOut`` of a repository whose objects are all on disk."""
 
 
 class Quarantine(Protocol):
@@ -59,7 +59,7 @@ class Quarantine(Protocol):
 
         Raises:
             Busy: too many pushes are under way.
-            PreReceiveBroke: the program cannot be run, or took too long.
+            PreReceiveFailed: the program cannot be run, or took too long.
         """
         ...
 
@@ -132,7 +132,7 @@ class ObjectStore(Protocol):
         shallow: Sequence[Oid] = (),
         *,
         urgent: bool = False,
-        place: Place = placed,
+        write_out: WriteOut = already_on_disk,
     ) -> Quarantine:
         """Has git index and check the pack of a push. ``head`` is all of a small pack, or the start of a large one whose
         ``rest`` streams in with bounded memory. An exception from ``rest`` is passed on. With ``urgent``, the remaining disk
@@ -184,7 +184,7 @@ class ObjectStore(Protocol):
         It is idempotent. ``packs`` are the small ones from the journal. A deletion must come alone."""
         ...
 
-    async def lay(self, register: Register, needs: Needs, packs: Sequence[InlinePack]) -> None:
+    async def write_objects(self, register: Register, needs: Needs, packs: Sequence[InlinePack]) -> None:
         """Write the objects of ``needs`` as ``apply`` does, and no ref."""
         ...
 
@@ -192,7 +192,7 @@ class ObjectStore(Protocol):
         """Removes all unlisted packs, since the folder may belong to a deleted repository of this name, ignoring case."""
         ...
 
-    async def place_small(self, name: str, packs: Sequence[tuple[PackRef, InlinePack]]) -> None:
+    async def write_small_packs(self, name: str, packs: Sequence[tuple[PackRef, InlinePack]]) -> None:
         """Writes small packs of decided changes into the repository, ahead of ``apply`` (F2). Raises ``RepositoryAbsent``."""
         ...
 

@@ -74,10 +74,10 @@ class ObsoletePacks(Protocol):
         ...
 
     async def remove(
-        self, placed: Register, hide: AbstractSet[str], delete: AbstractSet[str], needed: Callable[[], Collection[str] | None]
+        self, on_disk: Register, hide: AbstractSet[str], delete: AbstractSet[str], needed: Callable[[], Collection[str] | None]
     ) -> tuple[int, int]:
         """Hides packs that were left out, and deletes hidden ones. Returns (packs, bytes) deleted. Packs stay if a change after
-        ``placed`` holds them, or if ``needed`` names them at the last moment; all do if it returns ``None``."""
+        ``on_disk`` holds them, or if ``needed`` names them at the last moment; all do if it returns ``None``."""
         ...
 
     async def drop_torn(self, name: str, listed: Collection[str]) -> None:

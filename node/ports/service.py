@@ -160,7 +160,7 @@ class SshState:
 
 
 @dataclass(frozen=True, slots=True)
-class Wanted:
+class UploadPackRequest:
     """A well-formed request for ``git upload-pack``."""
 
     body: bytes
@@ -254,7 +254,7 @@ class AccessControl(Protocol):
     @property
     def now(self) -> datetime: ...
 
-    async def ask(self) -> bool:
+    async def try_refresh(self) -> bool:
         """Brings the records up to date as of this call or later. Returns false if that fails."""
         ...
 
@@ -438,7 +438,7 @@ class Service(Protocol):
         """
         ...
 
-    async def look(self, name: RepositoryName, consistency: ReadConsistency, *, client: str = "") -> Register:
+    async def require_exists(self, name: RepositoryName, consistency: ReadConsistency, *, client: str = "") -> Register:
         """Returns what this node has applied, for an answer that shows only that the repository exists. Peers are queried only
         if it does not exist on this node and ``consistency`` needs certainty.
 
@@ -452,12 +452,14 @@ class Service(Protocol):
         """Starts writing the files for refs that a client has been shown, while the client works out what to fetch."""
         ...
 
-    def upload_pack(self, register: Register, wanted: Wanted, *, client: str = "") -> AsyncIterator[bytes | Stored | Waiting]:
+    def upload_pack(
+        self, register: Register, wanted: UploadPackRequest, *, client: str = ""
+    ) -> AsyncIterator[bytes | Stored | Waiting]:
         """git's answer, as fast as it is read; closing the iterator ends it. The first piece is ``bytes``. At most
         ``Config.fetches_max`` run at once; a fetch that waits for its turn gets a ``Waiting`` every few seconds.
 
         Raises, while it is read:
-            FetchBroke: git failed half-way.
+            FetchFailed: git failed half-way.
             RepositoryAbsent, Busy, StorageError: before the first byte.
         """
         ...

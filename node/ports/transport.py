@@ -104,12 +104,12 @@ Answers = Mapping[Query, DirectReply]
 class Direct(Protocol):
     """Sends queries, staging requests and downloads over direct HTTP, whatever the transport is."""
 
-    async def ask(self, to: NodeId, message: DirectRequest, *, timeout_s: float) -> DirectReply:
+    async def request(self, to: NodeId, message: DirectRequest, *, timeout_s: float) -> DirectReply:
         """Raises ``PeerUnreachable`` or ``NoAnswer``."""
         ...
 
-    async def ask_together(self, to: NodeId, queries: Collection[Query], *, timeout_s: float) -> Answers:
-        """Like ``ask``, for up to ``TOGETHER_MAX`` queries in one request. The peer may leave out any of them."""
+    async def query_batch(self, to: NodeId, queries: Collection[Query], *, timeout_s: float) -> Answers:
+        """Like ``request``, for up to ``TOGETHER_MAX`` queries at once. The peer may leave out any of them."""
         ...
 
     def download(self, to: NodeId, message: AnyDownload, *, stall_s: float) -> AsyncIterator[bytes]:

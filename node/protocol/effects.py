@@ -93,7 +93,7 @@ class CatchUp:
 
 
 @dataclass(frozen=True, slots=True)
-class AskReady:
+class CheckReadiness:
     """Ask all ``voters``, including this node, to catch up to ``base``. Feed ``events.Ready`` for each one that has (P3).
     The repository's other requests wait meanwhile, for at most ``within_s``."""
 
@@ -189,7 +189,7 @@ Effect = (
     | Apply
     | CheckHistory
     | CatchUp
-    | AskReady
+    | CheckReadiness
     | Discard
     | Aborted
     | Answer

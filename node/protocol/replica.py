@@ -94,7 +94,7 @@ class Replica:
         out, self._out = self._out, []
         return out
 
-    def hears(self, event: Requested | Submitted) -> bool:
+    def can_handle(self, event: Requested | Submitted) -> bool:
         """Whether the half that the event is for still answers."""
         return not self._halves[isinstance(event, Submitted)].broken
 

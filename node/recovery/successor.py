@@ -84,7 +84,7 @@ class Successors:
         if not refs:
             return
         packs = tuple(pack for pack in old.needs(0).packs if pack.name not in new.packs)
-        await (await self._registry.get(old.repository)).place()
+        await (await self._registry.get(old.repository)).write_out()
         if problem := await replica.packs.stage(await replica.packs.link(packs, old.repository), ()):
             raise RecoveryRefused(f"the copy on {context.config.me} is incomplete: {problem}")
         while len(packs) > PACKS_PER_REQUEST_MAX:

@@ -91,7 +91,7 @@ class Survey:
             if node == context.config.me:
                 return await context.locator.answer(question)
             if node in context.peers.others - context.peers.silent:
-                answer = await context.peers.ask(node, question, timeout_s=ANSWER_S)
+                answer = await context.peers.request(node, question, timeout_s=ANSWER_S)
                 return answer if isinstance(answer, Locations) else Locations(())
         return Locations(())
 
@@ -131,7 +131,7 @@ class Survey:
         async def query(node: NodeId) -> None:
             with suppress(NodeError):
                 if node != context.config.me:
-                    statuses[node] = await context.peers.ask(node, Query(repository), timeout_s=ANSWER_S)
+                    statuses[node] = await context.peers.request(node, Query(repository), timeout_s=ANSWER_S)
                 elif context.fence.unrestored(repository):
                     statuses[node] = RejoinSource(context, self._registry).abstain(repository)
                 else:

@@ -15,7 +15,7 @@ class Alarms:
     def __len__(self) -> int:
         return len(self._reasons)
 
-    def tell(self, repository: RepoId, reason: str) -> None:
+    def record(self, repository: RepoId, reason: str) -> None:
         """Records a repository's alarm. An empty reason clears it."""
         if reason:
             self._reasons[repository] = reason

@@ -32,7 +32,7 @@ from node.protocol.model.ids import RepoId
 from node.protocol.model.register import Register
 from node.protocol.model.table import SMALL_MAX
 from node.replica.context import Context
-from node.replica.materialise import ObjectsMissing, place
+from node.replica.materialise import ObjectsMissing, write_register
 from node.replica.transfer.packs import Packs
 
 log = structlog.get_logger()
@@ -76,7 +76,7 @@ class Applier:
     """Writes one repository's committed changes to disk. It sets the replica aside if a change keeps failing."""
 
     def __init__(self, context: Context, replica: Owner, loaded: Loaded, packs: Packs, tasks: Tasks) -> None:
-        self.register = self.placed_register = loaded.register
+        self.register = self.disk_register = loaded.register
         """The value that reads see, and the value of the repository on disk."""
         self.applied = self._disk_version = loaded.synced
         """The versions of those two values, or lower ones while there is a gap."""
@@ -102,7 +102,7 @@ class Applier:
         """The version and journal write of each waiting change that took effect before its commit was written (J1)."""
         self._changed: asyncio.Event | None = None
         self._disk = asyncio.Lock()
-        """Held while the repository on disk is changed, or compared with ``placed_register``."""
+        """Held while the repository on disk is changed, or compared with ``disk_register``."""
         self._writing = False
         self._refusals = 0
         """The number of consecutive failures to write out a change."""
@@ -128,7 +128,7 @@ class Applier:
     def packs_needed(self) -> set[str] | None:
         """Return the packs of the value on disk and of the waiting changes, or ``None`` while there is a gap (K4)."""
         waiting = (pack.name for change, _ in self._waiting for pack in change.packs)
-        return None if self._gap else {*self.placed_register.packs, *waiting}
+        return None if self._gap else {*self.disk_register.packs, *waiting}
 
     def unwritten(self, version: int, commit: Writing) -> None:
         """Record that the commit of the next change to be added is not in the journal yet."""
@@ -154,10 +154,10 @@ class Applier:
         self._want(0)
 
     @asynccontextmanager
-    async def still(self) -> AsyncIterator[Register | None]:
+    async def paused(self) -> AsyncIterator[Register | None]:
         """Pause writing within the context, and yield the value on disk, or ``None`` while there is a gap."""
         async with self._disk:
-            yield None if self._gap else self.placed_register
+            yield None if self._gap else self.disk_register
 
     def set_aside(self) -> None:
         """Record that the replica is set aside, so that reads stop waiting for it."""
@@ -175,7 +175,7 @@ class Applier:
             await self._until(lambda: self.applied >= version or self._set_aside, timeout_s)
         return self.applied >= version
 
-    async def place(self, version: int, timeout_s: float, *, patient: bool = False) -> bool:
+    async def write_out(self, version: int, timeout_s: float, *, patient: bool = False) -> bool:
         """Write out the changes up to ``version`` now, for git (F2). Return whether that was done within ``timeout_s``. Only a
         ``patient`` caller keeps waiting after a write has failed."""
         if self._disk_version < version:
@@ -185,11 +185,11 @@ class Applier:
             )
         return self._disk_version >= version
 
-    def place_soon(self) -> None:
+    def write_out_soon(self) -> None:
         """Start writing out the waiting changes, because a git process will probably need them (F2)."""
         self._want(self.applied)
 
-    async def place_objects(self, timeout_s: float) -> int:
+    async def write_out_objects(self, timeout_s: float) -> int:
         """Write out the objects of all waiting changes, for git (F2). The changes are decided, so their commits need not be in
         the journal yet (F1). Return the version up to which objects are written out."""
         if self._waiting and self._objects < (version := self._waiting[-1][1].position.version):
@@ -197,7 +197,7 @@ class Applier:
                 async with asyncio.timeout(timeout_s if self._disk.locked() else None):
                     done = not (self._gap or self._refusals) and await self._write_small_packs()
                 if not done:
-                    await self.place(version, timeout_s)
+                    await self.write_out(version, timeout_s)
         return max(self._objects, self._disk_version)
 
     async def _write_small_packs(self) -> bool:
@@ -211,7 +211,7 @@ class Applier:
                 return False
             try:
                 if packs:
-                    await store.place_small(self.placed_register.name, list(zip(packs, inline, strict=True)))
+                    await store.write_small_packs(self.disk_register.name, list(zip(packs, inline, strict=True)))
             except NodeError as error:
                 log.info("objects not placed", repository=self._repository, error=str(error))
                 return False
@@ -232,7 +232,7 @@ class Applier:
             self.register = self._waiting[-1][1]
             self.applied = self.register.position.version
         else:
-            self.register, self.applied = self.placed_register, self._disk_version
+            self.register, self.applied = self.disk_register, self._disk_version
         if self._changed is not None:
             changed, self._changed = self._changed, None
             changed.set()
@@ -324,7 +324,7 @@ class Applier:
         elif isinstance(error, PermissionDenied):
             self._report_denied(error)
         elif tries < APPLY_TRIES:
-            self._context.damage_signs.tell(self.placed_register, f"version {version} cannot be applied: {said}")
+            self._context.damage_signs.add(self.disk_register, f"version {version} cannot be applied: {said}")
         else:
             self._set_aside = True
             self._replica.set_aside(SetAside(Cause.NOT_APPLIED, f"version {version} cannot be applied: {said}"))
@@ -335,8 +335,8 @@ class Applier:
     def _report_denied(self, error: PermissionDenied) -> None:
         """Raises an alarm until the next sync. A repair can reset the mode of the node's own files; others need an operator."""
         self._denied = str(error)
-        self._context.alarms.tell(self._repository, self._denied)
-        self._context.damage_signs.tell(self.placed_register, f"a change cannot be applied: {error}")
+        self._context.alarms.record(self._repository, self._denied)
+        self._context.damage_signs.add(self.disk_register, f"a change cannot be applied: {error}")
 
     async def _stage_again(self) -> None:
         """Stage the next change's packs again after a failure. They may be gone from the stage, but another node has them.
@@ -375,12 +375,12 @@ class Applier:
             self._skipped.append(self._waiting.popleft()[0])
         if not (self._deletion_pending() or (loaded.exists and self._gone(loaded))):
             try:
-                await place(context.journal, context.store, loaded, self._disk_version)
+                await write_register(context.journal, context.store, loaded, self._disk_version)
             except ObjectsMissing as error:
                 if problem := await self._packs.stage(error.packs, ()):
                     raise NotReady(problem) from error
-                await place(context.journal, context.store, loaded, self._disk_version)
-            self.placed_register, self._disk_version = loaded, loaded.position.version
+                await write_register(context.journal, context.store, loaded, self._disk_version)
+            self.disk_register, self._disk_version = loaded, loaded.position.version
         self._gap = self._loaded is not loaded  # another snapshot may have arrived meanwhile
         while self._skipped:
             await context.store.discard(self._skipped.pop())
@@ -397,7 +397,7 @@ class Applier:
             await context.store.apply(wanted, after, packs)
         for _ in changes:
             self._waiting.popleft()
-        self.placed_register, self._disk_version = after, after.position.version
+        self.disk_register, self._disk_version = after, after.position.version
 
     async def _sync(self) -> None:
         """Write out the waiting changes, sync them, then let the journal drop its copies of small packs.
@@ -415,7 +415,7 @@ class Applier:
         while True:
             await asyncio.sleep(pause_s)
             if self._waiting:
-                await self.place(self._waiting[-1][1].position.version, SYNC_DELAY_S)
+                await self.write_out(self._waiting[-1][1].position.version, SYNC_DELAY_S)
             if self._context.journal.failed:
                 return  # nothing can be recorded any more; the next start replays
             if self._disk_version == self._synced and not self._rewrite_first:
@@ -423,13 +423,13 @@ class Applier:
             try:
                 if self._rewrite_first and not await self._rewrite():
                     continue
-                version, register = self._disk_version, self.placed_register
+                version, register = self._disk_version, self.disk_register
                 if register.name and (said := await self._context.store.sync(register.name)):
-                    self._context.damage_signs.tell(register, said)
+                    self._context.damage_signs.add(register, said)
                 await self._context.journal.mark_synced(self._repository, version)
             except DiskFailed as error:
                 log.error("sync failed", repository=self._repository, error=str(error))
-                self._context.journal.fail(f"{self.placed_register.name} could not be made durable: {error}")
+                self._context.journal.fail(f"{self.disk_register.name} could not be made durable: {error}")
                 return
             except ObjectsMissing as error:
                 log.error("sync failed", repository=self._repository, error=str(error))
@@ -456,8 +456,8 @@ class Applier:
         self._writing = True
         try:
             async with self._disk:
-                since = max(self._synced, self.placed_register.deleted_at_version)
-                await place(self._context.journal, self._context.store, self.placed_register, since)
+                since = max(self._synced, self.disk_register.deleted_at_version)
+                await write_register(self._context.journal, self._context.store, self.disk_register, since)
         finally:
             self._writing = False
             self._want(0)
@@ -465,7 +465,7 @@ class Applier:
 
     def _reopen(self) -> None:
         """Reopen the gap, so that objects that have vanished from this disk are downloaded again."""
-        self._loaded = self._loaded if self._gap else self.placed_register
+        self._loaded = self._loaded if self._gap else self.disk_register
         self._gap, self._disk_version, self._rewrite_first = True, self._synced, False
         self._show()
         self._want(0)

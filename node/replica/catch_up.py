@@ -68,7 +68,7 @@ class CatchUpFailed(NodeError):
     """No reachable peer could provide the history."""
 
 
-class TakeSnapshot(CatchUpFailed):
+class SnapshotNeeded(CatchUpFailed):
     """A peer is ahead, but its history is unusable or slower to apply than a snapshot."""
 
 
@@ -141,7 +141,7 @@ class CatchingUp:
             while self._here < self._target and self._replica.aside is None:
                 here = self._here
                 await self._once(anywhere=failures > 1 and self._context.nodes.listed)
-                await self._applier.place(self._here - APPLY_BEHIND_MAX, APPLY_WAIT_S, patient=True)
+                await self._applier.write_out(self._here - APPLY_BEHIND_MAX, APPLY_WAIT_S, patient=True)
                 failures = 0 if self._here > here else failures + 1
                 if failures:
                     await asyncio.sleep(min(0.2 * failures, CATCH_UP_PAUSE_S_MAX))
@@ -162,7 +162,7 @@ class CatchingUp:
         try:
             try:
                 await self._learn(holders)
-            except TakeSnapshot as why:
+            except SnapshotNeeded as why:
                 log.info("history is not the way", repository=replica.register.repository, reason=str(why))
                 here = replica.register
                 await self._writer.skip_to(
@@ -194,11 +194,11 @@ class CatchingUp:
 async def digest_at(peers: Peers, node: NodeId, repository: RepoId, version: int) -> str:
     """The digest of that version on that node; empty if the node does not answer."""
     with suppress(TransportError):
-        status = await peers.ask(node, Query(repository), timeout_s=DIGEST_TIMEOUT_S)
+        status = await peers.request(node, Query(repository), timeout_s=DIGEST_TIMEOUT_S)
         if not status.set_aside:
             if status.committed.version == version:
                 return status.committed.digest
-            page = await peers.ask(node, History(repository, version - 1, 1), timeout_s=DIGEST_TIMEOUT_S)
+            page = await peers.request(node, History(repository, version - 1, 1), timeout_s=DIGEST_TIMEOUT_S)
             if page.entries:
                 return page.entries[0].change.position.digest
     return ""
@@ -218,7 +218,7 @@ async def staged_history(
     ``lossy``: an operator accepted the loss of objects that no node has.
 
     Raises:
-        CatchUpFailed: if no holder has more; ``TakeSnapshot`` if one has.
+        CatchUpFailed: if no holder has more; ``SnapshotNeeded`` if one has.
         HistoryRefused: if a holder's history does not continue this node's.
     """
     failures: list[str] = []
@@ -227,7 +227,7 @@ async def staged_history(
     failed = CatchUpFailed
     async with aclosing(_pages(context, question, holders, failures)) as pages:
         async for holder, page in pages:
-            failed = TakeSnapshot
+            failed = SnapshotNeeded
             try:
                 if page.snapshot_is_shorter:
                     steps(here.position, page, lambda *_: None)  # only checks that the histories match
@@ -262,7 +262,7 @@ async def _pages(
         while left or asked:
             if left:
                 holder = left.pop(0)
-                asked[asyncio.create_task(context.peers.ask(holder, question, timeout_s=PAGE_TIMEOUT_S))] = holder
+                asked[asyncio.create_task(context.peers.request(holder, question, timeout_s=PAGE_TIMEOUT_S))] = holder
             done, _ = await asyncio.wait(asked, timeout=NEXT_HOLDER_S if left else None, return_when=asyncio.FIRST_COMPLETED)
             for task in done:
                 holder = asked.pop(task)

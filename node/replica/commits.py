@@ -102,7 +102,7 @@ class Commits:
         """Send the commit to non-voters, so they need not wait for the next heartbeat. Every node follows the access rights."""
         peers = self._context.peers
         for node in sorted(followers.difference(voters.nodes, peers.silent)):
-            peers.outbox.tell(node, Commit(self._host.repository, certificate.voters, certificate.position, certificate))
+            peers.outbox.send_commit(node, Commit(self._host.repository, certificate.voters, certificate.position, certificate))
 
     def _update_large_files(self, effect: Apply) -> None:
         before, after = self._applier.register.files, effect.register.files

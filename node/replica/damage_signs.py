@@ -16,12 +16,12 @@ class DamageSigns:
         self._signs = BoundedDict[tuple[RepoId, str], Register](SIGNS_MAX)
         self._came = asyncio.Event()
 
-    def tell(self, register: Register, sign: str) -> None:
+    def add(self, register: Register, sign: str) -> None:
         """Queue a sign of damage. ``sign`` is the error message."""
         self._signs[register.repository, sign] = register
         self._came.set()
 
-    async def take(self) -> tuple[Register, str]:
+    async def pop(self) -> tuple[Register, str]:
         """Remove and return the oldest sign, waiting if there is none."""
         while not self._signs:
             self._came.clear()

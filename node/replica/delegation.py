@@ -44,7 +44,7 @@ async def delegate(context: Context, register: Register, submitted: Submitted, r
     voters, problems = register.voters, dict[NodeId, str]()
     while peer := _next(context, register, voters, problems):
         try:  # a voter that has just died must not turn a safe retry into an unknown outcome
-            status = await context.peers.ask(peer, Query(repository), timeout_s=PROBE_S)
+            status = await context.peers.request(peer, Query(repository), timeout_s=PROBE_S)
         except TransportError as error:
             problems[peer] = str(error)
             continue
@@ -67,7 +67,7 @@ async def _send(context: Context, peer: NodeId, message: Delegate) -> Delegated:
     """Send the request. Once a push's usual time has passed, keep waiting only while the voter answers heartbeats."""
     timing = context.config.timing.of(message.request)
     usual_s = 2 * timing.prepare_s + timing.abort_s
-    asking = asyncio.create_task(context.peers.ask(peer, message, timeout_s=STAGE_S + usual_s))
+    asking = asyncio.create_task(context.peers.request(peer, message, timeout_s=STAGE_S + usual_s))
     try:
         while not (await asyncio.wait([asking], timeout=usual_s))[0]:
             if peer in context.peers.heartbeats.unanswering:

@@ -72,7 +72,7 @@ class DirtySet:
     async def wait(self) -> None:
         await self._came.wait()
 
-    def take(self) -> list[DirtyEntry]:
+    def drain(self) -> list[DirtyEntry]:
         moves, self._moves = self._moves, {}
         self._came.clear()
         return list(moves.values())

@@ -31,10 +31,10 @@ from node.protocol.effects import (
     Alarm,
     Answer,
     Apply,
-    AskReady,
     Broke,
     CatchUp,
     CheckHistory,
+    CheckReadiness,
     Decide,
     Discard,
     Effect,
@@ -73,7 +73,7 @@ from node.replica.context import Context
 from node.replica.delegation import delegate
 from node.replica.journal_writer import JournalWriter
 from node.replica.messaging import Messaging
-from node.replica.readiness import ask_ready
+from node.replica.readiness import check_readiness
 from node.replica.transactions.times import Stopwatch
 from node.replica.transfer.packs import Packs
 from node.replica.transfer.staging import Staging
@@ -81,7 +81,7 @@ from node.replica.waiting_clients import WaitingClients
 
 REASON_SHOWN_MAX = 500
 
-PLACE_S = 2.0
+WRITE_OUT_S = 2.0
 """How long to wait for files, where the work can go on without them."""
 
 log = structlog.get_logger()
@@ -222,7 +222,7 @@ class ReplicaHost:
             log.warning("reply refused", peer=sender, repository=self.repository, kind=type(message).__name__)
             return
         if not isinstance(message, Promise):
-            self._context.transactions.heard(sender, message)
+            self._context.transactions.on_reply(sender, message)
         elif message.seen:
             self._context.peers.epochs.learn(each for each in message.seen if each[0] != self._context.config.me)
         self.feed(Received(sender, message, self._context.peers.epochs.incarnations))
@@ -271,11 +271,11 @@ class ReplicaHost:
 
     def _report_alarm(self, reason: str, *, set_aside: bool) -> None:
         log.error("alarm", repository=self.repository, reason=reason, set_aside=set_aside)
-        self._context.alarms.tell(self.repository, reason)
+        self._context.alarms.record(self.repository, reason)
 
-    def still(self) -> AbstractAsyncContextManager[Register | None]:
-        """Pauses writing within the context, and yields the value on disk. See ``Applier.still``."""
-        return self._applier.still()
+    def paused(self) -> AbstractAsyncContextManager[Register | None]:
+        """Pauses writing within the context, and yields the value on disk. See ``Applier.paused``."""
+        return self._applier.paused()
 
     def suspect(self, nodes: frozenset[NodeId]) -> None:
         """Passes the new set of suspected nodes to the machine."""
@@ -318,9 +318,9 @@ class ReplicaHost:
         return await self._applier.wait(version, timeout_s)
 
     @property
-    def placed_register(self) -> Register:
+    def disk_register(self) -> Register:
         """The value of the repository on disk."""
-        return self._applier.placed_register
+        return self._applier.disk_register
 
     @property
     def synced(self) -> int:
@@ -336,20 +336,20 @@ class ReplicaHost:
 
     async def is_swept(self) -> bool:
         """Calls ``Packs.is_swept`` with the value on disk."""
-        return await self.packs.is_swept(self.placed_register, lambda: self.register)
+        return await self.packs.is_swept(self.disk_register, lambda: self.register)
 
-    def place_soon(self) -> None:
-        self._applier.place_soon()
+    def write_out_soon(self) -> None:
+        self._applier.write_out_soon()
 
-    async def place(self, version: int | None = None, timeout_s: float = PLACE_S, *, patient: bool = False) -> bool:
-        """Waits until ``version``, by default the last committed one, is on disk for git (F2). See ``Applier.place``."""
-        return await self._applier.place(
+    async def write_out(self, version: int | None = None, timeout_s: float = WRITE_OUT_S, *, patient: bool = False) -> bool:
+        """Waits until ``version``, by default the last committed one, is on disk for git (F2). See ``Applier.write_out``."""
+        return await self._applier.write_out(
             self.register.position.version if version is None else version, timeout_s, patient=patient
         )
 
-    async def place_objects(self) -> bool:
+    async def write_out_objects(self) -> bool:
         """Writes out objects for the git process that validates a push (F2). Returns False if git may miss committed ones."""
-        return self.register.position.version <= await self._applier.place_objects(PLACE_S)
+        return self.register.position.version <= await self._applier.write_out_objects(WRITE_OUT_S)
 
     async def read_blobs(self, register: Register, oids: Collection[Oid]) -> Mapping[Oid, bytes]:
         """Reads blobs of a value that came from this replica. A blob that is absent from the result is lost.
@@ -359,7 +359,7 @@ class ReplicaHost:
         """
         if not oids:
             return {}
-        if await self._applier.place_objects(PLACE_S) < register.position.version:
+        if await self._applier.write_out_objects(WRITE_OUT_S) < register.position.version:
             raise ReadUnavailable(f"this node cannot write the files of {register.name} now; try again, or ask another node")
         return await self._context.store.reader.read_blobs(register.name, oids)
 
@@ -387,7 +387,7 @@ class ReplicaHost:
         """Give one event to the machine, and perform its effects in order."""
         if self._closed:
             return
-        if isinstance(event, Requested | Submitted) and not self._machine.hears(event):
+        if isinstance(event, Requested | Submitted) and not self._machine.can_handle(event):
             raise NodeError(f"this replica is set aside: {self.aside}")
         for effect in self._machine.handle(event, self._context.clock.now()):
             self._perform(effect)
@@ -435,13 +435,13 @@ class ReplicaHost:
             case Answer(submitted, outcome) if not outcome.sent and outcome.moved and self._context.nodes.listed:
                 self._tasks.spawn(self._delegate(submitted, outcome))
             case Answer(submitted, outcome):
-                self._answers.tell(submitted, outcome)
+                self._answers.answer_when_visible(submitted, outcome)
             case Settle():
                 self._settle()
             case Wake(at):
                 self._wake(at)
-            case AskReady():
-                self._tasks.spawn(ask_ready(self._context, self, effect, self.feed))
+            case CheckReadiness():
+                self._tasks.spawn(check_readiness(self._context, self, effect, self.feed))
             case Alarm(reason):
                 self.alarm(reason, set_aside=False)
             case KeepAside(aside):
@@ -459,7 +459,7 @@ class ReplicaHost:
             outcome = await delegate(self._context, self.register, submitted, outcome)
         if outcome.position is not None and (self.has_copy or self.repository == REGISTER.key):
             self.catch_up(outcome.position.version, tuple(vote.node for vote in outcome.votes), outcome.position)
-            self._answers.tell(txn, outcome)
+            self._answers.answer_when_visible(txn, outcome)
         else:
             self._answers.answer(txn, outcome)
 

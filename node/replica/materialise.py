@@ -21,7 +21,7 @@ class ObjectsMissing(Exception):
         self.packs = tuple(packs)
 
 
-async def place(journal: Journal, store: ObjectStore, register: Register, since: int) -> None:
+async def write_register(journal: Journal, store: ObjectStore, register: Register, since: int) -> None:
     """Write the packs that came after version ``since``, and the refs of ``register``. The caller runs ``store.sync``.
 
     After a deletion since then, the folder may still be the deleted repository's, so all unlisted packs are removed.
@@ -38,5 +38,5 @@ async def place(journal: Journal, store: ObjectStore, register: Register, since:
         kept = {inline.sha256 for inline in small}
         if absent := [pack for pack in await store.missing(needs) if pack.sha256 not in kept]:
             raise ObjectsMissing(register.packs[absent[0].name].version, absent)
-        await store.lay(register, needs, small)
+        await store.write_objects(register, needs, small)
     await store.materialise(register)

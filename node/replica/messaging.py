@@ -72,10 +72,10 @@ class Messaging:
         """Send a request. The machine resends it if no reply arrives, except for a commit, which has no reply."""
         context = self._context
         if isinstance(message, Commit):
-            context.peers.outbox.tell(to, message)
+            context.peers.outbox.send_commit(to, message)
             return
         if not self._repeats(to, message):
-            context.report.asked[to] += isinstance(message, Prepare)
+            context.report.prepares_sent[to] += isinstance(message, Prepare)
         elif not context.peers.may_repeat():
             log.debug("not sent again, the retry budget is spent", peer=to, repository=self._repository)
             return

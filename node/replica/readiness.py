@@ -7,7 +7,7 @@ from typing import Protocol
 
 from node.ports.errors import NodeError
 from node.protocol.consensus.set_aside import SetAside
-from node.protocol.effects import AskReady
+from node.protocol.effects import CheckReadiness
 from node.protocol.events import Ready
 from node.protocol.messages import CheckCopy, Lost
 from node.protocol.model.ids import NodeId
@@ -60,7 +60,7 @@ async def lacking_files(context: Context, register: Register, lost: Lost) -> lis
     return list(await context.store.files.lacking(files, durably=True)) if files else []
 
 
-async def ask_ready(context: Context, copy: Copy, effect: AskReady, feed: Callable[[Ready], None]) -> None:
+async def check_readiness(context: Context, copy: Copy, effect: CheckReadiness, feed: Callable[[Ready], None]) -> None:
     """Query the new voters, and feed ``Ready`` for each one that has everything up to the base (P3)."""
     question = CheckCopy(copy.register.repository, effect.base, lost=await lost_here(context, copy.register))
 
@@ -69,7 +69,7 @@ async def ask_ready(context: Context, copy: Copy, effect: AskReady, feed: Callab
             if node == context.config.me:
                 missing = await shortfall(context, copy, effect.base.version, question.lost)
             else:
-                missing = (await context.peers.ask(node, question, timeout_s=2 * WAIT_S)).missing
+                missing = (await context.peers.request(node, question, timeout_s=2 * WAIT_S)).missing
             if not missing:
                 feed(Ready(node, effect.base))
 

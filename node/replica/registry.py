@@ -88,7 +88,7 @@ class Registry:
         """Raise ``NotAMember`` if this node is not serving repositories."""
         self._context.fence.check()
 
-    async def place_all(self) -> None:
+    async def replay_once(self) -> None:
         """Replay the journal to disk. This runs only once per process; after that, each replica applies its own commits."""
         if not self._replayed:
             await replay(self._context.config, self._journal, self._context.store)
@@ -104,7 +104,7 @@ class Registry:
             with suppress(StorageError):
                 aside = (await self._journal.load(repository, self._members)).aside
                 if aside and aside.cause is not Cause.DAMAGED:
-                    self._context.alarms.tell(repository, str(aside))
+                    self._context.alarms.record(repository, str(aside))
 
     async def _load_doubts(self) -> None:
         """Load repositories with changes in doubt or missing objects: once in memory, they settle and download them."""
@@ -153,11 +153,11 @@ class Registry:
         return not (await asyncio.shield(self._load_by(repository, self._drop(old, moved)))).has_copy
 
     async def _drop(self, old: ReplicaHost, moved: Moved) -> ReplicaHost:
-        await old.place()
+        await old.write_out()
         await old.close("the repository has moved to other nodes")
         self.check()
         if await self._journal.depart(old.repository, moved):
-            self._context.alarms.tell(old.repository, "")
+            self._context.alarms.record(old.repository, "")
             if old.register.files:
                 self._context.files.activity.set()
         return await self._load(old.repository)
@@ -181,7 +181,7 @@ class Registry:
         for loading in list(self._loading.values()):
             loading.cancel()
         await asyncio.gather(*self._loading.values(), *self._closing, return_exceptions=True)
-        await asyncio.gather(*(replica.place() for replica in self._replicas.values() if replica.busy))  # for stock git
+        await asyncio.gather(*(replica.write_out() for replica in self._replicas.values() if replica.busy))  # for stock git
         for replica in list(self._replicas.values()):
             await replica.close()
 
@@ -203,7 +203,7 @@ class Registry:
             await asyncio.gather(loading, return_exceptions=True)
             old = self._replicas.pop(repository, None) or old
         if old is not None:
-            await old.place()
+            await old.write_out()
             await old.close(reason)
         await self._journal.flush()  # wait for the old replica's last writes
         return await self._load(repository)

@@ -30,7 +30,7 @@ from node.protocol.model.ids import RepoId
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.register import Register
 from node.protocol.recovery.epochs import MemberState
-from node.replica.materialise import ObjectsMissing, place
+from node.replica.materialise import ObjectsMissing, write_register
 
 log = structlog.get_logger()
 
@@ -137,7 +137,7 @@ async def replay_one(config: Config, journal: Journal, store: ObjectStore, repos
     if register.exists and store.obsolete_packs is not None:
         await store.obsolete_packs.drop_torn(register.name, register.packs)
     try:
-        await place(journal, store, register, synced)
+        await write_register(journal, store, register, synced)
     except ObjectsMissing as error:
         names = [pack.name for pack in error.packs]
         log.error("objects are missing, not applied", repository=repository, version=error.version, packs=names)

@@ -66,7 +66,7 @@ async def snapshot_pages(context: Context, here: Register, holder: NodeId) -> li
     pages: list[SnapshotPage] = []
     question = SnapshotWanted(here.repository, here.position.version)
     while len(pages) < PAGES_MAX:
-        pages.append(page := await context.peers.ask(holder, question, timeout_s=PAGE_TIMEOUT_S))
+        pages.append(page := await context.peers.request(holder, question, timeout_s=PAGE_TIMEOUT_S))
         if not page.version:
             raise NoSnapshot("it has no snapshot to offer")
         if not page.more:

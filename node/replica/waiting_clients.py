@@ -43,7 +43,7 @@ class WaitingClients:
         """Drop the waiter of a request that was not submitted after all."""
         self._waiting.pop(txn, None)
 
-    def tell(self, txn: TxnId, outcome: Outcome) -> None:
+    def answer_when_visible(self, txn: TxnId, outcome: Outcome) -> None:
         """Answer a client, once its committed change is visible to reads. The wait for that is limited, because a failing
         disk must not delay a decision."""
         if outcome.position is not None and self._applier.applied < outcome.position.version:
@@ -70,7 +70,7 @@ class WaitingClients:
         await asyncio.sleep(config.prepare_timeout_s + config.abort_timeout_s)
         for txn in txns:
             if txn in self._waiting:
-                self.tell(txn, self._unknown(txn, reason, voters))
+                self.answer_when_visible(txn, self._unknown(txn, reason, voters))
 
     def close(self, reason: str, voters: VoterSet) -> None:
         for txn, (_, answer) in self._waiting.items():

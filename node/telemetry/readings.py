@@ -92,7 +92,7 @@ class Readings:
         counts, peers = self.context.report, self.context.peers
         yield from each("peer_up", dict.fromkeys(peers.heartbeats.heard, 1))
         yield Reading("heartbeats_total", peers.heartbeats.sent)
-        yield from each("asked_total", counts.asked)
+        yield from each("asked_total", counts.prepares_sent)
         yield from each("votes_total", counts.votes)
         yield from each("peer_delay_seconds", counts.vote_seconds)
         yield Reading("broker_up", peers.transport.up)

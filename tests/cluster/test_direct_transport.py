@@ -96,20 +96,20 @@ async def test_unanswered_messages_leave_connections_free_for_heartbeats(
         one.post(TWO, claim(round_=number))
         await asyncio.sleep(0)
     await until(lambda: len(two.requests) == 50, two)  # and no held response times out
-    assert await cluster.peers[ONE].ask(TWO, Ping(), timeout_s=PATIENCE_S) == Pong("journal", 1, 0, True)
+    assert await cluster.peers[ONE].request(TWO, Ping(), timeout_s=PATIENCE_S) == Pong("journal", 1, 0, True)
 
 
 async def test_queries_are_answered_by_the_direct_handler(cluster: DirectCluster) -> None:
     await cluster.start(ONE)
     await cluster.start(TWO)
-    assert await cluster.peers[ONE].ask(TWO, Ping(), timeout_s=PATIENCE_S) == Pong("journal", 1, 0, True)
+    assert await cluster.peers[ONE].request(TWO, Ping(), timeout_s=PATIENCE_S) == Pong("journal", 1, 0, True)
 
 
 async def test_an_answer_of_the_wrong_kind_is_rejected(cluster: DirectCluster) -> None:
     await cluster.start(ONE)
     await cluster.start(TWO)
     with pytest.raises(NoAnswer, match="a pong is no answer to a query"):
-        await cluster.peers[ONE].ask(TWO, Query(REPO), timeout_s=PATIENCE_S)
+        await cluster.peers[ONE].request(TWO, Query(REPO), timeout_s=PATIENCE_S)
     assert cluster.received(ONE).refused == {"wrong answer": 1}
 
 
@@ -124,7 +124,7 @@ async def test_an_answer_to_another_request_is_rejected(cluster: DirectCluster) 
 
     cluster.servers[TWO] = Replaying()  # type: ignore[assignment]
     with pytest.raises(NoAnswer, match="another request"):
-        await cluster.peers[ONE].ask(TWO, Ping(), timeout_s=PATIENCE_S)
+        await cluster.peers[ONE].request(TWO, Ping(), timeout_s=PATIENCE_S)
 
 
 async def test_a_pack_is_streamed_from_its_offset(cluster: DirectCluster) -> None:
@@ -184,7 +184,7 @@ async def test_a_history_page_that_is_too_large_is_answered_by_its_first_part(
     await cluster.start(ONE)
     await cluster.start(TWO, direct=history)
     monkeypatch.setitem(BY_MESSAGE, HistoryPage, Kind(HistoryPage, "history-page", 20_000))
-    page = await cluster.peers[ONE].ask(TWO, History(REPO, 0), timeout_s=PATIENCE_S)
+    page = await cluster.peers[ONE].request(TWO, History(REPO, 0), timeout_s=PATIENCE_S)
     assert isinstance(page, HistoryPage)
     assert 1 <= len(page.entries) < 100
     assert page.entries == entries[: len(page.entries)]
@@ -316,7 +316,7 @@ async def test_slow_bulk_queries_do_not_delay_protocol_messages(
     one = await cluster.start(ONE)
     await cluster.start(TWO, direct=slow)
     question = History(REPO, 0)
-    asking = [asyncio.create_task(cluster.peers[ONE].ask(TWO, question, timeout_s=2 * PATIENCE_S)) for _ in range(10)]
+    asking = [asyncio.create_task(cluster.peers[ONE].request(TWO, question, timeout_s=2 * PATIENCE_S)) for _ in range(10)]
     await asyncio.sleep(0.1)
     assert await one.ask(TWO, claim(round_=3)) == refused(3)
     release.set()

@@ -544,7 +544,7 @@ def test_no_node_accepts_a_commit_without_a_quorum_of_signatures(direct: Cluster
 
 
 def refused_certificate(cluster: Cluster, node: int, name: str) -> bool:
-    return any("worthless certificate" in line and name.lower() in line for line in cluster.log(node).splitlines())
+    return any("invalid certificate" in line and name.lower() in line for line in cluster.log(node).splitlines())
 
 
 @pytest.mark.parametrize("word", ["mail", "query", "stage", "download", "nonsense"])

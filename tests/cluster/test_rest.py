@@ -237,7 +237,7 @@ def test_every_change_has_a_certificate_that_can_be_verified_offline(rabbitmq: C
             forged = certificate_of({**change["certificate"], "digest": "ab" * 32})
             assert "signature" in str(forged.flaw(config.voters, keys.verify)), "it is bound to its change"
             short = certificate_of({**change["certificate"], "votes": change["certificate"]["votes"][:1]})
-            assert "1 votes of a quorum of 2" in str(short.flaw(config.voters, keys.verify))
+            assert "1 votes, but the quorum is 2" in str(short.flaw(config.voters, keys.verify))
 
 
 def test_history_is_paged_and_says_who_did_what(rabbitmq: Cluster, work: Work) -> None:

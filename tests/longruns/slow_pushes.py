@@ -66,7 +66,7 @@ def full_disk(cluster: Lab) -> Iterator[None]:
 
 TROUBLES: Mapping[str, tuple[Callable[[Lab], AbstractContextManager[None]], str]] = {
     "slow disk": (slow_disk, "for node-3: its disk took"),
-    "slow line": (slow_line, "for node-2: the way to node-2 and back took"),
+    "slow line": (slow_line, "for node-2: the round trip to node-2 took"),
     "full disk": (full_disk, "node-3 refused it: disk full"),
 }
 """For each problem, the context manager that causes it and the words that ``tx show`` should print."""

@@ -18,10 +18,10 @@ from node.protocol.effects import (
     Alarm,
     Answer,
     Apply,
-    AskReady,
     Broke,
     CatchUp,
     CheckHistory,
+    CheckReadiness,
     Decide,
     Discard,
     Effect,
@@ -291,7 +291,7 @@ class Node:
         proof = message.certificate if isinstance(message, Commit) and message.voters == voters.digest else None
         if proof and (flaw := self.world.flaw(proof, voters)):
             if not self.world.forgers:
-                raise Broken(f"a commit of {sender} carries a worthless certificate: {flaw}")
+                raise Broken(f"a commit of {sender} carries an invalid certificate: {flaw}")
             return
         self.requests += 1
         if not isinstance(message, Commit):
@@ -367,8 +367,8 @@ class Node:
     def _perform_catch_up(self, effect: CatchUp, *_: object) -> None:
         self.catch_up(effect.version, effect.holders, effect.known_committed)
 
-    def _perform_ask_ready(self, effect: AskReady, *_: object) -> None:
-        self.mover.ask_ready(effect)
+    def _perform_check_readiness(self, effect: CheckReadiness, *_: object) -> None:
+        self.mover.check_readiness(effect)
 
     def _perform_discard(self, effect: Discard, *_: object) -> None:
         self.disk.stage.pop(effect.change.position.digest, None)
@@ -582,7 +582,7 @@ class Node:
         digest = self.register.voters.digest
         certificate = Certificate(REPOSITORY, digest, effect.quorum, position, effect.ballot, votes, decision)
         if flaw := self.world.flaw(certificate, self.register.voters):
-            raise Broken(f"{self.name} makes a worthless certificate: {flaw}")
+            raise Broken(f"{self.name} makes an invalid certificate: {flaw}")
         self.world.laws.decided(effect.change, effect.quorum)
         if effect.change.handover and effect.change.requests[0].node != self.name:
             self.world.occasions[Occasion.HANDOVER_FOUND] += 1
@@ -737,7 +737,7 @@ PERFORM: dict[type[Effect], Callable[..., None]] = {
     Apply: Node._perform_apply,
     CheckHistory: Node._perform_check_history,
     CatchUp: Node._perform_catch_up,
-    AskReady: Node._perform_ask_ready,
+    CheckReadiness: Node._perform_check_readiness,
     Discard: Node._perform_discard,
     Aborted: Node._perform_aborted,
     Answer: Node._perform_answer,

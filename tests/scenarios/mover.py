@@ -4,7 +4,7 @@
 from collections.abc import Iterable
 from typing import TYPE_CHECKING
 
-from node.protocol.effects import AskReady
+from node.protocol.effects import CheckReadiness
 from node.protocol.events import Ready
 from node.protocol.messages import Moved
 from node.protocol.model.change import ChangeKind
@@ -28,7 +28,7 @@ class Mover:
         old = self._node.register.voters
         self._node.submit(txn, ChangeKind.HANDOVER, (), handover=Handover(old, old.successor(nodes, listed)))
 
-    def ask_ready(self, effect: AskReady) -> None:
+    def check_readiness(self, effect: CheckReadiness) -> None:
         world = self._node.world
         for name in effect.voters.nodes:
             until = world.now + effect.within_s

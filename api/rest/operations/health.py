@@ -139,7 +139,7 @@ class HealthRoutes:
             kind, reason = "not-ready", "no write quorum is reachable" if state.ready else "the node is starting"
         elif state.unrestored:
             kind, reason = "not-ready", "the node is restoring its repositories"
-        elif access.known or await access.ask():
+        elif access.known or await access.try_refresh():
             return answer(Ready(role=role))
         else:
             kind, reason = "access-unknown", "this node cannot ask the others for access rights"

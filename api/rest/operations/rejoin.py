@@ -48,7 +48,7 @@ class RejoinRoutes:
         try:
             plan = self._rejoins.plan(sources, accept_loss=wanted.accept_loss)
             if not wanted.dry_run:
-                await self._rejoins.take(sources)
+                await self._rejoins.rejoin_from(sources)
         except RejoinRefused as error:
             return _json({"problem": str(error)}, 409)
         return _json({"plan": plan, "begun": not wanted.dry_run}, 200 if wanted.dry_run else 202)

@@ -16,7 +16,7 @@ from api.freshness import CONSISTENCY_HEADER
 from api.problems import problem
 from api.rest.parameters import HistoryLimit, Name, Since, only
 from api.streams import ByteStream
-from node.ports.large_files import as_far_as_it_goes
+from node.ports.large_files import truncated_on_error
 from node.ports.routing import require_local
 from node.ports.service import Consistency, Service
 from node.protocol.model.ids import Digest, NodeId
@@ -101,7 +101,7 @@ class SnapshotRoutes:
         listed = (await self._service.snapshots.present(name.key, local=local)).files.get(Digest(sha256))
         if listed is None:
             raise problem("no-such-path", "The repository has no such file any more: take a newer snapshot.")
-        return _stream(as_far_as_it_goes(self._service.files.download(listed.file, 0)), "application/octet-stream")
+        return _stream(truncated_on_error(self._service.files.download(listed.file, 0)), "application/octet-stream")
 
 
 async def _pages(snapshot: Snapshot) -> AsyncIterator[bytes]:

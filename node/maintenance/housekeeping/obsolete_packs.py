@@ -52,12 +52,12 @@ class ObsoletePackRemoval:
         """Renews the bitmap, and advances each obsolete pack by one step. Returns the seconds until there is more to do. Raises
         ``NodeError``. ``urgent`` reports whether packs were swept, before or meanwhile; those do not wait for a bitmap."""
         replica = await self._registry.get(repository)
-        if not await replica.place(patient=True):  # else the obsolete packs of a repack still being written would be missed
+        if not await replica.write_out(patient=True):  # else the obsolete packs of a repack still being written would be missed
             raise RemovalDeferred("its latest changes are not written to disk yet")
-        if not (before := replica.placed_register).exists:
+        if not (before := replica.disk_register).exists:
             return None
         began_at, files = self._context.clock.now(), await self._obsolete_packs.survey(before.name)
-        register, needed = replica.placed_register, self._needed(before)
+        register, needed = replica.disk_register, self._needed(before)
         if needed is None:
             raise RemovalDeferred("its files do not match the journal yet")
         hide = files.shown - needed
@@ -101,7 +101,7 @@ class ObsoletePackRemoval:
         else:
             raise RemovalDeferred(f"version {register.position.version} is not synced")
         if absent := await self._context.store.checker.verify_presence(register.name, register.needs(0).packs):
-            self._context.damage_signs.tell(register, absent[0].detail)
+            self._context.damage_signs.add(register, absent[0].detail)
             raise RemovalDeferred(absent[0].detail)
 
     async def _step(self, register: Register, hide: frozenset[str], delete: set[str]) -> None:

@@ -88,7 +88,7 @@ class PackReplacement:
         except TimeoutError:
             raise Interrupted(making.why_ended) from None
         except NodeError as error:
-            context.damage_signs.tell(register, str(error))
+            context.damage_signs.add(register, str(error))
             raise
         finally:
             self._making = None
@@ -171,7 +171,7 @@ class PackReplacement:
             await check(register, message)
         except PackRefused as error:
             log.error("joined pack refused", repository=message.repository, peer=sender, reason=str(error))
-            self._context.damage_signs.tell(register, str(error))
+            self._context.damage_signs.add(register, str(error))
             return str(error)
         except NodeError as error:
             return str(error) or type(error).__name__
@@ -184,6 +184,6 @@ class PackReplacement:
     async def _on_disk_at(self, register: Register, version: int) -> Register:
         """The value on disk, at ``version`` or later."""
         replica = await self._registry.get(register.repository)
-        if not await replica.wait_applied(version, BEHIND_S) or not await replica.place(version, BEHIND_S) or replica.aside:
+        if not await replica.wait_applied(version, BEHIND_S) or not await replica.write_out(version, BEHIND_S) or replica.aside:
             raise NotReplaced(str(replica.aside or f"version {version} is not on this node's disk yet"))
-        return replica.placed_register
+        return replica.disk_register

@@ -98,7 +98,7 @@ class PackScheduler:
             if not (self._plans or self._sweeps or self._suggested or self._obsolete_at or self._rounds or self._working):
                 await moves.wait()
             await asyncio.sleep(TICK_S)
-            taken = moves.take()
+            taken = moves.drain()
             if any(move.marked is not None or move.swept for move in taken):
                 self._tasks.spawn(self._renew_copies())
             for move in taken:

@@ -146,7 +146,7 @@ class AntiEntropy:
                 break
             prefixes, frontier = tuple(frontier[:PREFIXES_MAX]), frontier[PREFIXES_MAX:]
             self.questions += 1
-            page = await self._peers.ask(peer, TreeHashes(prefixes), timeout_s=QUERY_TIMEOUT_S)
+            page = await self._peers.request(peer, TreeHashes(prefixes), timeout_s=QUERY_TIMEOUT_S)
             for deeper, certain in await self._query_tree(self._journal.tree.compare(page.subtrees, self._tree_of(peer))):
                 frontier += deeper
                 found += certain
@@ -155,7 +155,7 @@ class AntiEntropy:
     async def _settle(self, peer: NodeId, difference: Difference) -> None:
         mine, theirs = difference.mine, difference.theirs
         if theirs is None and self._nodes.listed:  # this node may have missed a handover
-            status = await self._peers.ask(peer, Query(difference.repository), timeout_s=QUERY_TIMEOUT_S)
+            status = await self._peers.request(peer, Query(difference.repository), timeout_s=QUERY_TIMEOUT_S)
             replica = await self._registry.get(difference.repository)
             if later := moved(replica.voters, status):
                 replica.follow(later)

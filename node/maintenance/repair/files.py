@@ -27,7 +27,7 @@ from node.protocol.model.change import Needs, PackRef
 from node.protocol.model.ids import ORIGIN, Digest, NodeId, RepoId
 from node.protocol.model.register import Register
 from node.replica.context import Context
-from node.replica.materialise import ObjectsMissing, place
+from node.replica.materialise import ObjectsMissing, write_register
 from node.replica.registry import Registry
 
 T = TypeVar("T")
@@ -71,7 +71,7 @@ class FileRepair:
         context, repository = self._context, register.repository
         unsynced = dict(await context.journal.unsynced())
         try:
-            await place(context.journal, context.store, register, unsynced.get(repository, register.position.version))
+            await write_register(context.journal, context.store, register, unsynced.get(repository, register.position.version))
         except ObjectsMissing as error:
             raise Unrepaired(str(error)) from error
         await self.sync(register)
@@ -89,7 +89,7 @@ class FileRepair:
 
     async def _download_packs(self, repository: RepoId, packs: Sequence[PackRef], actions: list[str]) -> None:
         """Downloads a few packs at a time, and stops at the first pack that no peer has."""
-        register = (await self._registry.get(repository)).placed_register
+        register = (await self._registry.get(repository)).disk_register
         small = {pack.sha256: pack for pack in packs if pack.size_bytes + pack.index_size_bytes <= INLINE_PACK_BYTES_MAX}
         if len(small) > DOWNLOADS_MAX:
             missing = dict(small)
@@ -120,7 +120,7 @@ class FileRepair:
         question = History(register.repository, since, HISTORY_PAGE)
         for peer in (peer for peer in sources(self._context, register) if missing and peer not in failed):
             try:
-                page = await self._context.peers.ask(peer, question, timeout_s=QUERY_TIMEOUT_S)
+                page = await self._context.peers.request(peer, question, timeout_s=QUERY_TIMEOUT_S)
             except TransportError:
                 failed.add(peer)
                 continue

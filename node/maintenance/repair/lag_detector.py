@@ -135,7 +135,7 @@ class LagDetector:
             await asyncio.sleep(GRACE_S)
             await asyncio.gather(*(self._catch_up(peer, seen, summary) for summary in tuple(seen.missed.values())))
             while True:
-                page = page or await self._peers.ask(peer, Summaries(seen.sequence), timeout_s=QUERY_TIMEOUT_S)
+                page = page or await self._peers.request(peer, Summaries(seen.sequence), timeout_s=QUERY_TIMEOUT_S)
                 if page.journal != seen.epoch[0] or page.sequence <= seen.sequence:
                     seen.ahead = None
                     return

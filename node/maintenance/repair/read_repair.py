@@ -125,7 +125,7 @@ class ReadRepair:
     async def run(self) -> None:
         """Checks the signs of damage that other components report. Runs until cancelled."""
         while True:
-            self.doubt(*await self._context.damage_signs.take())
+            self.doubt(*await self._context.damage_signs.pop())
 
     async def close(self) -> None:
         self._closed = True
@@ -211,7 +211,7 @@ class ReadRepair:
             before = self.repair_number(repository)
             suspicion = await self._compared(register)
             if not suspicion:
-                self._fresh_to[repository] = self._context.clock.now() + max(LATELY_S, suspicion.looked / FILES_PER_S)
+                self._fresh_to[repository] = self._context.clock.now() + max(LATELY_S, suspicion.compared / FILES_PER_S)
                 return
             if self.repair_number(repository) != before:
                 continue  # these files may be the ones that were repaired meanwhile

@@ -126,7 +126,7 @@ class Repair:
         found = seen or [str(known)]
         begun_at_ms, actions, problem = clock.wall_ms(), list[str](), ""
         log.error("damage found", repository=repository, found=found[:SHOWN_MAX], count=len(found))
-        self._context.alarms.tell(repository, f"damaged, being repaired: {found[0]}")
+        self._context.alarms.record(repository, f"damaged, being repaired: {found[0]}")
         running = _Running(asyncio.timeout(None), asyncio.Event())
         try:
             self._registry.check()
@@ -136,13 +136,13 @@ class Repair:
         except (NodeError, OSError) as error:
             problem = "aborted for a rejoin" if running.limit.expired() else str(error) or type(error).__name__
             log.error("not repaired", repository=repository, reason=problem)
-            self._context.alarms.tell(repository, f"damaged, and not repaired yet: {problem}")
+            self._context.alarms.record(repository, f"damaged, and not repaired yet: {problem}")
         else:
             self._count += 1
             self._repair_numbers[repository] = self._count
             replica = self._registry.peek(repository)
             aside = replica.aside if replica else None  # another alarm may have come meanwhile
-            self._context.alarms.tell(repository, str(aside or ""))
+            self._context.alarms.record(repository, str(aside or ""))
             log.warning("repaired", repository=repository, actions=_first_of(actions))
         finally:
             self._under_way.pop(repository, None)
@@ -294,14 +294,14 @@ class Repair:
         ended = {Cause.DAMAGED, Cause.INTERNAL_ERROR} if known and known.cause is Cause.INTERNAL_ERROR else {Cause.DAMAGED}
         if loaded.aside and loaded.aside.cause not in ended:
             raise Unrepaired(f"repaired, but it was set aside before: {loaded.aside}")
-        left = await journal.integrity.take_back(repository, loaded.aside)
+        left = await journal.integrity.clear_set_aside(repository, loaded.aside)
         replica = await self._registry.reload(repository, "this replica was repaired")
         if left or replica.aside:
             raise Unrepaired(f"repaired, but it was set aside meanwhile: {left or replica.aside}")
         actions.append("returned to service")
         for peer in sources(self._context, replica.register):
             with suppress(TransportError):
-                status = await self._context.peers.ask(peer, Query(repository), timeout_s=QUERY_TIMEOUT_S)
+                status = await self._context.peers.request(peer, Query(repository), timeout_s=QUERY_TIMEOUT_S)
                 if not status.set_aside:
                     replica.catch_up(status.committed.version, (peer,), status.committed)
 

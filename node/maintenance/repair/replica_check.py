@@ -119,7 +119,7 @@ class ReplicaChecker:
     async def paused(self, repository: RepoId) -> AsyncIterator[Register]:
         """Yields the placed value. Meanwhile no change is placed. Raises ``NotChecked``."""
         for _ in range(QUIET_TRIES):
-            async with (await self._registry.get(repository)).still() as register:
+            async with (await self._registry.get(repository)).paused() as register:
                 if register is not None:
                     yield register
                     return
@@ -135,14 +135,14 @@ class ReplicaChecker:
                 found = await self._context.store.checker.verify_refs(loaded.register)
                 if self._registry.peek(repository) is None:
                     return loaded.register, found
-        await (await self._registry.get(repository)).place()
+        await (await self._registry.get(repository)).write_out()
         async with self.paused(repository) as register:
             return register, await self._context.store.checker.verify_refs(register)
 
     async def register(self, repository: RepoId) -> Register:
         replica = self._registry.peek(repository)
         if replica is not None:
-            return replica.placed_register
+            return replica.disk_register
         return (await self._context.journal.load(repository, self._context.config.voters)).register
 
     async def _broken(
@@ -169,7 +169,7 @@ class ReplicaChecker:
     async def _verify_small(self, register: Register, packs: Sequence[PackRef], spend: Spend) -> list[PackRef]:
         """Verifies the small packs in one job. Returns the packs that need a separate check, which takes seven jobs."""
         small = [pack for pack in packs if pack.size_bytes + pack.index_size_bytes <= INLINE_PACK_BYTES_MAX]
-        whole = await self._context.store.checker.whole_packs(register.name, small) if small else frozenset()
+        whole = await self._context.store.checker.intact_packs(register.name, small) if small else frozenset()
         if whole:
             await spend(sum(pack.size_bytes + pack.index_size_bytes for pack in whole))
         return [pack for pack in packs if pack not in whole]

@@ -138,7 +138,7 @@ class Scrub:
         """Handles a file that a check may not read. That is not damage: it raises an alarm, and rechecks until it is fixed."""
         log.warning("not scrubbed", repository=repository, reason=str(error))
         self._denied[repository] = str(error)
-        self._context.alarms.tell(repository, str(error))
+        self._context.alarms.record(repository, str(error))
         self._later(repository)
 
     def repairing(self, repository: RepoId) -> bool:

@@ -58,7 +58,7 @@ async def _voters_of_peers(context: Context, repository: RepoId) -> VoterSet:
     """Asks the peers for the voters. If the answer is outdated, a repair loses certificates, but no change."""
     for peer in history_sources(context, repository) if context.nodes.listed else ():
         with suppress(TransportError):
-            if voters := (await context.peers.ask(peer, Query(repository), timeout_s=QUERY_TIMEOUT_S)).in_force:
+            if voters := (await context.peers.request(peer, Query(repository), timeout_s=QUERY_TIMEOUT_S)).in_force:
                 return voters
     return await context.catalog.first_voters(repository) or context.nodes.founders
 
@@ -69,7 +69,7 @@ async def history_up_to(
     """Fetches unverified history up to ``last``. A page is short if its changes are large, or the peer has skipped some too."""
     while True:
         question = History(repository, last.version - count, count, with_packs=False)
-        entries = (await context.peers.ask(peer, question, timeout_s=QUERY_TIMEOUT_S)).entries
+        entries = (await context.peers.request(peer, question, timeout_s=QUERY_TIMEOUT_S)).entries
         if len(entries) >= count or count == 1:
             return entries[:count]
         count //= 2

@@ -52,7 +52,7 @@ class Handovers:
         except ReadUnavailable:
             for peer in set(context.catalog.wanted(repository)) & context.peers.others:
                 with suppress(TransportError):
-                    status = await context.peers.ask(peer, Query(repository), timeout_s=REQUEST_TIMEOUT_S)
+                    status = await context.peers.request(peer, Query(repository), timeout_s=REQUEST_TIMEOUT_S)
                     if later := moved(replica.voters, status):
                         replica.follow(later)
             raise
@@ -85,7 +85,7 @@ class Handovers:
             if context.nodes.version != new.listed or register.voters.number >= new.number:
                 raise NotMoved("the nodes or the voters have changed meanwhile")
             message = MakeCopy(repository, register.position, holders, size, urgent, await lost_here(context, register))
-            state = await context.peers.ask(node, message, timeout_s=REQUEST_TIMEOUT_S)
+            state = await context.peers.request(node, message, timeout_s=REQUEST_TIMEOUT_S)
             register = (await self._registry.get(repository)).register
             if state.copying:
                 continue
@@ -129,7 +129,7 @@ class Handovers:
         if node not in self._context.peers.others - self._context.peers.silent:
             return f"{node} is unreachable"
         try:
-            state = await self._context.peers.ask(node, question, timeout_s=REQUEST_TIMEOUT_S)
+            state = await self._context.peers.request(node, question, timeout_s=REQUEST_TIMEOUT_S)
         except TransportError as error:
             return str(error)
         missing = state.missing or ("" if state.voters == voters else "it knows a different voter set")

@@ -70,13 +70,13 @@ class IncomingCopies:
         """Also checks old history and files on disk, because another copy is deleted based on this answer (P13)."""
         if (skipped := await self._context.journal.skipped(replica.repository)) and skipped.start < lost.versions[0]:
             return "it lacks old history that the replaced copy has"
-        if not await replica.place():
+        if not await replica.write_out():
             return "its files are not written yet"
-        register = replica.placed_register
+        register = replica.disk_register
         if register.exists and (
             absent := await self._context.store.checker.verify_presence(register.name, register.needs(0).packs)
         ):
-            self._context.damage_signs.tell(register, absent[0].detail)
+            self._context.damage_signs.add(register, absent[0].detail)
             return absent[0].detail
         accepted = replica.voter.record.in_doubt
         return "another handover is in doubt" if accepted and accepted.handover else ""

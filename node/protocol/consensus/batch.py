@@ -64,7 +64,7 @@ class Batch:
     """The result of ``form``: the change, the requests in it, and the requests rejected before any vote."""
 
     change: Change | None = None
-    taken: list[Pending] = field(default_factory=list)
+    included: list[Pending] = field(default_factory=list)
     rejected: list[tuple[Pending, str]] = field(default_factory=list)
     left: list[Pending] = field(default_factory=list)
 
@@ -86,7 +86,7 @@ def form(register: Register, queue: Sequence[Pending]) -> Batch:
                 batch.left += queue[n:]
                 break
             _form_alone(register, draft, pending, batch)
-            if batch.taken:
+            if batch.included:
                 batch.left += queue[n + 1 :]
                 return batch
             continue
@@ -97,11 +97,11 @@ def form(register: Register, queue: Sequence[Pending]) -> Batch:
         if requests and (full or inline_bytes > INLINE_TOTAL_BYTES_MAX or asked.kind is not kind):
             batch.left += queue[n:]
             break
-        request = _lay(register, draft, pending, batch)
+        request = _fit(register, draft, pending, batch)
         if request is not None:
             kind = asked.kind
             requests.append(request)
-            batch.taken.append(pending)
+            batch.included.append(pending)
     if requests:
         batch.change = _change(register, kind, tuple(requests))
     return batch
@@ -118,7 +118,7 @@ def _form_alone(register: Register, draft: Draft, pending: Pending, batch: Batch
     request: Request | None = replace(asked.request, txn=pending.txn)
     creates = asked.kind is ChangeKind.CREATE
     if asked.kind in _SHARED:
-        request = _lay(register, draft, pending, batch)
+        request = _fit(register, draft, pending, batch)
     elif creates and register.exists:
         batch.rejected.append((pending, f"{register.name} exists"))
         return
@@ -135,10 +135,10 @@ def _form_alone(register: Register, draft: Draft, pending: Pending, batch: Batch
         batch.rejected.append((pending, reason))
     else:
         batch.change = change
-        batch.taken.append(pending)
+        batch.included.append(pending)
 
 
-def _lay(register: Register, draft: Draft, pending: Pending, batch: Batch) -> Request | None:
+def _fit(register: Register, draft: Draft, pending: Pending, batch: Batch) -> Request | None:
     """The part of one push that the draft accepts, or ``None`` if nothing is left; the push is then in ``batch.rejected``."""
     asked = pending.submitted
     if not register.exists:
@@ -158,7 +158,7 @@ def _lay(register: Register, draft: Draft, pending: Pending, batch: Batch) -> Re
         return None
     pending.rejections = tuple(refused)
     for update in fitting:
-        draft.take(update)
+        draft.apply(update)
     head = asked.request.head if HEAD not in dict(refused) else None
     request = replace(asked.request, txn=pending.txn, updates=tuple(fitting), head=head or draft.head_after())
     draft.point_head(request.head)
@@ -180,7 +180,7 @@ def _sift(draft: Draft, request: Request, judged_head: RefName | None) -> tuple[
         if reason:
             refused.append((update.ref, reason))
         else:
-            trial.take(update)
+            trial.apply(update)
             fitting.append(update)
     if reason := trial.refuses_head(request.head):
         refused.append((HEAD, reason))

@@ -21,7 +21,7 @@ from node.protocol.consensus.promises import Promises
 from node.protocol.consensus.proposal import Proposal, ProposalKind
 from node.protocol.consensus.reach import Reach
 from node.protocol.consensus.set_aside import SetAside
-from node.protocol.effects import Aborted, Alarm, AskReady, CatchUp, Decide, Effect, Note, Send, StageObjects, Wake, Write
+from node.protocol.effects import Aborted, Alarm, CatchUp, CheckReadiness, Decide, Effect, Note, Send, StageObjects, Wake, Write
 from node.protocol.events import (
     Committed,
     Enrolled,
@@ -111,7 +111,7 @@ class Coordinator:
                 here = event.version is not None and event.version == self.register.position.version
                 self._settling = self._settling or here or self.record.in_doubt is not None
             case Enrolled(node, incarnation):
-                self._hear_of(((node, incarnation),))
+                self._record_incarnations(((node, incarnation),))
             case SetAside():
                 self._set_aside(str(event))
             case Suspected():
@@ -189,18 +189,18 @@ class Coordinator:
         batch, refusals = self._clients.next_batch(self.register, now)
         self._out += refusals
         if batch.change is not None:
-            if (handover := batch.change.requests[0].handover) and not self._ready(batch.taken[0], handover.new, now):
+            if (handover := batch.change.requests[0].handover) and not self._ready(batch.included[0], handover.new, now):
                 return
-            deadline_at = min(pending.submitted.deadline_at for pending in batch.taken)
+            deadline_at = min(pending.submitted.deadline_at for pending in batch.included)
             proposal = self._issue(ProposalKind.NEW, batch.change.base, batch.change, deadline_at, now)
-            self._clients.on_proposed(batch.change, batch.taken, proposal)
+            self._clients.on_proposed(batch.change, batch.included, proposal)
 
     def _ready(self, pending: Pending, new: VoterSet, now: float) -> bool:
         """Whether a majority of the new voters has the base (P3). If not, the handover briefly stays first in the queue."""
         readiness, base = self._readiness, self.register.position
         if readiness is None or (readiness.txn, readiness.base) != (pending.txn, base):
             readiness = self._readiness = Readiness(pending.txn, base, new, now + self._timing.ready_s)
-            self._out.append(AskReady(new, base, self._timing.ready_s))
+            self._out.append(CheckReadiness(new, base, self._timing.ready_s))
         if readiness.reached:
             return True
         if now < readiness.deadline_at:
@@ -298,13 +298,13 @@ class Coordinator:
         """Merge ``known`` into the known incarnations, then return whether the answer comes from the sender's newest (R4)."""
         if not known and not self._incarnations and incarnation == FIRST:
             return True
-        self._hear_of(merged(known, ((sender, incarnation),)))
+        self._record_incarnations(merged(known, ((sender, incarnation),)))
         latest = newest(self._incarnations, sender)
         if incarnation < latest:
             self._note(f"{sender} answers in incarnation {incarnation}, {latest} is known")
         return incarnation >= latest
 
-    def _hear_of(self, table: Incarnations) -> None:
+    def _record_incarnations(self, table: Incarnations) -> None:
         """Record newer incarnations, and drop the promises and votes of older ones (R4)."""
         known = merged(self._incarnations, table)
         if known == self._incarnations:

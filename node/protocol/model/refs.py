@@ -75,7 +75,7 @@ class Draft:
             return "deletion of the current branch prohibited" if current and update.ref == self.head else None
         return None if current else self._conflict(update.ref)
 
-    def take(self, update: RefUpdate) -> None:
+    def apply(self, update: RefUpdate) -> None:
         """Apply ``update``, which must have passed ``refuses``."""
         if more := (update.new != ZERO_OID) - (update.old != ZERO_OID):
             for parent in _parents(update.ref):

@@ -171,7 +171,7 @@ class Register:
             for update in request.updates:
                 if reason := draft.refuses(update):
                     return f"{update.ref}: {reason}"
-                draft.take(update)
+                draft.apply(update)
             if reason := draft.refuses_head(request.head):
                 return reason
             draft.point_head(request.head)

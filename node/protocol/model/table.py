@@ -43,7 +43,7 @@ class Table(Mapping[Key, Value]):
         twin = object.__new__(type(self))
         twin._large, twin._small, twin.count, twin.sum = self._large, {**self._small, **changes}, length, total % _MODULUS
         if length <= SMALL_MAX or len(twin._small) > SMALL_MAX:
-            twin._large, twin._small = twin._whole(), {}
+            twin._large, twin._small = twin._flattened(), {}
         return twin
 
     def keys_changed_since(self, earlier: Self) -> set[Key]:
@@ -52,7 +52,7 @@ class Table(Mapping[Key, Value]):
             ours, theirs = self._small, earlier._small
             keys = {key for key, value in ours.items() if theirs.get(key, self) is not value} | (theirs.keys() - ours.keys())
             return {key for key in keys if self.get(key) != earlier.get(key)}
-        before, after = earlier._whole(), self._whole()
+        before, after = earlier._flattened(), self._flattened()
         moved = {key for key, value in after.items() if (old := before.get(key)) is not value and old != value}
         return moved | (before.keys() - after.keys())
 
@@ -73,18 +73,18 @@ class Table(Mapping[Key, Value]):
         return self.count
 
     def __iter__(self) -> Iterator[Key]:
-        return iter(self._whole())
+        return iter(self._flattened())
 
     def items(self) -> ItemsView[Key, Value]:
-        return self._whole().items()
+        return self._flattened().items()
 
     def values(self) -> ValuesView[Value]:
-        return self._whole().values()
+        return self._flattened().values()
 
     def __repr__(self) -> str:
         return f"<{type(self).__name__} of {self.count}>"
 
-    def _whole(self) -> dict[Key, Value]:
+    def _flattened(self) -> dict[Key, Value]:
         """Return all entries in one dictionary, which the caller must not modify."""
         if not self._small:
             return self._large

@@ -94,7 +94,7 @@ class Records:
 
     async def _of_peer(self, peer: NodeId, txn: TxnId) -> TransactionRecord | None:
         with suppress(TransportError, msgspec.MsgspecError):
-            report = await self._peers.ask(peer, Transaction(txn), timeout_s=QUERY_TIMEOUT_S)
+            report = await self._peers.request(peer, Transaction(txn), timeout_s=QUERY_TIMEOUT_S)
             if report.record:
                 return msgspec.json.decode(report.record, type=TransactionRecord)
         return None

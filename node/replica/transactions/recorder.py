@@ -49,7 +49,7 @@ class Transactions:
     def __init__(self, journal: Journal, clock: Clock, report: Report) -> None:
         self.on_end: Callable[[TransactionRecord], None] | None = None
         """A callback that receives each record when its client is answered."""
-        self.taken: deque[tuple[TxnId, int, Mapping[str, float]]] = deque(maxlen=ANSWERED_MAX)
+        self.recent_commits: deque[tuple[TxnId, int, Mapping[str, float]]] = deque(maxlen=ANSWERED_MAX)
         """The ID, submission time and phase durations of the latest committed transactions, for the status page."""
         self.refused: deque[tuple[TxnId, RepoId]] = deque(maxlen=ANSWERED_MAX)
         """The latest transactions with any other outcome."""
@@ -63,7 +63,7 @@ class Transactions:
     @property
     def clients_wait(self) -> bool:
         """Whether a client's write is under way, or was submitted within the last second."""
-        recent = bool(self.taken) and self._clock.wall_ms() - self.taken[-1][1] < 1000
+        recent = bool(self.recent_commits) and self._clock.wall_ms() - self.recent_commits[-1][1] < 1000
         return recent or any(each.record.kind not in _MAINTENANCE for each in self._running.values())
 
     def running(self, txn: TxnId) -> TransactionRecord | None:
@@ -103,11 +103,11 @@ class Transactions:
         if (times := self._ballots.get((op.repository, op.ballot.round, op.ballot.attempt))) is not None:
             times.accepted(op.ballot.node, disk_s, self._clock.now())
 
-    def heard(self, peer: NodeId, reply: Vote | Refused) -> VoterReport | None:
+    def on_reply(self, peer: NodeId, reply: Vote | Refused) -> VoterReport | None:
         """Record a reply to a prepare, even after the decision or the end of its transactions. Return the peer's report, or
         ``None`` for a repeated reply or a reply to a claim or an abort."""
         times = self._ballots.get((reply.repository, reply.ballot.round, reply.ballot.attempt))
-        if times is None or (report := times.hear(peer, reply, self._clock.now())) is None:
+        if times is None or (report := times.record_reply(peer, reply, self._clock.now())) is None:
             return None
         self._report.heard(peer, reply, report.after_ms or 0.0)
         for record in times.incomplete:
@@ -147,7 +147,7 @@ class Transactions:
             return record  # it is not a client's write, or another node reports it
         self._report.ended(record.repository, outcome, running.watch.phases_ms)
         if outcome.kind is OutcomeKind.COMMITTED:
-            self.taken.append((record.txn, record.submitted_at_ms, record.phases_ms))
+            self.recent_commits.append((record.txn, record.submitted_at_ms, record.phases_ms))
         else:
             self.refused.append((record.txn, record.repository))
         if self.on_end is not None:

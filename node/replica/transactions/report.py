@@ -34,7 +34,7 @@ class Report:
         self.outcomes: Counter[str] = Counter()
         self.seconds = Histogram()
         self.phase_seconds: defaultdict[str, Histogram] = defaultdict(Histogram)
-        self.asked: Counter[str] = Counter()
+        self.prepares_sent: Counter[str] = Counter()
         """The number of prepares sent to each peer."""
         self.votes: Counter[tuple[str, str]] = Counter()
         self.vote_seconds: defaultdict[str, Histogram] = defaultdict(Histogram)

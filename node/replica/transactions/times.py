@@ -54,7 +54,7 @@ class BallotTimes:
         self.heard[me] = VoterReport(me, "yes", "", held_ms, held_ms, round(disk_s * 1000, 3))
         self.asked_at = now
 
-    def hear(self, peer: NodeId, reply: Vote | Refused, now: float) -> VoterReport | None:
+    def record_reply(self, peer: NodeId, reply: Vote | Refused, now: float) -> VoterReport | None:
         """Record and return a peer's report. Return ``None`` for a repeated reply, which a resent prepare causes."""
         if peer in self.heard:
             return None

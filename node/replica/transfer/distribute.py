@@ -104,7 +104,7 @@ class Distributor:
         keys = [(peer, pack.sha256) for pack in packs]
         for key in keys:
             self._transfers.setdefault(key, set()).add(transfer)
-        asking = asyncio.create_task(self._peers.ask(peer, message, timeout_s=max(TRANSFER_TIMEOUT_S, patience_s)))
+        asking = asyncio.create_task(self._peers.request(peer, message, timeout_s=max(TRANSFER_TIMEOUT_S, patience_s)))
         try:
             while not asking.done():
                 await asyncio.wait({asking}, timeout=0.5)

@@ -119,7 +119,7 @@ class Relays:
 
     async def _stage_on(self, relay: _Relay, peer: NodeId, message: StageFile) -> None:
         try:
-            reply = await self._context.peers.ask(peer, message, timeout_s=UPLOAD_S_MAX)
+            reply = await self._context.peers.request(peer, message, timeout_s=UPLOAD_S_MAX)
             problem = "" if reply.ok else f"{peer} could not store it: {reply.reason}"
         except TransportError as error:
             problem = f"{peer} {error}"

@@ -193,7 +193,7 @@ class Access:
             final = decision.answer in (Ruling.ALLOWED, Ruling.UNKNOWN)
             if final or credential.operator or credential.flaw or credential == Credential():
                 return decision
-        if not await self.ask():
+        if not await self.try_refresh():
             reason = "this node cannot confirm access rights with its peers: try again, or use another node"
             return Decision(Ruling.UNKNOWN, rules.ANONYMOUS, reason)
         return self.judge(credential, right, on)
@@ -251,7 +251,7 @@ class Access:
         clock = self._context.clock
         await self._resume()
         while True:
-            confirmed = await self.ask()
+            confirmed = await self.try_refresh()
             pause_s = FOLLOW_SHARE * min(self._context.config.access_max_age_s, LONG_ACCESS_AGE_S) / (1 if confirmed else 4)
             tried_at = clock.now()
             while (left_s := max(tried_at, self._age.confirmed_at) + pause_s - clock.now()) > 0:
@@ -275,12 +275,12 @@ class Access:
                 if self._version >= stamp.version:
                     self._age.resume(stamp)
 
-    async def ask(self) -> bool:
+    async def try_refresh(self) -> bool:
         """Refreshes the records from a majority, with a short timeout. Returns False if that fails."""
         return self.open or await self._refresh_briefly()
 
     async def refresh(self) -> None:
-        """Like ``ask``, but also in an open cluster, and with the timeout of any other read. Raises ``ReadUnavailable``."""
+        """Like ``try_refresh``, but also in an open cluster, and with the timeout of any read. Raises ``ReadUnavailable``."""
         if not await self._shared_query():
             raise ReadUnavailable(self._failure)
 
@@ -352,7 +352,7 @@ class Access:
                     if tag in changed:
                         log.error("access record not readable", tag=tag, reason=reason)
                 if self._unread:
-                    self._context.damage_signs.tell(register, f"records are missing: {min(self._unread)}")
+                    self._context.damage_signs.add(register, f"records are missing: {min(self._unread)}")
             if register.position.version > self._version:
                 self._queried_at = float("-inf")  # a client that was just locked out is refused without a pause
             version = register.position.version
@@ -362,7 +362,7 @@ class Access:
     async def _updated(self, register: Register, read: Mapping[RefName, bytes | None]) -> Snapshot:
         """Builds the next snapshot. An unreadable right is denied; a list with a gap could reuse a name, so it raises."""
         if missing := [tag for tag, blob in read.items() if blob == b"" and tag.startswith(LIST_PREFIXES)]:
-            self._context.damage_signs.tell(register, f"records are missing: {min(missing)}")
+            self._context.damage_signs.add(register, f"records are missing: {min(missing)}")
             raise ReadUnavailable(f"the record {min(missing)} is missing on this node; ask another node")
         try:
             if len(read) > RECORDS_INLINE_MAX:

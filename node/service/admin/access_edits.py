@@ -19,10 +19,10 @@ from node.access.edit import (
     TokenExists,
     check_issuers,
     edited,
+    needs_cluster_admin,
     new_keys,
     right_for,
     stamped,
-    takes_cluster_admin,
 )
 from node.access.hooks import Hook
 from node.access.records import KEYS_TAG, Name, RecordRefused, check_level, check_name, encode, tag_of, tokens_of
@@ -95,7 +95,7 @@ class AccessEdits:
                 if cluster_admin:
                     raise RecordRefused(f"this SSH key belongs to {taken.holder} already, and a key has one holder") from taken
                 raise
-            if takes_cluster_admin(access, changed):
+            if needs_cluster_admin(access, changed):
                 self._judge(by, CLUSTER)
                 needed[CLUSTER] = Right.ADMIN
             check_issuers(access, changed, self._issuers)
@@ -160,7 +160,7 @@ class AccessEdits:
             exists, deleted_at = await self._last_deletion(name)
             if exists or not deleted_at:
                 return deleted_at
-            if not await self._access.ask():
+            if not await self._access.try_refresh():
                 raise ReadUnavailable("access rights cannot be changed without a majority")
             old = self._access.refs
             if tag_of(name.key) not in old:
@@ -180,7 +180,7 @@ class AccessEdits:
 
     async def exists(self, name: RepositoryName) -> bool:
         try:
-            await self._reads.look(name, Consistency.LINEARIZABLE)
+            await self._reads.require_exists(name, Consistency.LINEARIZABLE)
         except RepositoryAbsent:
             return False
         return True
@@ -208,7 +208,7 @@ class AccessEdits:
 
     async def _change_now(self, by: Credential, needed: Needed, wished: Callable[[Snapshot, Who], Changed]) -> Outcome | None:
         for _ in range(TRIES):
-            if not await self._access.ask():
+            if not await self._access.try_refresh():
                 raise ReadUnavailable("access rights cannot be changed without a majority")
             old = self._access.refs
             changed = wished(self._access.snapshot, self._judge_all(by, needed))

@@ -53,7 +53,7 @@ class HookService:
         return NewHook(self._sender.delivery.secret(record, made[0]), made[0], outcome)
 
     async def states(self, by: Credential) -> Sequence[HookState]:
-        await self._access.ask()  # without a majority, what this node knows is still of use
+        await self._access.try_refresh()  # without a majority, what this node knows is still of use
         who = await self._access.require(by, Right.ADMIN, SELF)
         placed = self._context.catalog.enabled and self._access.snapshot.hooks
         return self.states_of(who, await self._sender.exchange.waiting() if placed else ())
@@ -85,7 +85,7 @@ class HookService:
 
     async def _find(self, by: Credential, name: str) -> tuple[HookName, Hook]:
         record = hook_name(name)
-        await self._access.ask()
+        await self._access.try_refresh()
         decision = await self._access.decide(by, Right.ADMIN, record)
         if decision.answer not in (Ruling.ALLOWED, Ruling.HIDDEN):
             raise AccessRefused(decision)

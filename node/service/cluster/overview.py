@@ -106,7 +106,7 @@ class NodeOverview:
             replace(each, name=names.get(each.repository, each.name)) for each in await self._refused(listed, count, earlier)
         )
         pushes.sort(key=lambda push: push.at_ms, reverse=True)
-        taken, now_ms = self._context.transactions.taken, self._context.clock.wall_ms()
+        taken, now_ms = self._context.transactions.recent_commits, self._context.clock.wall_ms()
         took_ms = {txn: sum(phases_ms.values()) for txn, _, phases_ms in taken}
         lately_ms = [took_ms[txn] for txn, at_ms, _ in taken if now_ms - at_ms < MINUTE_MS]
         name_of = self._context.catalog.lists.name_of

@@ -127,7 +127,7 @@ class PeerHistory:
             return await self._context.store.reader.read_small(register.name, chosen) if chosen else ()
         except NodeError as error:
             log.info("small packs not included", repository=register.repository, error=str(error))
-            self._context.damage_signs.tell(register, str(error))
+            self._context.damage_signs.add(register, str(error))
             return ()
 
 

@@ -21,7 +21,7 @@ from node.peers.fencing import UNRESTORED
 from node.placement.moves.incoming_copies import IncomingCopies
 from node.placement.moves.read_replicas import ReadReplicas
 from node.ports.errors import NodeError, StorageError
-from node.ports.large_files import as_far_as_it_goes
+from node.ports.large_files import truncated_on_error
 from node.protocol.location_queries import Latest, Locate
 from node.protocol.messages import (
     SUMMARY_PAGE,
@@ -211,7 +211,7 @@ class PeerService:
     async def _stage(self, sender: NodeId, message: Stage) -> Staged:
         packs, wanted = (await self._registry.get(message.repository)).packs, message.packs
         if message.parent:
-            await (await self._registry.get(RepoId(message.parent))).place()
+            await (await self._registry.get(RepoId(message.parent))).write_out()
             wanted = await packs.link(wanted, RepoId(message.parent))
         problem = await packs.stage(wanted, (*message.holders, sender))
         if message.replaces and not problem:
@@ -223,9 +223,9 @@ class PeerService:
         if await self._peers.observe(sender, message):
             return self._pong_to_stranger(sender)
         if message.unreached:
-            await self._membership.ask_about(sender, message.unreached)
+            await self._membership.query_on_behalf(sender, message.unreached)
         mine = self._peers.heartbeats.ping(sender)
-        self._membership.met(sender, message)
+        self._membership.on_heartbeat(sender, message)
         identity = self._journal.identity
         return Pong(
             identity.journal,
@@ -244,7 +244,7 @@ class PeerService:
             nodes=mine.nodes,
             progress=self._context.transfers.progress if mine.nodes_version else None,
             unheard=tuple(sorted(self._peers.others.difference(self._peers.heartbeats.heard))),
-            outposts=self._context.outposts.told or UNSET,
+            outposts=self._context.outposts.outgoing_reports or UNSET,
             at_ms=self._clock.wall_ms(),
             version=VERSION,
             http_fallback=self._peers.router.has_fallback,
@@ -284,7 +284,7 @@ class PeerService:
         """Stream a large file, or a pack from memory, the journal, the stage or the repository."""
         if isinstance(message, DownloadFile):
             pieces = await self._relays.serve(sender, message)
-            return pieces and as_far_as_it_goes(pieces)
+            return pieces and truncated_on_error(pieces)
         replica = await self._registry.get(message.repository)
         inline = next(iter(self._store.inline([message.pack])), None) or await self._journal.inline_pack(message.pack)
         if inline is not None:
@@ -305,9 +305,9 @@ class PeerService:
                     sent.update(chunk)
                 yield chunk
             if old and sent.hexdigest() != (pack.index_sha256 if message.index else pack.sha256):
-                self._damage_signs.tell(register, f"{pack.name} is corrupt")
+                self._damage_signs.add(register, f"{pack.name} is corrupt")
         except StorageError as error:
-            self._damage_signs.tell(register, f"{pack.name} cannot be read: {error}")
+            self._damage_signs.add(register, f"{pack.name} cannot be read: {error}")
             raise
         finally:
             if (close := getattr(stream, "aclose", None)) is not None:

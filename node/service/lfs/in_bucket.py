@@ -148,7 +148,7 @@ async def _query_all(context: Context, prefix: str) -> dict[NodeId, UploadPage]:
     pages = {context.config.me: await named(context, prefix)}
     for peer in context.nodes.others:
         try:
-            pages[peer] = await context.peers.ask(peer, Uploads(prefix), timeout_s=QUERY_TIMEOUT_S)
+            pages[peer] = await context.peers.request(peer, Uploads(prefix), timeout_s=QUERY_TIMEOUT_S)
         except TransportError as error:
             raise ReadUnavailable(f"every node must report which files it needs, but {peer} did not: {error}") from error
     return pages

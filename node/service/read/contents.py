@@ -5,7 +5,7 @@ from contextlib import aclosing
 
 from node.maintenance.repair.read_repair import HEAL_S, ReadRepair
 from node.ports.contents import Folder
-from node.ports.errors import FetchBroke, FetchRefused, ReadUnavailable, RepositoryAbsent
+from node.ports.errors import FetchFailed, FetchRefused, ReadUnavailable, RepositoryAbsent
 from node.ports.object_reader import Export, RemoteArchive
 from node.ports.objects import Stored
 from node.ports.service import Waiting
@@ -32,7 +32,7 @@ class RepositoryContents:
 
     async def folder(self, register: Register) -> Folder:
         replica = await self._registry.get(register.repository)
-        if not await replica.place(register.position.version, HEAL_S, patient=True):
+        if not await replica.write_out(register.position.version, HEAL_S, patient=True):
             raise ReadUnavailable(f"this node cannot write the files of {register.name} now; try again, or ask another node")
         await self._read_repair.ensure_intact(register, lately=True)
         await self.check(register)
@@ -65,7 +65,7 @@ class RepositoryContents:
             async with aclosing(self._context.store.reader.export(register.name, export)) as pieces:
                 async for piece in pieces:
                     yield piece
-        except FetchBroke as broke:
+        except FetchFailed as broke:
             if not (isinstance(export, RemoteArchive) and isinstance(broke, FetchRefused)):  # git may just reject a bad name
                 self.doubt(register, str(broke))
             raise

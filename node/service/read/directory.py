@@ -100,7 +100,7 @@ class Directory:
         if question is None:
             return
         with suppress(TransportError):
-            own, ask = feed.node == self._context.config.me, self._context.peers.ask
+            own, ask = feed.node == self._context.config.me, self._context.peers.request
             page = await (self.latest_page(question) if own else ask(feed.node, question, timeout_s=QUERY_TIMEOUT_S))
             assert isinstance(page, LatestPage)
             feed.rows.extend(map(Changed._make, page.rows))

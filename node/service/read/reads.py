@@ -44,7 +44,7 @@ class Reads:
         """Implements ``ports.Service``: returns the repository's value at the requested consistency."""
         return await self._confirmed(name, consistency, lambda: self._read(name, consistency, at_least, client), at_least)
 
-    async def look(self, name: RepositoryName, consistency: ReadConsistency, *, client: str = "") -> Register:
+    async def require_exists(self, name: RepositoryName, consistency: ReadConsistency, *, client: str = "") -> Register:
         """Implements ``ports.Service``: checks that the repository exists, asking peers only if this node cannot confirm it."""
         return await self._confirmed(name, consistency, lambda: self._check_exists(name, consistency, client))
 

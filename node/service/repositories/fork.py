@@ -185,7 +185,7 @@ class _Filling:
             await self._forks.registry.get(self._name.key),
             await self._forks.registry.get(self._parent.repository),
         )
-        await parent.place()
+        await parent.write_out()
         unlinked = await replica.packs.link(packs, parent.repository)
         copied(sum(map(size_of, unlinked)))
         problem = await replica.packs.stage(unlinked, (), source=parent.repository)

@@ -15,7 +15,7 @@ from node.access.records import REGISTER, SYSTEM
 from node.access.rules import SELF, Credential, Decision, Right, Ruling, Who, right_of
 from node.access.snapshot import Snapshot
 from node.catalog import repository_edits as naming
-from node.catalog.repositories import TRASH_DAYS, Listing, Lists, State, asked_of
+from node.catalog.repositories import TRASH_DAYS, Listing, Lists, State, requested_name
 from node.catalog.repository_edits import NameTaken, Tags
 from node.ports.errors import AccessRefused, Busy, NodeError, ReadRefused, ReadUnavailable, RepositoryAbsent
 from node.ports.routing import require_local
@@ -126,7 +126,7 @@ class NameService:
 
         def edit(access: Snapshot) -> Tags:
             listing = _listing(access.lists, name, "live")
-            if listing.key != asked_of(name).key:  # the caller may believe that the rename has left a copy behind
+            if listing.key != requested_name(name).key:  # the caller may believe that the rename has left a copy behind
                 reason = f"the repository was renamed to {listing.name}, and can be deleted only by that name"
                 raise AccessRefused(Decision(Ruling.HIDDEN, who, reason))
             kept = access.lists.trash_days and not permanent and name.owner_id != SYSTEM
@@ -140,7 +140,7 @@ class NameService:
             await self._catalog.enable(actor)
             if key is not None:
                 await self._catalog.refresh()
-            if done := await self._done_before(ChangeKind.DELETE, asked_of(name), key):
+            if done := await self._done_before(ChangeKind.DELETE, requested_name(name), key):
                 return done
             await self._check_exists(name)
             return await self._decided(name.key, actor, edit, admit)
@@ -220,9 +220,9 @@ class NameService:
 
     async def _check_exists(self, name: RepositoryName) -> None:
         """Checks that it exists and that its voters can commit a label, without which the change would stay unfinished."""
-        await self._reads.look(name, Consistency.LINEARIZABLE)
+        await self._reads.require_exists(name, Consistency.LINEARIZABLE)
         if not (found := await self._context.locator.find(name.key, fresh=True)).exists:
-            raise RepositoryAbsent(f"repository {asked_of(name)} does not exist")
+            raise RepositoryAbsent(f"repository {requested_name(name)} does not exist")
         down = sorted(self._context.peers.heartbeats.unanswering.intersection(found.voters.nodes))
         live = max(len(found.voters.nodes) - len(down), found.voters.majority)  # a majority has just answered
         if live < (quorum := self._context.quorum(name.key, found.voters)):
@@ -275,7 +275,7 @@ class NameService:
 
 def _listing(lists: Lists, name: RepositoryName, state: State) -> Listing:
     """Raises ``RepositoryAbsent`` unless the client's name still leads to this repository, and it is in that state."""
-    listing, asked = lists.get(name.key), asked_of(name)
+    listing, asked = lists.get(name.key), requested_name(name)
     if listing is None or listing.state != state or (asked is not name and lists.id_of(asked.key) != name.key):
         raise RepositoryAbsent(f"{asked} is not in the trash" if state == "trash" else f"repository {asked} does not exist")
     return listing

@@ -86,7 +86,7 @@ class NodeSnapshots:
             sequence, summaries = await journal.summaries(since, SUMMARY_PAGE)
             return SummaryPage(journal.identity.journal, sequence, tuple(summaries))
         try:
-            return await self._context.peers.ask(node, Summaries(since), timeout_s=QUERY_TIMEOUT_S)
+            return await self._context.peers.request(node, Summaries(since), timeout_s=QUERY_TIMEOUT_S)
         except TransportError as error:
             raise ReadUnavailable(f"{node} does not list its repositories: {error}") from error
 
@@ -124,7 +124,7 @@ class NodeSnapshots:
         if node == self._context.config.me:
             return await self._context.journal.history(repository, version - 1, 1)
         question = History(repository, version - 1, 1, with_packs=False)
-        return (await self._context.peers.ask(node, question, timeout_s=QUERY_TIMEOUT_S)).entries
+        return (await self._context.peers.request(node, question, timeout_s=QUERY_TIMEOUT_S)).entries
 
     async def pack(self, repository: RepoId, name: str) -> AsyncIterator[bytes] | None:
         register = (await self._registry.get(repository)).register
@@ -150,4 +150,4 @@ class NodeSnapshots:
                     if (close := getattr(stream, "aclose", None)) is not None:
                         await close()
         except StorageError as error:
-            self._context.damage_signs.tell(register, f"{pack.name} cannot be read: {error}")
+            self._context.damage_signs.add(register, f"{pack.name} cannot be read: {error}")

@@ -82,7 +82,7 @@ class Protector:
             else await self._by_rules(name, who, updates, quarantine, revalidation)
         )
         if judged.refusals:
-            if not await self._access.ask():
+            if not await self._access.try_refresh():
                 reason = "this node cannot confirm the protection rules with its peers: push again"
                 raise AccessRefused(Decision(Ruling.UNKNOWN, who, reason))
             judged = await self._by_rules(name, who, updates, quarantine, revalidation)
@@ -133,7 +133,7 @@ class Protector:
             return f"repository does not exist{revalidation.lag_note}"
         assert self._program is not None
         replica = await self._registry.get(name.key)
-        await replica.place()  # the program reads refs from disk, so they must be placed first (F2)
+        await replica.write_out()  # the program reads refs from disk, so they must be placed first (F2)
         account = who.name if who.holder == CLUSTER else who.holder
         environment = {
             "GITQUORUM_ACCOUNT": account,

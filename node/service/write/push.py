@@ -222,16 +222,16 @@ class Pushes:
         if replica.register.exists:
             name = RepositoryName.parse(replica.register.name)  # the folder has the case that the creator chose
         return await self._context.store.receive(
-            name, push.txn, start, rest, shallow, urgent=name == REGISTER, place=partial(self._write_out, push)
+            name, push.txn, start, rest, shallow, urgent=name == REGISTER, write_out=partial(self._write_out, push)
         )
 
     async def _write_out(self, push: _Push) -> None:
         """Writes the repository's objects to disk, because git is about to read them (F2)."""
         replica = await self._registry.get(push.request.name.key)
         await push.revalidation.write_objects(replica)
-        push.deleted_at_version = min(push.deleted_at_version, replica.placed_register.deleted_at_version)
-        if replica.placed_register.exists:
-            await self._read_repair.ensure_intact(replica.placed_register, lately=True)
+        push.deleted_at_version = min(push.deleted_at_version, replica.disk_register.deleted_at_version)
+        if replica.disk_register.exists:
+            await self._read_repair.ensure_intact(replica.disk_register, lately=True)
         if not await replica.is_swept():
             push.unswept = True
 
@@ -282,7 +282,7 @@ class Pushes:
         """Adds to the push every object that it needs and no ref reaches, because a sweep keeps only reachable ones (K3)."""
         replica = await self._registry.get(push.request.name.key)
         register = replica.register
-        await replica.place_objects()
+        await replica.write_out_objects()
         tips = {update.new for update in push.updates if not update.deletes}
         try:
             await quarantine.complete({push.request.stores} if push.request.stores else tips, register.refs)

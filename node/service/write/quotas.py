@@ -72,12 +72,12 @@ class QuotaService:
     async def check(self, repository: str, size_bytes: int) -> None:
         """Raises ``QuotaExceeded`` if ``size_bytes`` more do not fit, or another ``NodeError`` if the usage is unknown."""
         if size_bytes and await self._refusal(repository, size_bytes, fresh=False):
-            await self._access.ask()  # the quota may just have been raised
+            await self._access.try_refresh()  # the quota may just have been raised
             if refusal := await self._refusal(repository, size_bytes, fresh=True):
                 raise QuotaExceeded(refusal)
 
     async def usage(self, name: str) -> QuotaUsage:
-        await self._access.ask()
+        await self._access.try_refresh()
         name = self._access.snapshot.lists.subject(name)
         return QuotaUsage(await self.count(name, exact=True), quota_of(self._access.snapshot.records.get(name)))
 

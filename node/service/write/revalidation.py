@@ -48,7 +48,7 @@ class Revalidation:
 
     async def write_objects(self, replica: ReplicaHost) -> None:
         """Writes committed objects to disk before git reads them. If that fails, ``lag_note`` says so."""
-        self._on_disk = await replica.place_objects()
+        self._on_disk = await replica.write_out_objects()
 
     async def recover_from(self, refusal: str) -> bool:
         """Try to repair or catch up after git reported ``refusal``. Return whether this node gained anything that it lacked.

@@ -252,7 +252,7 @@ class Writes:
         copied to any node. This node may be behind, so a majority has to confirm the conflict."""
         context = self._context
         pending = Pending.of(Submitted(ChangeKind.UPDATE, request, context.clock.now(), atomic))
-        if form((await self._registry.get(name.key)).register, [pending]).taken:
+        if form((await self._registry.get(name.key)).register, [pending]).included:
             return None
         try:
             async with asyncio.timeout(STALE_POLL_S):
@@ -260,7 +260,7 @@ class Writes:
         except (ReadRefused, Busy, TimeoutError):
             return None
         batch = form(register, [pending])
-        if batch.taken:
+        if batch.included:
             return None
         (_, reason), *_ = batch.rejected
         outcome = refusal(OutcomeKind.REJECTED, pending, reason, register.voters, context.config.write_quorum)

@@ -76,7 +76,7 @@ class Repositories:
                 self._loose[after.name] = 0
             files.point_head(after.head)
 
-    def lay(self, register: Register, packs: Sequence[PackRef], sources: Sources) -> None:
+    def write_objects(self, register: Register, packs: Sequence[PackRef], sources: Sources) -> None:
         """Writes these packs again."""
         with self.writes.writing(register.name):
             folder = self._ensure(register.name, register.head)
@@ -102,7 +102,7 @@ class Repositories:
                         path.unlink()
                         touched.entry(path)
 
-    def place_small(self, name: str, packs: Sequence[tuple[PackRef, InlinePack]]) -> None:
+    def write_small_packs(self, name: str, packs: Sequence[tuple[PackRef, InlinePack]]) -> None:
         """Writes packs ahead of their changes, so that git can see them (F2). ``sync`` skips them until ``apply`` has run."""
         with self.writes.writing(name):
             folder = self.locations.need(name)

@@ -19,7 +19,7 @@ from pathlib import Path
 
 from node.common.counts import Histogram, Load
 from node.ports.errors import StorageError
-from node.ports.objects import Place, placed
+from node.ports.objects import WriteOut, already_on_disk
 from node.ports.packing import GIT_VERSION_MIN
 from node.protocol.messages import InlinePack
 from node.protocol.model.change import Change, ChangeKind, Needs, PackRef
@@ -108,9 +108,11 @@ class DiskObjects:
         shallow: Sequence[Oid] = (),
         *,
         urgent: bool = False,
-        place: Place = placed,
+        write_out: WriteOut = already_on_disk,
     ) -> ReceivedObjects:
-        return await Intake(self._shared, self.path(str(repository)), txn, shallow, place).receive(head, rest, urgent=urgent)
+        return await Intake(self._shared, self.path(str(repository)), txn, shallow, write_out).receive(
+            head, rest, urgent=urgent
+        )
 
     async def missing(self, change: Change | Needs) -> tuple[PackRef, ...]:
         """Returns the packs that are absent. The others count as needed by ``change`` until it is applied or discarded."""
@@ -174,17 +176,17 @@ class DiskObjects:
         if changes[-1].kind is ChangeKind.DELETE:
             self._threads.submit(self._repositories.empty_trash)
 
-    async def lay(self, register: Register, needs: Needs, packs: Sequence[InlinePack]) -> None:
+    async def write_objects(self, register: Register, needs: Needs, packs: Sequence[InlinePack]) -> None:
         sources = Sources({inline.sha256: inline for inline in (*self.inline(needs.packs), *packs)}, self._stage.folder)
-        await self._threads.finish(self._repositories.lay, register, needs.packs, sources)
+        await self._threads.finish(self._repositories.write_objects, register, needs.packs, sources)
         self._stage.release(needs)
 
     async def clear(self, register: Register) -> None:
         await self._threads.finish(self._repositories.clear, register)
         self._threads.submit(self._repositories.empty_trash)
 
-    async def place_small(self, name: str, packs: Sequence[tuple[PackRef, InlinePack]]) -> None:
-        await self._threads.finish(self._repositories.place_small, name, packs)
+    async def write_small_packs(self, name: str, packs: Sequence[tuple[PackRef, InlinePack]]) -> None:
+        await self._threads.finish(self._repositories.write_small_packs, name, packs)
 
     async def rewrite_torn(self, name: str, packs: Sequence[tuple[PackRef, InlinePack]]) -> None:
         await self._threads.finish(self._repositories.rewrite_torn, name, packs)

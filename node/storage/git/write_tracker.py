@@ -32,7 +32,7 @@ class WriteTracker:
         self._touched: dict[str, Touched] = {}
         self.stat_cache = StatCache()
         self.early: dict[str, set[Digest]] = {}
-        """Packs that ``Repositories.place_small`` has written, and ``apply`` need not write again."""
+        """Packs that ``Repositories.write_small_packs`` has written, and ``apply`` need not write again."""
 
     @contextmanager
     def writing(self, name: str) -> Iterator[None]:

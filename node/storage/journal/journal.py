@@ -204,7 +204,7 @@ class SqliteJournal:
     def gone(self) -> str:
         return self._writer.gone
 
-    async def look(self) -> None:
+    async def check_gone(self) -> None:
         with suppress(StorageError):  # the writer remembers it
             await self._writer.submit(lambda db: None)  # the writer checks the files after every transaction, even an empty one
             return

@@ -91,7 +91,7 @@ class Machine(Box):
         network = self._simulation.network
         network.probed.add(frozenset((self.node, node)))
         try:
-            return await FakePeers(network, self.node).ask(node, Ping(), timeout_s=serve.PROBE_S)
+            return await FakePeers(network, self.node).request(node, Ping(), timeout_s=serve.PROBE_S)
         finally:
             network.probed.discard(frozenset((self.node, node)))
 

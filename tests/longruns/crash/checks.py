@@ -77,7 +77,7 @@ async def visible(node: Subject, told: Told) -> list[str]:
         for one in page:
             replica = await node.replica(one.repository)
             existing.add(one.name)
-            await replica.place(timeout_s=node.patience_s)
+            await replica.write_out(timeout_s=node.patience_s)
             wrong += _repository(node, replica.applied_register)
             if replica.applied != replica.register.position.version:
                 wrong.append(f"{one.name}: applied {replica.applied}, committed {replica.register.position.version}")

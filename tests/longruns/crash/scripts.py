@@ -237,7 +237,7 @@ async def _committed(script: Script, node: Subject, change: Change) -> bool:
     node.commit(Commit(NAME.key, history.voters.digest, change.position, history.certificate(change)))
     replica = await node.replica()
     applied = await replica.wait_applied(change.position.version, node.patience_s)
-    if applied and await replica.place(timeout_s=node.patience_s, patient=True):
+    if applied and await replica.write_out(timeout_s=node.patience_s, patient=True):
         node.tell("committed", version=change.position.version, digest=change.position.digest)
         return True
     node.tell("no", reason="the commit is not placed")

@@ -35,10 +35,10 @@ from node.protocol.effects import (
     Alarm,
     Answer,
     Apply,
-    AskReady,
     Broke,
     CatchUp,
     CheckHistory,
+    CheckReadiness,
     Decide,
     Discard,
     Effect,
@@ -363,7 +363,7 @@ class Step:
             return
         checkable = isinstance(message, Commit) and message.voters == local.register.voters.digest
         if checkable and (flaw := message.certificate.flaw(local.register.voters, genuine)):
-            raise Broken(f"a commit of {sender} carries a worthless certificate: {flaw}")
+            raise Broken(f"a commit of {sender} carries an invalid certificate: {flaw}")
         self._senders_of_sessions()
         number = len(self.senders) + 1
         self.senders[number] = sender
@@ -643,7 +643,7 @@ class Step:
                 raise Broken(f"{local.me} raises an alarm: {effect}")
             case Broke(error):
                 raise error
-            case Wake() | Note() | Discard() | AskReady():
+            case Wake() | Note() | Discard() | CheckReadiness():
                 pass
 
     def _leave(self, what: hp.Parcel | hp.Fact) -> None:
@@ -664,7 +664,7 @@ class Step:
         digest, position = local.register.voters.digest, effect.change.position
         certificate = Certificate(REPOSITORY, digest, effect.quorum, position, effect.ballot, votes, decision)
         if flaw := certificate.flaw(local.register.voters, genuine):
-            raise Broken(f"{local.me} makes a worthless certificate: {flaw}")
+            raise Broken(f"{local.me} makes an invalid certificate: {flaw}")
         self.facts.append(hp.Decided(position, effect.quorum, handover.new if (handover := effect.change.handover) else None))
         return Decided(effect.change, certificate)
 

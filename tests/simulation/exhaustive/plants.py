@@ -179,7 +179,7 @@ def _old_epoch_counted() -> Iterator[None]:
     with (
         patch.object(Rejoin, "_gathered", gathered),
         patch.object(Coordinator, "_fresh", lambda *_: True),
-        patch.object(Coordinator, "_hear_of", lambda *_: None),
+        patch.object(Coordinator, "_record_incarnations", lambda *_: None),
     ):
         yield
 

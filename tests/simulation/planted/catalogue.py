@@ -871,7 +871,7 @@ REJOINING = (
         "a set counts only if no member knows a newer incarnation of another than the one that member answered with",
         (
             replaced(Coordinator, "_fresh", lambda self, sender, incarnation, known: True),
-            replaced(Coordinator, "_hear_of", lambda self, table: None),
+            replaced(Coordinator, "_record_incarnations", lambda self, table: None),
             replaced(reader, "fresh", lambda answers, known: dict(answers)),
             replaced(Membership, "counts", _only_remember),
         ),

@@ -49,7 +49,7 @@ PACKS = (
         "K3",
         "a push that was examined before a mark is refused",
         (
-            rewritten(batch, "_lay", ("asked.request.marked != register.marked", "False")),
+            rewritten(batch, "_fit", ("asked.request.marked != register.marked", "False")),
             rewritten(Register, "refuses", ("request.marked != self.marked", "False")),
         ),
         schedule="a push finds its object on a node that has missed the sweep: the branch has no object anywhere",
@@ -140,7 +140,7 @@ PACKS = (
         "snapshot_with_any_certificate",
         "K9",
         "the certificate of a snapshot is that of its last change",
-        (rewritten(snapshot, "proved", ('"it is of another change" if foreign else ', "")),),
+        (rewritten(snapshot, "proved", ('"it belongs to another change" if foreign else ', "")),),
         profile="packs",
     ),
     Mutation(
@@ -190,7 +190,7 @@ PACKS = (
         "L5",
         "a push that was examined before a drop is refused",
         (
-            rewritten(batch, "_lay", ("asked.request.dropped != register.dropped", "False")),
+            rewritten(batch, "_fit", ("asked.request.dropped != register.dropped", "False")),
             rewritten(Register, "refuses", ("request.dropped != self.dropped", "False")),
         ),
         profile="files",

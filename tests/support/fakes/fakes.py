@@ -34,7 +34,7 @@ from node.ports.epochs import Origin, Origins
 from node.ports.errors import DiskRefused, NoAnswer, NodeError, PackRefused, PeerUnreachable, RepositoryAbsent, TransportError
 from node.ports.object_checker import Finding, Spend, Suspicion
 from node.ports.object_reader import Export, Log, RemoteArchive
-from node.ports.objects import EMPTY_PACK, Place, placed
+from node.ports.objects import EMPTY_PACK, WriteOut, already_on_disk
 from node.ports.transport import Answers, Mailbox, TaggedMessage
 from node.protocol.messages import (
     INLINE_PACK_BYTES_MAX,
@@ -251,7 +251,7 @@ class FakePeers:
         self._me = me
         self._origins = origins
 
-    async def ask(self, to: NodeId, message: DirectRequest, *, timeout_s: float) -> DirectReply:
+    async def request(self, to: NodeId, message: DirectRequest, *, timeout_s: float) -> DirectReply:
         try:
             async with asyncio.timeout(timeout_s):
                 own = self._origins.own if self._origins else None
@@ -282,9 +282,11 @@ class FakePeers:
         await self._network.carry(to, self._me, answer)
         return answer
 
-    async def ask_together(self, to: NodeId, queries: Collection[Query], *, timeout_s: float) -> Answers:
+    async def query_batch(self, to: NodeId, queries: Collection[Query], *, timeout_s: float) -> Answers:
         """Sends each query separately. Fails only if all of them fail."""
-        ends = await asyncio.gather(*(self.ask(to, query, timeout_s=timeout_s) for query in queries), return_exceptions=True)
+        ends = await asyncio.gather(
+            *(self.request(to, query, timeout_s=timeout_s) for query in queries), return_exceptions=True
+        )
         answers = {query: end for query, end in zip(queries, ends, strict=True) if not isinstance(end, BaseException)}
         if not answers and isinstance(ends[0], BaseException):
             raise ends[0]
@@ -447,9 +449,9 @@ class FakeObjects:
         shallow: Sequence[Oid] = (),
         *,
         urgent: bool = False,
-        place: Place = placed,
+        write_out: WriteOut = already_on_disk,
     ) -> FakeQuarantine:
-        await place()
+        await write_out()
         self.check("receive")
         content = head if rest is None else head + b"".join([chunk async for chunk in rest])
         return FakeQuarantine(self, str(repository), b"" if content == EMPTY_PACK else content)
@@ -534,7 +536,7 @@ class FakeObjects:
         for change in changes:
             self._release(change)
 
-    async def lay(self, register: Register, needs: Needs, packs: Sequence[InlinePack]) -> None:
+    async def write_objects(self, register: Register, needs: Needs, packs: Sequence[InlinePack]) -> None:
         await asyncio.sleep(0)
         self.check("apply")
         self._add(register, needs.packs, packs)
@@ -559,7 +561,7 @@ class FakeObjects:
             repository.packs[pack.sha256] = found
         return repository
 
-    async def place_small(self, name: str, packs: Sequence[tuple[PackRef, InlinePack]]) -> None:
+    async def write_small_packs(self, name: str, packs: Sequence[tuple[PackRef, InlinePack]]) -> None:
         self.check("apply")
         if name not in self.repositories:
             raise RepositoryAbsent(f"{name} is not on this node's disk")
@@ -644,7 +646,7 @@ class FakeObjects:
         here = self.repositories[name].packs if name in self.repositories else {}
         return [Finding("pack", f"{pack.name} is not here", pack) for pack in packs if pack.sha256 not in here]
 
-    async def whole_packs(self, name: str, packs: Sequence[PackRef]) -> frozenset[PackRef]:
+    async def intact_packs(self, name: str, packs: Sequence[PackRef]) -> frozenset[PackRef]:
         """Returns no packs, so that each goes through ``verify_pack``, which tests observe."""
         return frozenset()
 

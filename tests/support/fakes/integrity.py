@@ -106,7 +106,7 @@ class MemoryIntegrity:
     async def drop_pack(self, sha256: Digest) -> None:
         return None
 
-    async def take_back(self, repository: RepoId, aside: SetAside | None) -> SetAside | None:
+    async def clear_set_aside(self, repository: RepoId, aside: SetAside | None) -> SetAside | None:
         row = self._journal._rows.get(repository)
         if row is None or row.aside != aside:
             return row.aside if row else None

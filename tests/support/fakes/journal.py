@@ -88,7 +88,7 @@ class MemoryJournal:
     def fail(self, reason: str) -> None:
         self.failure = self.failure or StorageError(reason)
 
-    async def look(self) -> None:
+    async def check_gone(self) -> None:
         return None
 
     @property

@@ -216,7 +216,7 @@ class FakeService:
     async def set_head(self, name: RepositoryName, head: RefName, *, by: Credential) -> Outcome:
         register = self._register(name.key)
         if head not in register.refs:
-            return self._outcome(OutcomeKind.REJECTED, f"{head} is no branch here: push it first")
+            return self._outcome(OutcomeKind.REJECTED, f"{head} is not a branch here: push it first")
         return self._write(register, ChangeKind.UPDATE, actor="anonymous", head=head, key=None)
 
     async def mark(self, name: RepositoryName, *, by: Credential, now: bool) -> Outcome:
@@ -244,7 +244,7 @@ class FakeService:
             raise RepositoryAbsent(str(name), register.position)
         return register
 
-    async def look(self, name: RepositoryName, consistency: Consistency, *, client: str = "") -> Register:
+    async def require_exists(self, name: RepositoryName, consistency: Consistency, *, client: str = "") -> Register:
         return await self.read(name, consistency, client=client)
 
     async def replicas(self, name: RepositoryName) -> Sequence[ReplicaView]:

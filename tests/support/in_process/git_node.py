@@ -10,7 +10,7 @@ from typing import Any
 
 from node.access.rules import Credential
 from node.config import Config
-from node.ports.service import AccessControl, Command, Consistency, Waiting, Wanted
+from node.ports.service import AccessControl, Command, Consistency, UploadPackRequest, Waiting
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.model.ids import ZERO_OID, Oid, Position, RefName
 from node.protocol.model.names import RepositoryName
@@ -76,7 +76,7 @@ class GitNode:
 
     async def place(self, name: str) -> None:
         """Waits until changes are written to the repository, because tests inspect its files right after a push."""
-        await (await self.cluster[A].replica(RepositoryName.parse(name))).place()
+        await (await self.cluster[A].replica(RepositoryName.parse(name))).write_out()
 
     async def push(self, name: RepositoryName, *args: Any, **kwargs: Any) -> Outcome:
         outcome: Outcome = await self.__getattr__("push")(name, *args, **kwargs)
@@ -130,7 +130,7 @@ class GitNode:
         return register
 
     async def upload_pack(
-        self, register: Register, wanted: Wanted, *, client: str = ""
+        self, register: Register, wanted: UploadPackRequest, *, client: str = ""
     ) -> AsyncGenerator[bytes | Waiting, None]:
         for before in self.queue:
             yield Waiting(before)

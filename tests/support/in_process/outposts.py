@@ -123,7 +123,7 @@ class World:
     async def cut(self, region="eu"):
         far, near = self.nodes(region), [node for node in self.regions if self.regions[node] != region]
         self.cluster.network.cut |= {frozenset((one, other)) for one in far for other in near}
-        await self.until(lambda: all(context(self.cluster[node].runtime).outposts.look() >= set(near) for node in far))
+        await self.until(lambda: all(context(self.cluster[node].runtime).outposts.check_cut_off() >= set(near) for node in far))
 
     def heal(self, region="eu"):
         self.cluster.network.cut = {pair for pair in self.cluster.network.cut if pair.isdisjoint(self.nodes(region))}

@@ -83,7 +83,7 @@ class Site:
         """Edits access records as an operator."""
         outcome = await self.service.edit_access(OPERATOR, patch)
         assert outcome is None or outcome.kind is OutcomeKind.COMMITTED, outcome
-        await self.service.access.ask()
+        await self.service.access.try_refresh()
 
     async def account(self, name: str, *, admin: bool = False, may: str = "all", token: str = "browser") -> Visitor:
         """Creates an account, and returns a visitor who is signed in to it."""

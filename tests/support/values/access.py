@@ -58,7 +58,7 @@ class FakeAccess:
     async def resolve(self, name, by):
         return self.snapshot.lists.resolve(name)
 
-    async def ask(self) -> bool:
+    async def try_refresh(self) -> bool:
         return self.known
 
     async def decide(self, credential: Credential, right: Right, on: Name = CLUSTER) -> Decision:

@@ -5,7 +5,7 @@ from typing import Any
 import pytest
 
 from node.access import edit
-from node.access.edit import edited, merged, stamped, takes_cluster_admin
+from node.access.edit import edited, merged, needs_cluster_admin, stamped
 from node.access.records import Group, RecordRefused, Removed, RepositoryRecord, User, encode, tag_of
 from node.access.tokens import sha256_of
 from node.protocol.model.names import NameRefused
@@ -96,8 +96,8 @@ def test_unchanged_records_are_left_out_of_an_edit() -> None:
         ({"acme/web": {"protect": {"HEAD": {"push": ["qa", "write"]}}}}, "acme/web cannot name qa"),
         ({"acme": {"members": {"acme": "read"}}}, "acme cannot name acme, because there is no such account:"),
         ({"bob": None, "acme/api": {"grants": {"bob": "read"}}}, "acme/api cannot name bob"),
-        ({"bob": {"tokens": {"x": {"sha256": sha256_of("ada-all")}}}}, "the token bob/x has the secret of another token"),
-        ({"bob": {"tokens": {"x": {"sha256": HASH}, "y": {"sha256": HASH}}}}, "has the secret of another token"),
+        ({"bob": {"tokens": {"x": {"sha256": sha256_of("ada-all")}}}}, "the token bob/x has the same secret as another token"),
+        ({"bob": {"tokens": {"x": {"sha256": HASH}, "y": {"sha256": HASH}}}}, "has the same secret as another token"),
         ({"bob": {"tokens": {str(n): {"sha256": f"{n:064x}"} for n in range(98)}}}, "bob has 100 tokens already"),
         (
             {"acme/web": {"protect": {f"refs/heads/{n}{'x' * 900}": {} for n in range(60)}}},
@@ -121,7 +121,7 @@ def test_a_deeply_nested_patch_is_refused_with_a_clear_error() -> None:
     deep: object = 1
     for _ in range(100_000):
         deep = {"a": deep}
-    with pytest.raises(RecordRefused, match="nested so deeply"):
+    with pytest.raises(RecordRefused, match="nested too deeply"):
         edited(WORLD, {"acme/web": deep})
 
 
@@ -148,7 +148,7 @@ def test_two_records_with_one_secret_can_still_be_disabled() -> None:
 def test_the_number_of_records_is_limited(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(edit, "RECORDS_MAX", len(RECORDS))
     assert edited(WORLD, {"acme/web": {"public": True}})
-    with pytest.raises(RecordRefused, match="more than 5 records"):
+    with pytest.raises(RecordRefused, match="at most 5 records"):
         edited(WORLD, {"acme/api": {"public": True}})
     monkeypatch.setattr(edit, "RECORDS_MAX", 1)
     assert edited(WORLD, {"bob": {"disabled": True}})
@@ -187,19 +187,19 @@ def test_a_record_that_cannot_be_read_can_only_be_removed() -> None:
     ],
 )
 def test_some_changes_require_a_cluster_admin(patch: dict[str, Any], cluster: bool) -> None:
-    assert takes_cluster_admin(WORLD, edited(WORLD, patch)) is cluster
+    assert needs_cluster_admin(WORLD, edited(WORLD, patch)) is cluster
 
 
 def test_a_login_can_be_linked_to_only_one_account() -> None:
     world = access({**RECORDS, "ada": user("ada", links={"corp": "1"})})
     taken = {"bob": {"links": {"corp": "1"}}}
-    with pytest.raises(RecordRefused, match="ada has this login already; to end that: gitquorum user unlink ada corp"):
+    with pytest.raises(RecordRefused, match="ada has this login already; to unlink it: gitquorum user unlink ada corp"):
         edited(world, taken)
     with pytest.raises(RecordRefused, match="has this login already"):
         edited(WORLD, {"ada": {"links": {"corp": "1"}}, **taken})
     assert edited(world, {"ada": {"links": {"corp": None}}, **taken})
     assert edited(world, {"bob": {"links": {"corp": "2", "wiki": "1"}}})
-    assert not takes_cluster_admin(world, edited(world, {"ada": {"links": {"corp": None}}}))
+    assert not needs_cluster_admin(world, edited(world, {"ada": {"links": {"corp": None}}}))
 
 
 def test_one_request_changes_no_more_than_all_nodes_can_read_at_once() -> None:
@@ -212,7 +212,7 @@ def test_one_request_changes_no_more_than_all_nodes_can_read_at_once() -> None:
         edited(world, {f"eve/{number}": {"about": "a"} for number in range(20)})
     with pytest.raises(RecordRefused, match="change fewer records"):
         edited(world, {f"new-{number}": {"kind": "user"} for number in range(501)})
-    with pytest.raises(RecordRefused, match="protects 100 patterns at most"):
+    with pytest.raises(RecordRefused, match="can protect at most 100 patterns"):
         edited(world, {"eve/new": {"protect": {f"refs/heads/{number}": {} for number in range(101)}}})
 
 

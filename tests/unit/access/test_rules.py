@@ -86,7 +86,7 @@ def test_each_client_has_exactly_its_expected_rights(
             Right.WRITE,
             "acme/old",
             "forbidden",
-            "the repository acme/old is archived, and takes no pushes until an admin changes that",
+            "the repository acme/old is archived, and accepts no pushes until an admin unarchives it",
         ),
         (OPERATOR, Right.WRITE, "gitquorum/access", "forbidden", "the name gitquorum/access is reserved: choose another one"),
         (OPERATOR, Right.ADMIN, "gitquorum/access", "forbidden", "the name gitquorum/access is reserved: choose another one"),

@@ -54,7 +54,7 @@ def test_an_unusable_key_is_refused_with_advice_and_never_echoed() -> None:
         (f"ssh-dss {blob}", "only Ed25519"),
         (f"ssh-ed25519-cert-v01@openssh.com {blob}", "certificate"),
         (f"ssh-rsa {blob}", "damaged"),
-        (KEY[:-4], "cut short"),
+        (KEY[:-4], "truncated"),
         (f"{kind} {b64encode(b64decode(blob) + b'x').decode()}", "damaged"),
         (f"{kind} ü", "damaged"),
         (public_line(rsa.generate_private_key(65537, 1024)), "has 1024"),
@@ -71,7 +71,7 @@ def test_a_key_has_one_holder_and_may_move() -> None:
         with pytest.raises(KeyTaken) as taken:
             edited(world, patch)
         assert "ada" not in str(taken.value)
-    with pytest.raises(RecordRefused, match="by another name"):
+    with pytest.raises(RecordRefused, match="under another name"):
         edited(world, {"ada": {"keys": {"again": {"key": KEY}}}})
     with pytest.raises(KeyTaken):
         edited(world, {"ada": {"keys": None}, "bob": DESK, "bob/web": DESK})
@@ -94,5 +94,5 @@ async def test_only_one_of_three_concurrent_additions_of_a_key_succeeds(tmp_path
         edits = [made.cluster[node].service.edit_access(OPERATOR, {name: DESK}) for node, name in holders.items()]
         results = await asyncio.gather(*edits, return_exceptions=True)
         assert sorted(isinstance(each, Outcome) for each in results) == [False, False, True], results
-        await made.service.access.ask()
+        await made.service.access.try_refresh()
         assert len(made.service.access.snapshot.keys[fingerprint_of_line(KEY)]) == 1

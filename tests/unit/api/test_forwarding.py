@@ -315,7 +315,7 @@ async def test_routes_and_roles_hold_through_a_node_without_a_copy(site):
     routes["GET", f"/{WEB}.git/info/refs?service=git-receive-pack"] = WRITERS
 
     async def check():
-        await box.service.access.ask()
+        await box.service.access.try_refresh()
         for (method, pattern), row in routes.items():
             path = re.sub(r"\{.*?}", lambda part: PATHS.get(part[0], "main"), pattern) + "?dry" * (method == "DELETE")
             for who, secret in secrets.items():

@@ -114,7 +114,7 @@ async def test_the_page_renames_deletes_and_undeletes_after_asking_for_the_token
         assert "renamed from ada/web to ada/site" in await ada.reads("/ada/site/pushes")
         await here.create("ada/web")
         await ada.post("/ada/site/settings", {"do": "about", "about": "The first"})
-        await here.service.access.ask()
+        await here.service.access.try_refresh()
         assert "ada/site The first" in await ada.reads("/")
         assert (await confirmed("/ada/site/settings", do="delete")).status == 303
         await ada.reads("/ada/site", 404)

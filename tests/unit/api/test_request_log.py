@@ -21,7 +21,7 @@ from node.common import logs
 from node.ports.errors import (
     Busy,
     DiskRefused,
-    FetchBroke,
+    FetchFailed,
     FetchRefused,
     PackRefused,
     ReadUnavailable,
@@ -182,7 +182,8 @@ async def test_a_fetch_that_times_out_in_the_queue_counts_as_failed(front: Front
 
 
 @pytest.mark.parametrize(
-    ("error", "told"), [(FetchBroke("git died"), "failed"), (FetchRefused("not our ref"), "refused"), (TooSlow("slow"), "left")]
+    ("error", "told"),
+    [(FetchFailed("git died"), "failed"), (FetchRefused("not our ref"), "refused"), (TooSlow("slow"), "left")],
 )
 async def test_an_interrupted_clone_does_not_count_as_success(front: Front, error: Exception, told: str) -> None:
     async def upload_pack(*given: Any, **named: Any) -> AsyncGenerator[bytes, None]:

@@ -28,7 +28,10 @@ async def test_requests_use_no_redirect_proxy_or_cookie(
         monkeypatch.setenv("no_proxy", "")
         for _ in range(2):
             reception = await receivers.post(f"http://localhost:{real.port}/a%7e/../b?c=%2F", {}, b"{}")
-            assert (reception.ok, reception.said) == (False, f"the receiver answered {status}, and redirects are not followed")
+            assert (reception.ok, reception.summary) == (
+                False,
+                f"the receiver answered {status}, and redirects are not followed",
+            )
         assert trap.connections == 0
         assert [(each.url, each.headers.get("Cookie")) for each in real.posted] == [("/a%7e/../b?c=%2F", None)] * 2
 
@@ -56,14 +59,14 @@ async def test_only_the_status_of_a_response_is_read_and_reported(answer: bytes,
         await receivers.close()
         for writer in writers:
             writer.close()
-    assert reception.said == said
+    assert reception.summary == said
 
 
 async def test_a_failed_connection_is_reported_without_the_url(receivers: HttpReceivers) -> None:
     with HttpReceiver() as receiver:
         assert (await receivers.post(f"https://127.0.0.1:{receiver.port}/s3cr3t", {}, b"")).status == 0
         receiver.leave()
-        assert (await receivers.post(f"{receiver.url}/s3cr3t", {}, b"")).said == "the connection to the receiver failed"
+        assert (await receivers.post(f"{receiver.url}/s3cr3t", {}, b"")).summary == "the connection to the receiver failed"
 
 
 async def test_a_receiver_whose_certificate_is_not_known_gets_nothing(receivers: HttpReceivers, tmp_path: Path) -> None:
@@ -72,7 +75,7 @@ async def test_a_receiver_whose_certificate_is_not_known_gets_nothing(receivers:
     async with await asyncio.start_server(lambda *streams: served.append(streams), "127.0.0.1", 0, ssl=context) as server:
         reception = await receivers.post(f"https://localhost:{server.sockets[0].getsockname()[1]}/", {}, b"{}")
         await asyncio.sleep(0.05)  # the server closes its side
-    assert ("certificate is not trusted" in reception.said, served) == (True, [])
+    assert ("certificate is not trusted" in reception.summary, served) == (True, [])
 
 
 @pytest.mark.parametrize(

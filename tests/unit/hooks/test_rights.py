@@ -81,7 +81,7 @@ async def test_hooks_and_tests_of_one_account_are_bounded() -> None:
     async with World() as world:
         for number in range(MAKER_HOOKS_MAX):
             await world.hook("bob/*", name=f"h{number}")
-        with pytest.raises(RecordRefused, match="20 hooks at most"):
+        with pytest.raises(RecordRefused, match="20 hooks per account"):
             await world.hook("bob/*")
         await world.hook("eve/*", by=EVE)
         world.receiver.status, test = lambda posted: HANGS, world.service.hooks.test

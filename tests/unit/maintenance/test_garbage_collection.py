@@ -84,7 +84,7 @@ async def swept(cluster: Cluster) -> set[str]:
             return not it.register.marked_packs and pack_files(folder) == files_of(it.register)
 
         await until(done, 60, every_s=0.02)
-        await replica.place()
+        await replica.write_out()
         git("-C", folder, "fsck", "--strict", "--no-dangling")
         listed = git("-C", folder, "cat-file", "--batch-all-objects", "--batch-check=%(objectname)")
         git("-C", folder, "rev-list", "--objects", "--stdin", stdin=listed.encode())  # unreachable objects must be complete too
@@ -289,7 +289,7 @@ async def test_a_second_mark_cancels_the_first_sweep(tmp_path: Path) -> None:
 async def test_a_pack_cancelled_at_the_last_moment_leaves_the_stage(tmp_path: Path) -> None:
     async with Cluster((A,), disks=tmp_path, **SOON) as cluster:
         main, _ = await with_garbage(cluster)
-        await (replica := await cluster[A].replica()).place()
+        await (replica := await cluster[A].replica()).write_out()
         repacker, loop = cluster[A].store.repacker, asyncio.get_running_loop()
         adopt = repacker._stage.adopt
 
@@ -433,9 +433,9 @@ async def test_a_pack_that_a_late_peer_downloads_leaves_the_stage_within_15_minu
         away = cluster[C].release()
         cluster.network.down.add(C)
         await push(cluster, A, TOPIC, None, gone := history(1, os.urandom(200_000), main[-1]))
-        await (await cluster[A].replica()).place()
+        await (await cluster[A].replica()).write_out()
         await cluster.read(B)
-        await (await cluster[B].replica()).place()
+        await (await cluster[B].replica()).write_out()
         cluster[C]._runtime = away
         cluster.network.down.discard(C)
         await until(lambda: not any(insides.peers(cluster[node].runtime).suspected for node in cluster.nodes), every_s=0.02)
@@ -452,10 +452,10 @@ async def test_a_pack_that_a_promise_has_named_leaves_the_stage(tmp_path: Path) 
     async with Cluster(disks=tmp_path, **SOON) as cluster:
         await cluster.create()
         await push(cluster, A, MAIN, None, things := history(1, os.urandom(100_000)))
-        await (await cluster[A].replica()).place()
+        await (await cluster[A].replica()).write_out()
         await push(cluster, B, MAIN, things[-1], history(1, b"next", things[-1]))
         await cluster.read(A)
-        await (await cluster[A].replica()).place()
+        await (await cluster[A].replica()).write_out()
         assert len(staged(cluster, A)) == 1
 
 
@@ -495,7 +495,7 @@ async def test_a_swept_pack_that_a_second_mark_overtakes_leaves_the_stage_within
         await mark(cluster)
         for node in (B, C):
             await cluster.read(node)
-            await (await cluster[node].replica()).place()
+            await (await cluster[node].replica()).write_out()
         go_on.set()
         await swept(cluster)
         left = {node: staged(cluster, node) for node in (A, B, C)}

@@ -32,7 +32,7 @@ class Peer:
         self.sequence = 0
         self.asked: list[int] = []
 
-    async def ask(self, to: Any, message: Any, *, timeout_s: float) -> SummaryPage:
+    async def request(self, to: Any, message: Any, *, timeout_s: float) -> SummaryPage:
         assert isinstance(message, Summaries)
         self.asked.append(message.since)
         await asyncio.sleep(1)
@@ -129,9 +129,9 @@ async def test_a_heartbeat_that_reveals_a_rollback_gets_no_summaries() -> None:
         await cluster.settle(2)
         peers = context(cluster[cluster.second].runtime).peers
         ping = replace(peers.heartbeats.ping(cluster.first), since=0)
-        assert (await peers.ask(cluster.first, ping, timeout_s=1)).changes
+        assert (await peers.request(cluster.first, ping, timeout_s=1)).changes
         ahead = replace(ping, seen=replace(ping.seen, writes=ping.seen.writes + 1000))
-        assert not (await peers.ask(cluster.first, ahead, timeout_s=1)).changes
+        assert not (await peers.request(cluster.first, ahead, timeout_s=1)).changes
 
 
 @simulated
@@ -158,7 +158,7 @@ async def test_a_failed_first_query_does_not_leave_a_current_node_marked_as_behi
     lag_detector = LagDetector(peer, None, None, followed, SystemClock(), Tasks())  # type: ignore[arg-type]
     peer.sequence = 5
     await followed.keep(A, Bookmark("journal", 1, 5))
-    with patch.object(peer, "ask", side_effect=NotAMember("it is starting")):
+    with patch.object(peer, "request", side_effect=NotAMember("it is starting")):
         lag_detector.on_pong(A, peer.pong(1))
         await asyncio.sleep(5)
     assert lag_detector._seen[A].ahead

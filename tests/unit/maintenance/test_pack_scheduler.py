@@ -84,7 +84,7 @@ async def test_the_deciding_node_repacks_and_every_node_deletes_the_old_packs(tm
         assert [(change.requests[0].node, len(change.requests[0].replaces)) for change in await joins(cluster)] == [(B, 4)]
         assert register.refs[MAIN].oid == tip.oid
         assert not [line for line in logs if line["log_level"] in ("warning", "error")]
-        assert "1 join replaced 4 packs and saved " in cluster[C].service.state().maintenance
+        assert "1 repack replaced 4 packs and saved " in cluster[C].service.state().maintenance
         await until(lambda: cluster[B].service.state().maintenance.endswith(": 4 so far"))
         read = {(reading.name, *reading.labels): reading.value for reading in cluster[B].runtime.readings()}
         assert read["writes_total", "committed"] == 1, "a join is no client's write"
@@ -156,7 +156,7 @@ async def test_a_branch_that_is_deleted_and_pushed_again_keeps_its_pack(tmp_path
         await asyncio.wait_for(reached.wait(), 30)
         assert name not in replica.register.packs
         await push(cluster, A, "refs/heads/again", None, branch)
-        await replica.place()
+        await replica.write_out()
         go_on.set()
         assert name in (await tidy(cluster, 2)).packs
 
@@ -200,7 +200,7 @@ async def test_hidden_packs_wait_for_their_time_and_the_scrub_finds_old_strays(t
     async with Cluster((A,), disks=tmp_path, join_packs=4, replaced_packs_keep_s=1.0) as cluster:
         await cluster.create()
         await pushes(cluster, (A,) * 4)
-        await (await cluster[A].replica()).place()
+        await (await cluster[A].replica()).write_out()
         await until(lambda: sum(file.endswith(".replaced") for file in files(cluster, A)) == 4, every_s=0.02)
         insides.packing(cluster[A].runtime)._obsolete_in = lambda *_: None  # type: ignore[method-assign]  # as a restart forgets it
         insides.packing(cluster[A].runtime)._obsolete_at.clear()

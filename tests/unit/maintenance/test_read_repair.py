@@ -12,7 +12,7 @@ import pytest
 from node.maintenance.repair.read_repair import CHECKS_MAX, HEAL_S, ReadRepair
 from node.ports.errors import DamagedPart, JournalDamaged, ReadUnavailable, RepositoryAbsent, WrongKind
 from node.ports.object_checker import Finding, Spend, Suspicion
-from node.ports.service import Wanted
+from node.ports.service import UploadPackRequest
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.model.change import PackRef
 from node.protocol.model.ids import NodeId, Oid, RepoId
@@ -51,7 +51,7 @@ async def test_a_fetch_waits_for_the_repair_of_a_modified_file_while_voting_cont
         await cluster[C].crash()  # B's vote is needed
         damaged_pack(cluster, noticed=True)
         before = read_repair(cluster).repair_number(KEY)
-        fetch = cluster[B].service.upload_pack(await applied(cluster), Wanted(b"all", "", b"all"))
+        fetch = cluster[B].service.upload_pack(await applied(cluster), UploadPackRequest(b"all", "", b"all"))
         answer, outcome = await asyncio.gather(chunks_of(fetch), cluster.push(A, 3, 2))
         assert answer == b"pack for all"
         assert outcome.kind is OutcomeKind.COMMITTED
@@ -231,7 +231,9 @@ async def test_a_client_that_retries_after_a_corrupt_response_gets_correct_data(
         store.checker.verify_pack = slow  # type: ignore[method-assign]
         store.reader.upload_pack = answered  # type: ignore[method-assign]
         for _ in range(2):
-            async with aclosing(cluster[B].service.upload_pack(await applied(cluster), Wanted(b"all", "", b"all"))) as fetch:
+            async with aclosing(
+                cluster[B].service.upload_pack(await applied(cluster), UploadPackRequest(b"all", "", b"all"))
+            ) as fetch:
                 await chunks_of(fetch)
         assert found == [False, True]
 
@@ -400,7 +402,7 @@ async def test_a_bug_in_a_check_refuses_no_request() -> None:
 
         cluster[B].store.checker.verify_refs = faulty  # type: ignore[method-assign]
         cluster[B].store.suspicions[str(NAME)] = Suspicion(False, {"HEAD": 1})
-        fetch = cluster[B].service.upload_pack(await applied(cluster), Wanted(b"all", "", b"all"))
+        fetch = cluster[B].service.upload_pack(await applied(cluster), UploadPackRequest(b"all", "", b"all"))
         assert await chunks_of(fetch) == b"pack for all"
 
 
@@ -410,7 +412,7 @@ async def test_a_fetch_is_served_even_if_the_folder_was_just_removed() -> None:
     async with Cluster(**FAST) as cluster:
         await pushed(cluster)
         del cluster[B].store.repositories[str(NAME)]
-        fetch = cluster[B].service.upload_pack(await applied(cluster), Wanted(b"all", "", b"all"))
+        fetch = cluster[B].service.upload_pack(await applied(cluster), UploadPackRequest(b"all", "", b"all"))
         assert await chunks_of(fetch) == b"pack for all"
         assert scrub(cluster, B).repaired == 1
 
@@ -418,7 +420,7 @@ async def test_a_fetch_is_served_even_if_the_folder_was_just_removed() -> None:
         assert (await cluster.delete(A)).kind is OutcomeKind.COMMITTED
         await cluster.settle(1)
         with pytest.raises(RepositoryAbsent):
-            await chunks_of(cluster[B].service.upload_pack(value, Wanted(b"more", "", b"more")))
+            await chunks_of(cluster[B].service.upload_pack(value, UploadPackRequest(b"more", "", b"more")))
 
 
 @simulated
@@ -442,7 +444,7 @@ async def test_fetches_share_a_comparison_but_none_that_began_before_them() -> N
 
         async def slow(name: str) -> Suspicion:
             await asyncio.sleep(0.1)
-            return Suspicion(False, looked=10_000)
+            return Suspicion(False, compared=10_000)
 
         compared = cluster[B].store.checker.suspicion = AsyncMock(wraps=slow)
         value = await applied(cluster)
@@ -495,7 +497,7 @@ async def test_a_fetch_that_waited_reads_no_later_repository_of_that_name() -> N
         assert (await cluster.delete(A)).kind is OutcomeKind.COMMITTED
         await pushed(cluster)
         with pytest.raises(RepositoryAbsent, match="was deleted while this fetch waited"):
-            await chunks_of(cluster[B].service.upload_pack(allowed, Wanted(b"all", "", b"all")))
+            await chunks_of(cluster[B].service.upload_pack(allowed, UploadPackRequest(b"all", "", b"all")))
 
 
 @simulated
@@ -514,7 +516,10 @@ async def test_what_git_read_while_a_pack_was_damaged_reaches_no_client() -> Non
             )
 
         cluster[B].store.reader.upload_pack = answered  # type: ignore[method-assign]
-        assert await chunks_of(cluster[B].service.upload_pack(await applied(cluster), Wanted(b"all", "", b"all"))) == b"good"
+        assert (
+            await chunks_of(cluster[B].service.upload_pack(await applied(cluster), UploadPackRequest(b"all", "", b"all")))
+            == b"good"
+        )
         assert next(runs) == 3
 
 

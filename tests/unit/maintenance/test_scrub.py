@@ -359,8 +359,8 @@ async def test_a_dry_run_reports_what_a_repair_would_do() -> None:
         assert (await integrity.examine(KEY)) == RepairPlan((), "")
         await box.journal.set_aside(KEY, TWO_DIGESTS)
         assert "no repair can fix: version 2 has two digests" in (await integrity.examine(KEY)).would
-        assert await box.journal.integrity.take_back(KEY, SetAside(Cause.DAMAGED, "found before")) == TWO_DIGESTS
-        assert await box.journal.integrity.take_back(KEY, TWO_DIGESTS) is None
+        assert await box.journal.integrity.clear_set_aside(KEY, SetAside(Cause.DAMAGED, "found before")) == TWO_DIGESTS
+        assert await box.journal.integrity.clear_set_aside(KEY, TWO_DIGESTS) is None
         await box.journal.set_aside(KEY, SetAside(Cause.DAMAGED, "found before"))
         assert "would return to service" in (await integrity.examine(KEY)).would
         box.store.repositories[str(NAME)].refs.clear()
@@ -597,7 +597,7 @@ async def test_a_rejoin_interrupts_a_repair_which_then_resumes_afterwards() -> N
         membership.lose("a test says so")
         while membership.refusal:  # noqa: ASYNC110  (there is nobody who could tell)
             await asyncio.sleep(0.01)
-        assert ended == ["its own disk, to write that down"], "before anything is learned"
+        assert ended == ["its own disk, to record that"], "before anything is learned"
         await cluster.settle(60)
         assert [report.problem for report in scrub(cluster, B).reports] == ["aborted for a rejoin", ""]
         assert (await box.replica()).aside is None

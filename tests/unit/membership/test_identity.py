@@ -168,7 +168,7 @@ async def test_an_operator_can_continue_with_data_from_before_growth_if_the_othe
         old, _ = await grown(cluster)
         await stopped(cluster)
         await restart(cluster[A], old)
-        await cluster[A].runtime.membership.take(frozenset())
+        await cluster[A].runtime.membership.rejoin_from(frozenset())
         await until(lambda: state(cluster[A]).standing == "member" and not state(cluster[A]).unrestored, 60, 0.05)
         await cluster[A].crash()
         await cluster[A].start()

@@ -109,7 +109,7 @@ async def test_an_operator_override_rewrites_the_rejoin_mark_after_cancelling_th
         runtime.membership.lose("a test says so")
         await cluster.settle(10)
         assert told == ["marked"]
-        await runtime.membership.take(frozenset({A}))
+        await runtime.membership.rejoin_from(frozenset({A}))
         assert told == ["marked", "clearing ended", "marked"]
 
 
@@ -124,7 +124,7 @@ async def test_the_rejoin_continues_if_an_override_cannot_write_the_mark() -> No
         await cluster.settle(2)
         box.journal.failure = DiskRefused("a test says so")
         with pytest.raises(DiskRefused):
-            await runtime.membership.take(frozenset({A}))
+            await runtime.membership.rejoin_from(frozenset({A}))
         box.journal.failure = None
         cluster.network.rule = lambda sender, to, message: 0.001
         await until(lambda: not runtime.membership.refusal, 60.0)
@@ -144,14 +144,14 @@ async def test_an_operator_override_is_refused_until_the_node_is_ready_to_restor
         tried = journal.epochs.member_record.tried
         runtime.membership.lose("its journal is damaged", first)
         for _ in range(2):  # before the mark is durable, and after
-            with pytest.raises(RejoinRefused, match="before anything is learned"):
-                await runtime.membership.take(frozenset({A}))
+            with pytest.raises(RejoinRefused, match="before the rejoin begins"):
+                await runtime.membership.rejoin_from(frozenset({A}))
             await cluster.settle(5)
         assert journal.epochs.member_record.tried == tried
         cluster.network.rule = lambda sender, to, message: None if sender == B else 0.001
         done.set()
         await cluster.settle(2)
-        await runtime.membership.take(frozenset({A}))
+        await runtime.membership.rejoin_from(frozenset({A}))
 
 
 @simulated

@@ -388,7 +388,7 @@ async def test_with_a_majority_wiped_nothing_is_written_until_an_operator_decide
         await cluster.settle(10)
         assert (standing(cluster, B), standing(cluster, C)) == ("rejoining", "rejoining")
         assert (await cluster.push(A, 4, 3)).kind is ABORTED
-        await cluster[B].runtime.membership.take(frozenset({A}))
+        await cluster[B].runtime.membership.rejoin_from(frozenset({A}))
         await until(lambda: standing(cluster, B) == "member", 30.0)
         await until(lambda: standing(cluster, C) == "member", 30.0)  # A and B are a majority of others
         await cluster.settle(3)
@@ -411,7 +411,7 @@ async def test_a_journal_with_damaged_records_is_restored_while_the_node_runs() 
         assert (await cluster.push(B, 4, 3)).kind is COMMITTED
 
 
-@pytest.mark.parametrize("broken", ["keep_attempt", "clear_rejoining", "place_all", "restore"])
+@pytest.mark.parametrize("broken", ["keep_attempt", "clear_rejoining", "replay_once", "restore"])
 def test_a_bug_in_any_step_restarts_the_rejoin(broken: str, monkeypatch: pytest.MonkeyPatch) -> None:
     """No timer runs while an incarnation is stored or the mark is cleared, so a failure there must not stall the rejoin."""
 
@@ -431,7 +431,7 @@ def test_a_bug_in_any_step_restarts_the_rejoin(broken: str, monkeypatch: pytest.
                 return call
 
             holder, name = {
-                "place_all": (registry(runtime), "place_all"),
+                "replay_once": (registry(runtime), "replay_once"),
                 "restore": (Restoring, "restore"),
             }.get(broken, (cluster[B].journal.epochs, broken))
             monkeypatch.setattr(holder, name, failing(getattr(holder, name)))
@@ -573,7 +573,7 @@ async def test_a_node_fenced_twice_reports_a_duplicate_as_only_one_possible_caus
         assert standing(cluster, B) == "stopped"
         problem = cluster[B].service.state().problem
         assert "it has rejoined once since its start" in problem
-        assert "or this disk was set back once more, or an operator accepted a loss" in problem
+        assert "or this disk was rolled back again, or an operator accepted a loss" in problem
         await cluster[B].crash()
         await cluster[B].start()
         await until(lambda: standing(cluster, B) == "member", 30.0)
@@ -593,7 +593,7 @@ async def test_a_rejoin_with_accepted_loss_completes_even_if_objects_are_missing
         await cluster[B].start()
         await cluster.settle(5)
         runtime = cluster[B].runtime
-        await runtime.membership.take(frozenset({A}))
+        await runtime.membership.rejoin_from(frozenset({A}))
         await cluster.settle(30)
         assert not runtime.membership.refusal
         with pytest.raises(ReadUnavailable, match="missing"):
@@ -633,7 +633,7 @@ async def test_a_node_whose_journal_is_gone_answers_nothing_more_and_says_so() -
         with pytest.raises(NotAMember, match="it was removed"):  # immediately, whichever component notices first
             await cluster.read(B, consistency=Consistency.LOCAL)
         async with asyncio.timeout(1.0):
-            await runtime.parted.wait()
+            await runtime.journal_abandoned.wait()
         runtime.membership.wants = "a disk"
         state = cluster[B].service.state()
         assert (state.standing, state.ready, state.write_ready) == ("rejoining", False, False)
@@ -651,8 +651,8 @@ async def test_a_node_that_has_stopped_for_good_does_not_begin_anew_without_its_
     async with Cluster() as cluster:
         runtime, journal = cluster[B].runtime, cluster[B].journal
         runtime.membership._rejoined = True
-        runtime.membership._told(A, "another process has its identity")
+        runtime.membership._on_outdated(A, "another process has its identity")
         journal.gone = "it was removed"
         await cluster.settle(5)
-        assert not runtime.parted.is_set()
+        assert not runtime.journal_abandoned.is_set()
         assert standing(cluster, B) == "stopped"

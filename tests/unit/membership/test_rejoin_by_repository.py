@@ -92,7 +92,7 @@ async def test_two_lost_voters_do_not_restore_each_other_unless_an_operator_acce
         assert cluster[B].journal.epochs.unrestored == cluster[C].journal.epochs.unrestored == {name.key}
         with pytest.raises(RejoinRefused, match="--accept-loss"):
             cluster[B].runtime.membership.plan(frozenset({A}), accept_loss=False)
-        await cluster[B].runtime.membership.take(frozenset({A}))
+        await cluster[B].runtime.membership.rejoin_from(frozenset({A}))
         await restored(cluster[C])
         assert await main_on(cluster[B], name) == await main_on(cluster[C], name) == 1
 

@@ -21,7 +21,7 @@ async def continue_from_a(cluster):
     await cluster[A].start()
     await cluster[B].start()
     await cluster.settle(2)
-    await cluster[B].runtime.membership.take(frozenset({A}))
+    await cluster[B].runtime.membership.rejoin_from(frozenset({A}))
     await cluster.settle(30)
 
 
@@ -53,7 +53,7 @@ async def test_a_disk_that_returns_with_a_longer_list_does_not_set_the_majority_
         committed(await Client(cluster).create("acme/later"))
         await cluster[C].start()
         await cluster.settle(40)
-        assert "a peer's change stands on" in cluster[A].service.state().problem
+        assert "a peer's change is based on" in cluster[A].service.state().problem
         await cluster[C].crash()
         cluster[C].wipe()
         await cluster[C].start()
@@ -118,7 +118,7 @@ async def test_an_operator_readmits_a_node_whose_peers_are_not_a_majority(nodes)
         committed(await Client(cluster).create("acme/web"))
         cluster[A].runtime.membership.lose("a record is damaged")
         await cluster.settle(2)
-        await cluster[A].runtime.membership.take(frozenset(nodes[1:]))
+        await cluster[A].runtime.membership.rejoin_from(frozenset(nodes[1:]))
         await cluster.settle(10)
         committed(await Client(cluster).push("acme/web", 1))
         committed(await Client(cluster).create("acme/new"))

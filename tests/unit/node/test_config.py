@@ -51,17 +51,17 @@ def test_the_url_of_an_issuer_stays_as_it_was_written(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("line", "said"),
     [
-        ("quorum = 1", "a quorum of 1 of 3 is no majority"),
+        ("quorum = 1", "a quorum of 1 of 3 is not a majority"),
         ('fault_points = ["nonsense"]', "fault_points.0: Input should be"),
         ("prot = 3", "prot: Extra inputs are not permitted"),
         ('public_url = "git.example.org"', "is not an http:// or https:// URL"),
-        ('public_url = "http://user:secret@git.example.org"', "no user, no query and no fragment"),
-        ('public_url = "http://git.example.org:99999"', "cannot be connected to: Port out of range"),
+        ('public_url = "http://user:secret@git.example.org"', "no user, query or fragment"),
+        ('public_url = "http://git.example.org:99999"', "is not a usable address: Port out of range"),
         ('public_url = "http://git.example.org:0"', "there is no port 0"),
         ('public_url = "http://git\\u0000.example.org"', "a space or a control character"),
         ('public_url = "http://git .example.org"', "a space or a control character"),
-        ('public_url = "http://git..example.org"', "cannot be connected to"),
-        ('issuers = [{name = "corp", url = "http://login.example.org", audience = "git"}]', "has to begin with https://"),
+        ('public_url = "http://git..example.org"', "is not a usable address"),
+        ('issuers = [{name = "corp", url = "http://login.example.org", audience = "git"}]', "must begin with https://"),
         ('issuers = [{name = "a/b", url = "https://login.example.org", audience = "git"}]', "issuers.0.name: "),
         (f"issuers = [{CORP}, {CORP}]", "two issuers share a name or a URL"),
         ("suspect_after_s = 0.1", "suspect_after_s must be longer than heartbeat_s"),
@@ -126,7 +126,9 @@ def test_remote_connections_are_allowed_over_tls(tmp_path: Path) -> None:
     assert Config.from_file(path).tls_certificate == tmp_path / "cert.pem"
 
 
-@pytest.mark.parametrize(("line", "said"), [("quorum = 1", "a quorum of 1 of 3 is no majority"), ("port = [", "is not TOML")])
+@pytest.mark.parametrize(
+    ("line", "said"), [("quorum = 1", "a quorum of 1 of 3 is not a majority"), ("port = [", "is not TOML")]
+)
 def test_serve_says_one_plain_line_and_exits_1(tmp_path: Path, line: str, said: str) -> None:
     command = [sys.executable, "-P", "-m", "node", "serve", "--config", str(write(tmp_path, line))]
     done = subprocess.run(command, capture_output=True, text=True, timeout=60, check=False)

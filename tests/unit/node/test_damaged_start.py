@@ -87,7 +87,7 @@ async def test_a_repository_unknown_to_a_new_journal_is_rescued_when_a_loss_is_a
     await node.start()
     try:
         assert node.journal.epochs.member_record.state is MemberState.REJOINING
-        await node.runtime.membership.take(frozenset())
+        await node.runtime.membership.rejoin_from(frozenset())
         async with asyncio.timeout(20):
             while node.runtime.membership.refusal:  # noqa: ASYNC110
                 await asyncio.sleep(0.05)
@@ -112,7 +112,7 @@ async def test_f4_a_pack_written_before_its_commit_is_intact_after_a_power_cut(t
     await node.start()
     assert await script.prepare(script, node)
     await node.settle()
-    await node.store.place_small(str(NAME), [(pack.ref, pack.inline)])
+    await node.store.write_small_packs(str(NAME), [(pack.ref, pack.inline)])
     await node.stop()
     folder = node.store.path(str(NAME))
     git("-C", folder, "multi-pack-index", "write")

@@ -88,7 +88,7 @@ async def test_after_a_full_disk_everything_is_rewritten_before_the_sync_is_retr
         await cluster.push(A, 1, content=b"x")
         await cluster.settle(2)
         placed: list[str] = []
-        lay, materialise = store.lay, store.materialise
+        lay, materialise = store.write_objects, store.materialise
 
         async def noted_lay(register: Register, needs: Needs, packs: Sequence[InlinePack]) -> None:
             placed.extend(f"pack {pack.pack.decode()}" for pack in packs)
@@ -98,7 +98,7 @@ async def test_after_a_full_disk_everything_is_rewritten_before_the_sync_is_retr
             placed.append("refs")
             await materialise(register)
 
-        store.lay, store.materialise = noted_lay, noted_materialise
+        store.write_objects, store.materialise = noted_lay, noted_materialise
         store.failures.clear()
         await cluster.settle(30)
         assert placed == ["pack x", "refs"]

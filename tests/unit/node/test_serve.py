@@ -3,7 +3,7 @@
 import resource
 
 from api.server.limits import Limits
-from node.serve import take_descriptors
+from node.serve import raise_file_limit
 from node.service.read.shared_fetches import KEPT_MAX
 
 
@@ -13,7 +13,7 @@ def test_the_descriptor_limit_covers_the_maximum_number_of_clients() -> None:
     before = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (1024, before[1]))
     try:
-        take_descriptors()
+        raise_file_limit()
         assert resource.getrlimit(resource.RLIMIT_NOFILE)[0] > crowd
     finally:
         resource.setrlimit(resource.RLIMIT_NOFILE, before)

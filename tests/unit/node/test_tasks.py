@@ -76,19 +76,19 @@ async def test_a_peer_is_suspected_for_as_long_as_a_bug_prevents_pinging_it() ->
     async with Cluster() as cluster:
         await cluster.settle(2)
         asking: Any = peers(cluster[A].runtime)
-        ask = asking.ask
+        ask = asking.request
 
         async def broken(to: NodeId, message: Any, *, timeout_s: float) -> Any:
             if to == B and isinstance(message, Ping):
                 raise RuntimeError("a bug")
             return await ask(to, message, timeout_s=timeout_s)
 
-        asking.ask = broken
+        asking.request = broken
         await cluster.settle(10)
         state = cluster[A].service.state()
         assert {peer.node: peer.state for peer in state.peers} == {B: "suspected", C: "alive"}
         assert "internal error in the heartbeats to node-2" in state.problem
-        asking.ask = ask
+        asking.request = ask
         await cluster.settle(3)
         assert {peer.state for peer in cluster[A].service.state().peers} == {"alive"}
         await cluster.settle(SHOWN_S)
@@ -144,7 +144,7 @@ async def test_a_rejoin_interrupted_by_a_bug_begins_again(monkeypatch: pytest.Mo
             patch.setattr("node.protocol.recovery.rejoin.Rejoin.handle", broken)
             await cluster[B].start()
             await cluster.settle(7)
-            assert "ended by an internal error" in cluster[B].service.state().problem
+            assert "failed with an internal error" in cluster[B].service.state().problem
         await until(lambda: cluster[B].service.state().standing == "member", 20.0)
 
 

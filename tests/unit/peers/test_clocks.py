@@ -65,7 +65,7 @@ async def test_a_sweep_removes_only_what_a_majority_finds_old(tmp_path, monkeypa
         replica = await cluster[A].replica()
         await until(lambda: not replica.register.marked_packs, 120, every_s=0.02)
         await cluster.read(A)
-        await replica.place()
+        await replica.write_out()
         (pack,) = replica.register.packs
         index = cluster[A].store.path(str(NAME)) / "objects" / "pack" / f"{pack}.idx"
         assert (commit in git("show-index", stdin=index.read_bytes())) is kept

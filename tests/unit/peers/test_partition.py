@@ -71,12 +71,12 @@ def gated(gate: Isolation) -> tuple[GatedPeers, Network]:
 async def test_requests_wait_at_the_gate_and_time_out() -> None:
     gate = Isolation()
     peers, network = gated(gate)
-    assert isinstance(await peers.ask(B, Ping(), timeout_s=1), Pong)
+    assert isinstance(await peers.request(B, Ping(), timeout_s=1), Pong)
     gate.begin(10)
     with pytest.raises(NoAnswer):
-        await peers.ask(B, Query(NAME.key), timeout_s=1)
+        await peers.request(B, Query(NAME.key), timeout_s=1)
     assert network.sent == {(A, "Ping"): 1, (B, "Pong"): 1}, "the question never left"
-    late = asyncio.create_task(peers.ask(B, Ping(), timeout_s=30))
+    late = asyncio.create_task(peers.request(B, Ping(), timeout_s=30))
     await asyncio.sleep(1)
     gate.end()
     assert isinstance(await late, Pong)

@@ -47,7 +47,7 @@ class Pair(HttpPeers):
         return Status(query.repository, ORIGIN.digest, 1, ORIGIN, AcceptorRecord().promised, ORIGIN, False, self.version)
 
     def reads(self, names: Iterable[object]) -> list["asyncio.Task[Any]"]:
-        return [asyncio.create_task(self.queries.ask(Query(RepoId(f"a/{name}")))) for name in names]
+        return [asyncio.create_task(self.queries.query(Query(RepoId(f"a/{name}")))) for name in names]
 
 
 @simulated

@@ -50,7 +50,7 @@ def test_a_push_that_is_not_atomic_loses_the_refs_that_do_not_fit() -> None:
     batch = form(REGISTER, [push("t1", update("a", "-", "x"), update("b", "z", "y"))])
     assert batch.change is not None
     assert [u.ref for u in batch.change.requests[0].updates] == ["refs/heads/a"]
-    assert batch.taken[0].rejections[0][0] == "refs/heads/b"
+    assert batch.included[0].rejections[0][0] == "refs/heads/b"
 
 
 def test_an_atomic_push_is_all_or_nothing() -> None:
@@ -68,7 +68,7 @@ def test_deletes_go_first_so_that_a_directory_may_become_a_file() -> None:
 
 def test_one_ref_twice_in_one_push_is_refused() -> None:
     batch = form(REGISTER, [push("t1", update("a", "-", "x"), update("a", "x", "y"))])
-    assert batch.taken[0].rejections == ((RefName("refs/heads/a"), "multiple updates for one ref"),)
+    assert batch.included[0].rejections == ((RefName("refs/heads/a"), "multiple updates for one ref"),)
 
 
 def test_creations_and_deletions_are_never_batched() -> None:
@@ -101,12 +101,12 @@ def test_after_a_no_vote_requests_are_proposed_one_at_a_time() -> None:
 
 def test_a_change_is_bounded() -> None:
     batch = form(REGISTER, [pending(f"t{n}", f"b{n}") for n in range(REQUESTS_PER_CHANGE_MAX + 3)])
-    assert (len(batch.taken), len(batch.left)) == (REQUESTS_PER_CHANGE_MAX, 3)
+    assert (len(batch.included), len(batch.left)) == (REQUESTS_PER_CHANGE_MAX, 3)
     heavy = [pending(f"t{n}", f"b{n}") for n in range(3)]
     for one in heavy:
         one.submitted = replace(one.submitted, inline_bytes=INLINE_TOTAL_BYTES_MAX // 2)
-    assert (len(form(REGISTER, heavy).taken), len(form(REGISTER, heavy).left)) == (2, 1)
-    assert len(form(REGISTER, [pending(f"t{n}", "x" * 900 + str(n)) for n in range(9)]).taken) == 9
+    assert (len(form(REGISTER, heavy).included), len(form(REGISTER, heavy).left)) == (2, 1)
+    assert len(form(REGISTER, [pending(f"t{n}", "x" * 900 + str(n)) for n in range(9)]).included) == 9
 
 
 def test_a_first_push_of_another_branch_moves_head() -> None:
@@ -128,8 +128,10 @@ def test_the_default_branch_moves_without_a_push_and_the_old_one_may_go() -> Non
 def test_the_default_branch_moves_to_a_branch_that_exists() -> None:
     here = REGISTER.applied(form(REGISTER, [pending("t1", "main")]).change or _never())
     batch = form(here, [push("t2", head="b"), push("t3", update("c", "-", "x"), head="b")])
-    assert [reason for _, reason in batch.rejected] == ["refs/heads/b is no branch here: push it first"]
-    assert [one.rejections for one in batch.taken] == [((RefName("HEAD"), "refs/heads/b is no branch here: push it first"),)]
+    assert [reason for _, reason in batch.rejected] == ["refs/heads/b is not a branch here: push it first"]
+    assert [one.rejections for one in batch.included] == [
+        ((RefName("HEAD"), "refs/heads/b is not a branch here: push it first"),)
+    ]
     assert here.applied(batch.change or _never()).head == "refs/heads/main"
 
 
@@ -147,7 +149,7 @@ pushes = st.lists(st.tuples(st.lists(updates, max_size=3), st.booleans(), heads)
 def test_forming_one_batch_equals_applying_one_by_one(many: list[tuple[list[RefUpdate], bool, str]]) -> None:
     waiting = [push(f"t{n}", *each, atomic=atomic, head=head) for n, (each, atomic, head) in enumerate(many)]
     together = form(REGISTER, waiting)
-    assert len(together.taken) + len(together.rejected) == len(waiting)
+    assert len(together.included) + len(together.rejected) == len(waiting)
     one_by_one, taken = REGISTER, []
     for n, (each, atomic, head) in enumerate(many):
         alone = form(one_by_one, [push(f"t{n}", *each, atomic=atomic, head=head)])
@@ -155,7 +157,7 @@ def test_forming_one_batch_equals_applying_one_by_one(many: list[tuple[list[RefU
             assert one_by_one.refuses(alone.change) is None
             one_by_one = one_by_one.applied(alone.change)
             taken.append(f"t{n}")
-    assert [one.txn for one in together.taken] == taken
+    assert [one.txn for one in together.included] == taken
     if together.change is not None:
         assert REGISTER.refuses(together.change) is None
         after = REGISTER.applied(together.change)
@@ -169,6 +171,6 @@ def _never() -> Change:
 def test_a_creation_follows_only_the_deletion_that_its_client_has_seen() -> None:
     asked = replace(whole(ChangeKind.CREATE, "t1").submitted, after=4)
     absent = Register(REPOSITORY, VOTERS, deleted_at_version=4)
-    assert form(absent, [Pending.of(asked)]).taken
+    assert form(absent, [Pending.of(asked)]).included
     (_, reason), *_ = form(replace(absent, deleted_at_version=6), [Pending.of(asked)]).rejected
     assert "deleted a moment ago" in reason

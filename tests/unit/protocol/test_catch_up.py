@@ -74,7 +74,7 @@ def test_an_invalid_certificate_is_refused() -> None:
     entry = page(ONE).entries[0]
     assert entry.certificate is not None
     forged = replace(entry, certificate=replace(entry.certificate, votes=entry.certificate.votes[:1]))
-    with pytest.raises(HistoryRefused, match="worthless"):
+    with pytest.raises(HistoryRefused, match="is invalid"):
         steps(BASE, replace(page(ONE), entries=(forged,)), flaw)
     other = replace(entry, certificate=founding_certificate(change("other"), VOTERS))
     with pytest.raises(HistoryRefused, match="another digest"):

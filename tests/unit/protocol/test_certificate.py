@@ -28,9 +28,9 @@ def signed(kind: StatementKind, node: NodeId, **changed: object) -> SignedVote:
     [
         (replace(GOOD, votes=GOOD.votes[:1]), "holds 1 votes"),
         (replace(GOOD, votes=(GOOD.votes[0], GOOD.votes[0])), "counts a vote twice"),
-        (replace(GOOD, votes=(*GOOD.votes[:1], replace(GOOD.votes[1], node=NodeId("node-9")))), "of a stranger"),
-        (replace(GOOD, quorum=1), "no majority"),
-        (replace(GOOD, quorum=4), "no majority"),
+        (replace(GOOD, votes=(*GOOD.votes[:1], replace(GOOD.votes[1], node=NodeId("node-9")))), "of a non-voter"),
+        (replace(GOOD, quorum=1), "not a majority"),
+        (replace(GOOD, quorum=4), "not a majority"),
         (replace(GOOD, voters=VoterSet.of([A, B]).digest), "another voter set"),
         (replace(GOOD, decision=replace(GOOD.decision, node=B)), "not signed by the ballot's owner"),
         (replace(GOOD, ballot=ballot(9)), "is wrong"),

@@ -45,11 +45,11 @@ def test_k1_a_change_of_packs_replaces_some_and_moves_no_ref() -> None:
 def test_k1_a_pack_that_is_not_listed_cannot_be_replaced() -> None:
     batch = form(pushed("a"), [joining("j", "a", "b")])
     assert batch.change is None
-    assert [reason for _, reason in batch.rejected] == [f"{pack('b').name} is no pack of this repository any more"]
+    assert [reason for _, reason in batch.rejected] == [f"{pack('b').name} is no longer a pack of this repository"]
 
 
 def test_k1_a_push_replaces_no_pack() -> None:
-    with pytest.raises(ValueError, match="nothing else, replaces packs"):
+    with pytest.raises(ValueError, match="must replace packs, and no other change may"):
         Change(REGISTER.repository, REGISTER.position, ChangeKind.UPDATE, (joining("j", "a").submitted.request,))
 
 

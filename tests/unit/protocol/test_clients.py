@@ -40,7 +40,7 @@ def propose(clients: Clients, now: float = 0.0) -> Proposal:
     assert batch.change is not None
     proposal = Proposal(ProposalKind.NEW, ballot(1), BASE, batch.change, 2, DEADLINE, 1.0, batch.change.position)
     proposal.yes[A] = None
-    clients.on_proposed(batch.change, batch.taken, proposal)
+    clients.on_proposed(batch.change, batch.included, proposal)
     return proposal
 
 
@@ -66,7 +66,7 @@ class TestQueue:
         add(clients, "late", deadline_at=0.1)
         add(clients, "t1")
         batch, answers = clients.next_batch(REGISTER, 0.0)
-        assert ([pending.txn for pending in batch.taken], told(answers)) == (["t1"], [("late", OutcomeKind.ABORTED)])
+        assert ([pending.txn for pending in batch.included], told(answers)) == (["t1"], [("late", OutcomeKind.ABORTED)])
 
     def test_what_was_never_sent_is_refused_at_its_deadline(self, clients: Clients) -> None:
         add(clients, "t1")

@@ -98,7 +98,7 @@ def test_a_label_rejects_requests_checked_against_an_older_list():
 
 
 def test_a_handover_cannot_hide_in_another_kind_of_change():
-    with pytest.raises(ValueError, match="kind of a change"):
+    with pytest.raises(ValueError, match="kind does not match"):
         formed(CREATED, ChangeKind.UPDATE, handover=REPLACE)
 
 

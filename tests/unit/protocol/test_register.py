@@ -89,7 +89,7 @@ def test_head_moves_when_a_request_says_so() -> None:
 @pytest.mark.parametrize("head", ["refs/heads/absent", "refs/tags/v1"])
 def test_a_voter_refuses_a_head_that_is_no_branch(head: str) -> None:
     tag = RefUpdate(RefName("refs/tags/v1"), oid("-"), oid("a"))
-    assert FULL.refuses(pushed(tag, register=FULL, head=head)) == f"{head} is no branch here: push it first"
+    assert FULL.refuses(pushed(tag, register=FULL, head=head)) == f"{head} is not a branch here: push it first"
     assert FULL.refuses(pushed(register=FULL, head="refs/heads/topic/one")) is None
 
 

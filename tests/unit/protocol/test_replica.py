@@ -108,11 +108,11 @@ def test_a_half_that_raises_is_set_aside_and_gets_no_events_after_raising_again(
     assert isinstance(broke, Broke)
     assert isinstance(kept, KeepAside)
     assert kept.aside.cause is Cause.INTERNAL_ERROR
-    assert bench.replica.hears(REQUEST)
+    assert bench.replica.can_handle(REQUEST)
     (again,) = bench.feed(REQUEST)
     assert isinstance(again, Broke)
-    assert not bench.replica.hears(REQUEST)
-    assert bench.replica.hears(submitted("t1"))
+    assert not bench.replica.can_handle(REQUEST)
+    assert bench.replica.can_handle(submitted("t1"))
     bench.feed(ObjectsStaged(DIGEST))
     assert bench.heard == [("coordinator", "ObjectsStaged")]
 

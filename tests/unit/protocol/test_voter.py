@@ -209,8 +209,8 @@ class TestPrepares:
     @pytest.mark.parametrize(
         ("wrong", "words"),
         [
-            (prepare(change("t1", branch="t1/x"), quorum=1), "no majority"),
-            (prepare(change("t1"), quorum=4), "no majority"),
+            (prepare(change("t1", branch="t1/x"), quorum=1), "not a majority"),
+            (prepare(change("t1"), quorum=4), "not a majority"),
         ],
     )
     def test_v2_a_no_carries_its_reason(self, wrong: object, words: str) -> None:

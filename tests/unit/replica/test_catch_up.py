@@ -229,7 +229,7 @@ async def test_what_is_applied_is_synced_while_a_long_catch_up_goes_on() -> None
             await apply(changes[:1], after, packs)
 
         async def count(name: str) -> None:
-            synced.append((await cluster[C].replica()).placed_register.position.version)
+            synced.append((await cluster[C].replica()).disk_register.position.version)
             await sync(name)
 
         store.apply, store.sync = slow, count  # type: ignore[method-assign]

@@ -23,7 +23,7 @@ async def checked(takes_s: float, silent: frozenset[NodeId] = frozenset()) -> tu
         return Staged(message.repository, True)
 
     now = asyncio.get_running_loop().time
-    peers = SimpleNamespace(ask=ask, suspected=frozenset(), silent=silent)
+    peers = SimpleNamespace(request=ask, suspected=frozenset(), silent=silent)
     context: Any = SimpleNamespace(config=Cluster().config(A), clock=SimpleNamespace(now=now), peers=peers, quorum=lambda *_: 2)
     began_at = now()
     problem = await Distributor(context).on_peers(

@@ -171,7 +171,7 @@ async def test_a_reloaded_replica_also_rewrites_the_files_of_a_failed_sync() -> 
         await cluster.settle(3)
         box = cluster[B]
         calls: list[str] = []
-        lay, sync = box.store.lay, box.store.sync
+        lay, sync = box.store.write_objects, box.store.sync
 
         async def laid(register: Register, needs: Needs, packs: Sequence[InlinePack]) -> None:
             calls.extend(f"write {register.packs[pack.name].version} anew" for pack in needs.packs)
@@ -181,7 +181,7 @@ async def test_a_reloaded_replica_also_rewrites_the_files_of_a_failed_sync() -> 
             calls.append("sync failed" if box.store.failures else "sync")
             await sync(name)
 
-        box.store.lay, box.store.sync = laid, synced  # type: ignore[method-assign]
+        box.store.write_objects, box.store.sync = laid, synced  # type: ignore[method-assign]
         box.store.failures["sync"] = DiskFull("disk full")
         assert (await cluster.push(A, 1, content=b"first")).kind is COMMITTED
         await cluster.settle(1.5)

@@ -8,7 +8,7 @@ import pytest
 
 from node.access.rules import Credential
 from node.ports.errors import Busy, DiskRefused, StorageError
-from node.ports.service import Command, Wanted
+from node.ports.service import Command, UploadPackRequest
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.messages import Download, Message, Prepare, Promise, Stage
 from node.protocol.model.ids import ZERO_OID, NodeId, RefName
@@ -262,11 +262,11 @@ async def test_fetches_that_are_never_read_release_their_slot() -> None:
         register = await cluster.read(A)
         service = cluster[A].service
         for number in range(5):
-            stream = service.upload_pack(register, Wanted(b"r", "", b"%d" % number))
+            stream = service.upload_pack(register, UploadPackRequest(b"r", "", b"%d" % number))
             await stream.aclose()  # type: ignore[attr-defined]
             await stream.aclose()  # type: ignore[attr-defined]
         for number in range(5):
-            answer = service.upload_pack(register, Wanted(b"r", "", b"%d" % number))
+            answer = service.upload_pack(register, UploadPackRequest(b"r", "", b"%d" % number))
             assert [piece async for piece in answer] == [b"pack for r"]
 
 
@@ -277,7 +277,7 @@ async def test_the_same_request_gets_another_answer_after_a_push() -> None:
         for number in range(2):
             register = await cluster.read(A)
             for _ in range(2):
-                answer = cluster[A].service.upload_pack(register, Wanted(b"%d" % number, "", b"same"))
+                answer = cluster[A].service.upload_pack(register, UploadPackRequest(b"%d" % number, "", b"same"))
                 assert [piece async for piece in answer] == [b"pack for %d" % number]
             await cluster.push(A, number + 1)
 

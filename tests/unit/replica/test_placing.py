@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from node.ports.errors import DiskFull, DiskRefused, ReadUnavailable, StorageError
-from node.ports.service import Consistency, Wanted
+from node.ports.service import Consistency, UploadPackRequest
 from node.protocol.consensus.acceptor import CommitOp
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.messages import Commit, History, Message, Vote
@@ -40,7 +40,7 @@ async def created(cluster: Cluster) -> None:
 
 async def fetched(cluster: Cluster, node: NodeId, consistency: Consistency = Consistency.LINEARIZABLE) -> None:
     register = await cluster.read(node, NAME, consistency)
-    pieces: Any = cluster[node].service.upload_pack(register, Wanted(b"request", "", b"request"))
+    pieces: Any = cluster[node].service.upload_pack(register, UploadPackRequest(b"request", "", b"request"))
     async with aclosing(pieces):
         async for _ in pieces:
             pass
@@ -192,7 +192,7 @@ async def test_f1_objects_of_a_change_in_doubt_are_not_placed() -> None:
         cluster.network.rule = lambda sender, to, message: None if isinstance(message, Commit) else 0.001
         await cluster.push(A, 1, content=b"first")
         replica = await cluster[B].replica()
-        await replica.place_objects()
+        await replica.write_out_objects()
         assert replica.in_doubt
         assert not cluster[B].store.repositories[str(NAME)].packs
 

@@ -461,7 +461,7 @@ async def test_a_replica_that_is_set_aside_serves_nobody(consistency: Consistenc
                 await cluster.main(A, consistency, at_least)
             assert told.value.position is not None
         with pytest.raises(ReadUnavailable, match="set aside"):
-            await cluster[A].service.look(NAME, consistency)
+            await cluster[A].service.require_exists(NAME, consistency)
         assert await cluster.main(B) == 0, "the others read on: two of three"
 
 
@@ -487,19 +487,19 @@ async def test_look_queries_peers_only_if_the_repository_is_unknown_locally() ->
         )
         await cluster.create(A)
         cluster.network.sent.clear()
-        await cluster[A].service.look(NAME, Consistency.LINEARIZABLE)
+        await cluster[A].service.require_exists(NAME, Consistency.LINEARIZABLE)
         assert cluster.network.sent[A, "Query"] == 0
         with pytest.raises(RepositoryAbsent):
-            await cluster[C].service.look(NAME, Consistency.LOCAL)
+            await cluster[C].service.require_exists(NAME, Consistency.LOCAL)
         assert cluster.network.sent[C, "Query"] == 0
         cluster.network.rule = lost(Commit)
-        await cluster[C].service.look(NAME, Consistency.LINEARIZABLE)
+        await cluster[C].service.require_exists(NAME, Consistency.LINEARIZABLE)
         assert cluster.network.sent[C, "Query"] == 1
         cluster.network.cut = {frozenset((C, A)), frozenset((C, B))}
         await cluster.settle(5)
         with pytest.raises(ReadUnavailable, match="no answer from node-1, node-2"):
-            await cluster[C].service.look(NAME, Consistency.LINEARIZABLE)
-        await cluster[C].service.look(NAME, Consistency.LOCAL)
+            await cluster[C].service.require_exists(NAME, Consistency.LINEARIZABLE)
+        await cluster[C].service.require_exists(NAME, Consistency.LOCAL)
 
 
 @pytest.mark.parametrize("seed", range(6))

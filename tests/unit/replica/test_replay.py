@@ -18,7 +18,7 @@ from node.protocol.model.names import RepositoryName
 from node.protocol.model.register import Register
 from node.protocol.recovery.rejoin import Restore
 from node.replica.dirty_set import DirtySet
-from node.replica.materialise import place
+from node.replica.materialise import write_register
 from node.replica.replay import replay
 from node.storage.git.process import GitLimits
 from node.storage.git.store import DiskObjects
@@ -236,7 +236,7 @@ async def test_a_deletion_is_not_reapplied_over_packs_that_came_after_it(journal
     folder = store.path(str(NAME)) / "objects" / "pack"
     packs = sorted(path.name for path in folder.glob("pack-*"))
     assert packs
-    await place(journal, store, value, 0)
+    await write_register(journal, store, value, 0)
     assert sorted(path.name for path in folder.glob("pack-*")) == packs
     assert refs_by_git(store.path(str(NAME))) == refs_of(value)
 

@@ -51,7 +51,7 @@ async def test_a_slow_link_is_named_for_each_of_twenty_pushes() -> None:
         for number in range(20):
             body = await shown(cluster, await cluster.push(A, number + 1, number, content=b"%d" % number))
             (cause,) = timeline.causes(body)
-            assert cause.startswith("It waited 50 ms for node-3: the way to node-3 and back took 50 ms")
+            assert cause.startswith("It waited 50 ms for node-3: the round trip to node-3 took 50 ms")
 
 
 @simulated
@@ -68,7 +68,7 @@ async def test_the_timeline_has_every_phase_and_they_add_up_to_the_total() -> No
             ("prepare", "10.0 ms", "█" * 10, ""),
             ("  node-1", "3.0 ms", "█" * 3, "disk 3.0 ms, work 0.0 ms"),
             ("  node-2", "7.0 ms", " " * 3 + "█" * 7, "way 2.0 ms, disk 5.0 ms, work 0.0 ms"),
-            ("  node-3", "27.0 ms", " " * 3 + "█" * 27, "way 2.0 ms, disk 25.0 ms, work 0.0 ms; only the answer waited for it"),
+            ("  node-3", "27.0 ms", " " * 3 + "█" * 27, "way 2.0 ms, disk 25.0 ms, work 0.0 ms; delayed only the answer"),
             ("decide", "0.0 ms", " " * 10 + "█", ""),
             ("answer", "20.0 ms", " " * 10 + "█" * 20, ""),
             ("together", "30.0 ms", "", ""),
@@ -140,7 +140,7 @@ async def test_a_lost_prepare_counts_as_network_time() -> None:
 
         cluster.network.rule = rule
         (cause,) = timeline.causes(await shown(cluster, await cluster.push(A, 1, content=b"x")))
-        assert cause.startswith("It waited 502 ms for node-3: the way to node-3 and back took 502 ms")
+        assert cause.startswith("It waited 502 ms for node-3: the round trip to node-3 took 502 ms")
 
 
 @simulated
@@ -155,8 +155,8 @@ async def test_a_voter_of_an_older_version_reports_only_its_total_time(monkeypat
         await ready(cluster)
         cluster[C].journal.write_s = 0.05
         body = await shown(cluster, await cluster.push(A, 1, content=b"x"))
-        assert timeline.causes(body) == ["It waited 52 ms for node-3, which does not say where its time went."]
-        assert ("  node-3", "52.0 ms", "█" * 30, "only the answer waited for it") in timeline.picture(body)
+        assert timeline.causes(body) == ["It waited 52 ms for node-3, which reported no timing details."]
+        assert ("  node-3", "52.0 ms", "█" * 30, "delayed only the answer") in timeline.picture(body)
 
 
 @pytest.mark.parametrize("size", [10, 100_000])

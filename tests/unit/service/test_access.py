@@ -408,7 +408,7 @@ async def test_only_a_cluster_admin_can_attribute_a_job_to_another_user() -> Non
             ("bob-all", {"sub": "2"}, "bob/all"),
         ):
             await edit(cluster, {"bob/web": {"jobs": {"ci": job}}}, by=Credential.of(secret))
-            await cluster[A].service.access.ask()
+            await cluster[A].service.access.try_refresh()
             assert cluster[A].service.access.snapshot.repository("bob/web").jobs["ci"].by == by
 
 
@@ -459,7 +459,7 @@ async def test_a_weak_token_revokes_itself_and_does_nothing_else() -> None:
 async def test_a_token_that_is_replaced_while_it_waits_does_not_revoke_the_new_one() -> None:
     async with closed() as cluster:
         await edit(cluster, ADA)
-        await cluster[A].service.access.ask()
+        await cluster[A].service.access.try_refresh()
         rotating = asyncio.create_task(
             cluster[A].service.create_token(OPERATOR, TokenRequest("ada", "read", None, 1, rotate=True))
         )
@@ -487,7 +487,7 @@ async def test_private_and_absent_are_refused_after_the_same_time() -> None:
             await edit(cluster, ADA | {"bob": user("bob")})
             await make(cluster, "ada/secret", "ada-all")
             await edit(cluster, {"ada/secret": {"about": "plans"}})
-            await cluster[A].service.access.ask()
+            await cluster[A].service.access.try_refresh()
             asked_at = cluster[A].clock.now()
             assert await answer(cluster, A, "bob-all", on=name) is Ruling.HIDDEN
             took_s.append(cluster[A].clock.now() - asked_at)

@@ -32,10 +32,10 @@ async def test_requests_run_or_wait_up_to_their_limits_and_the_rest_are_refused_
     refused = [task.exception() for task in tasks if task.done()]
     assert len(refused) == 5, "two work, three wait: half of six"
     assert all(isinstance(error, Busy) and "of this repository" in str(error) for error in refused)
-    assert repr(through) == "<Gate pushes: 2/4 work, 3 wait, 5 refused>"
+    assert repr(through) == "<Limiter pushes: 2/4 run, 3 wait, 5 refused>"
     await asyncio.gather(*tasks, return_exceptions=True)
     assert len(done) == 5
-    assert repr(through) == "<Gate pushes: 0/4 work, 0 wait, 5 refused>"
+    assert repr(through) == "<Limiter pushes: 0/4 run, 0 wait, 5 refused>"
 
 
 @simulated
@@ -71,11 +71,11 @@ async def test_requests_that_time_out_or_are_cancelled_take_no_slot() -> None:
     await asyncio.sleep(1.0)
     gone.cancel()
     began_at = LoopClock().now()
-    with pytest.raises(Busy, match="no turn came free for 2 s"):
+    with pytest.raises(Busy, match="waited 2 s behind other"):
         await patient
     assert LoopClock().now() - began_at < 1.1
     await first
-    assert repr(through) == "<Gate pushes: 0/1 work, 0 wait, 1 refused>"
+    assert repr(through) == "<Limiter pushes: 0/1 run, 0 wait, 1 refused>"
     await work(through, ONE, 0.1, done)
 
 
@@ -87,21 +87,21 @@ async def test_a_slot_granted_at_the_moment_of_a_timeout_is_not_lost() -> None:
         await asyncio.sleep(0)
         await asyncio.gather(*(work(through, ONE, 0.01, done) for _ in range(3)), return_exceptions=True)
         await first
-        assert repr(through).startswith("<Gate pushes: 0/1 work, 0 wait")
+        assert repr(through).startswith("<Limiter pushes: 0/1 run, 0 wait")
 
 
 @simulated
 async def test_retries_are_limited_to_a_tenth_of_requests_plus_a_few_a_second() -> None:
     budget = RetryBudget(LoopClock())
-    assert sum(budget.take() for _ in range(1000)) == TOKENS_MAX
+    assert sum(budget.try_spend() for _ in range(1000)) == TOKENS_MAX
     for _ in range(500):
         budget.earn()
-    assert sum(budget.take() for _ in range(1000)) == pytest.approx(500 * RATIO, abs=1)
+    assert sum(budget.try_spend() for _ in range(1000)) == pytest.approx(500 * RATIO, abs=1)
     await asyncio.sleep(3)
-    assert sum(budget.take() for _ in range(1000)) == pytest.approx(3 * FLOOR_PER_S, abs=1)
-    assert budget.taken + budget.refused == 3000
+    assert sum(budget.try_spend() for _ in range(1000)) == pytest.approx(3 * FLOOR_PER_S, abs=1)
+    assert budget.spent + budget.refused == 3000
     await asyncio.sleep(3600)
-    assert sum(budget.take() for _ in range(1000)) == TOKENS_MAX
+    assert sum(budget.try_spend() for _ in range(1000)) == TOKENS_MAX
 
 
 # ---------------------------------------------------------------- fairness
@@ -130,7 +130,7 @@ async def test_the_next_slot_goes_to_the_client_that_holds_the_fewest() -> None:
     assert "".join(await queue(through, "ffffffffa")) == "ffaffffff"
     assert "".join(await queue(through, "ffffffaba")) == "ffabfafff"
     assert "".join(await queue(limiter(at_once=1, each=1, waiting=40), "ffffaa")) == "fafaff"
-    assert repr(through) == "<Gate pushes: 0/2 work, 0 wait, 0 refused>"
+    assert repr(through) == "<Limiter pushes: 0/2 run, 0 wait, 0 refused>"
 
 
 @simulated
@@ -154,7 +154,7 @@ async def test_one_client_can_fill_only_half_of_the_queue() -> None:
     await asyncio.sleep(0.001)
     refused = [task.exception() for task in farm if task.done()]
     assert len(refused) == 18 - 1 - 8
-    assert all("of farm wait on this node" in str(error) for error in refused)
+    assert all("of farm are waiting on this node" in str(error) for error in refused)
     others = [asyncio.create_task(ask(ONE, f"client {number}")) for number in range(4)]
     await asyncio.gather(*others, *farm, return_exceptions=True)
     assert len(done) == 13, "everybody else got a place and a turn"

@@ -48,7 +48,7 @@ async def test_forks_made_during_pushes_and_repacks_are_complete_without_their_p
         for box in cluster.boxes.values():
             for name in names:
                 await cluster.read(box.node, name)
-                await (await box.replica(name)).place()
+                await (await box.replica(name)).write_out()
                 copies.append(box.store.path(str(name)))
     for copy in copies:  # only now: a running node would delete obsolete packs while fsck reads them
         await asyncio.to_thread(git, "-C", copy, "fsck", "--strict")

@@ -38,7 +38,7 @@ async def test_a_one_minute_token_expires_on_every_node_with_its_session_and_tic
             for box in world.boxes.values():
                 assert {(await box.service.access.decide(each, Right.WRITE, "bob/web")).answer for each in shown} == {ruling}
         await world.service.create_token(BOB, job("next", minutes=1))
-        await here.ask()
+        await here.try_refresh()
         assert {"job", "next"} & here.snapshot.user("bob").tokens.keys() == {"next"}
 
 
@@ -49,7 +49,7 @@ async def test_rotation_lifts_no_limit():
         with pytest.raises(RecordRefused, match="give minutes or days"):
             await world.service.create_token(BOB, job(rotate=True, default_lifetime=True))
         assert (await world.service.create_token(BOB, job(rotate=True, minutes=9))).token.refs == (MAIN,)
-        await world.service.access.ask()
+        await world.service.access.try_refresh()
         assert world.service.access.snapshot.user("bob").tokens["job~"] == old
 
 
@@ -76,7 +76,7 @@ async def test_level_1_stores_nothing_that_an_older_node_cannot_read(tmp_path):
                 await write()
         await service.create_token(OPERATOR, job())
         await service.hooks.add(OPERATOR, "ci", URL, ["*"])
-        await service.access.ask()
+        await service.access.try_refresh()
         stored = b"".join(map(encode, service.access.snapshot.records.values()))
         assert b'"job"' in stored
         assert not any(field in stored for field in (b"refs", b"expires_at", b"quota", b"format"))

@@ -126,7 +126,9 @@ async def test_an_upload_that_no_peer_stores_is_refused_and_names_the_peers() ->
         cluster.network.rule = lambda sender, to, message: None if isinstance(message, StageFile) and to == C else 0.001
         outcome = await upload(cluster, A, LOGO)
         assert outcome.kind is OutcomeKind.ABORTED
-        assert outcome.reason == "quorum not reached (1/2): node-2 could not store it: disk full, node-3 took nothing for 13 s"
+        assert (
+            outcome.reason == "quorum not reached (1/2): node-2 could not store it: disk full, node-3 received nothing for 13 s"
+        )
         await cluster.settle(100)
         assert not (await cluster.read(A)).files
 

@@ -346,8 +346,8 @@ async def test_a_change_of_the_list_walks_no_large_table(monkeypatch):
         many = {naming.entry_tag(f"idle/r{n}"): blob for n in range(SMALL_MAX + 1)}
         await client.service.names.transitions.change("test", lambda _: many)
         await cluster.settle(3)
-        walked, whole = [], Table._whole
-        monkeypatch.setattr(Table, "_whole", lambda table: walked.append(table.count) or whole(table))
+        walked, whole = [], Table._flattened
+        monkeypatch.setattr(Table, "_flattened", lambda table: walked.append(table.count) or whole(table))
         for box in cluster.boxes.values():
             monkeypatch.setattr(box.store, "_show", lambda *_: None)  # the fake disk rewrites all refs
         committed(await client.create("acme/new"))

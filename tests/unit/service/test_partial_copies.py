@@ -50,7 +50,7 @@ class Placed(Cluster):
 
     async def at(self, name):
         service = next(self[node].service for node in (await self.voters(name)).nodes if self[node].up)
-        await service.access.ask()
+        await service.access.try_refresh()
         return service, await service.access.resolve(parse(name), ADA)
 
     async def make(self, *names):

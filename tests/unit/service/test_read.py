@@ -40,11 +40,11 @@ def test_a_queued_read_uses_the_current_replica(look: bool) -> None:
 
 
 async def _outcome(cluster: Cluster, look: bool) -> int:
-    """Returns the version that a read finds, or 0 after a ``look`` at an absent repository."""
+    """Returns the version that a read finds, or 0 if ``require_exists`` finds no repository."""
     if not look:
         return (await cluster.read(B)).position.version
     with pytest.raises(RepositoryAbsent):
-        await cluster[B].service.look(NAME, Consistency.LINEARIZABLE)
+        await cluster[B].service.require_exists(NAME, Consistency.LINEARIZABLE)
     return 0
 
 

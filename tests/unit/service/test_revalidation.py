@@ -164,13 +164,13 @@ async def test_objects_missing_on_all_nodes_are_refused_after_one_query_per_push
 
 
 async def test_a_node_whose_disk_is_behind_says_so(node: Behind, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("node.replica.host.PLACE_S", 0.05)
+    monkeypatch.setattr("node.replica.host.WRITE_OUT_S", 0.05)
     monkeypatch.setattr(revalidation, "CATCH_UP_S", 30.0)
     monkeypatch.setattr(node.cluster[C].runtime.read_repair, "failed", lambda *_: asyncio.sleep(0, False))
     monkeypatch.setattr(
         node.cluster[C].runtime.read_repair, "ensure_intact", lambda *_, **__: asyncio.sleep(0)
     )  # it may wait for still()
-    async with (await node.cluster[C].replica()).still():
+    async with (await node.cluster[C].replica()).paused():
         answer = await node.push(node.seen, EMPTY_PACK)
     assert b"missing necessary objects (this node has not written the latest pushes to its disk yet; try again)" in answer.body
 

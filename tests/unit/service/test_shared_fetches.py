@@ -5,7 +5,7 @@ from collections.abc import AsyncGenerator, Callable, Hashable
 
 import pytest
 
-from node.ports.errors import Busy, DiskFull, FetchBroke
+from node.ports.errors import Busy, DiskFull, FetchFailed
 from node.ports.service import Waiting
 from node.service.read import shared_fetches
 from node.service.read.shared_answer import (
@@ -43,7 +43,7 @@ class Git:
             for number in range(self.pieces):
                 await asyncio.sleep(self.takes_s)
                 if number == self.breaks_at:
-                    raise FetchBroke("pack has 1 unresolved delta")
+                    raise FetchFailed("pack has 1 unresolved delta")
                 yield piece(number)
         finally:
             self.running -= 1
@@ -159,7 +159,7 @@ async def test_a_failed_response_is_not_reused() -> None:
     node, broken, git = Node(turns=1), Git(breaks_at=2, takes_s=1.0), Git()
     tasks = [reading(node.fetch("same", broken)) for _ in range(3)]
     for task in tasks:
-        with pytest.raises(FetchBroke, match="unresolved delta"):
+        with pytest.raises(FetchFailed, match="unresolved delta"):
             await task
     assert await read(node.fetch("same", git)) == whole(git)
     assert broken.started == 1

@@ -75,7 +75,7 @@ async def test_every_push_of_a_storm_is_answered_and_nothing_is_left_behind(repo
 
         cluster.network.rule = lambda sender, to, message: 0.001
         service = cluster[A].service
-        assert repr(service.writes.limiter).startswith("<Gate writes: 0/8 work, 0 wait")
+        assert repr(service.writes.limiter).startswith("<Limiter writes: 0/8 run, 0 wait")
         shown = {ref for name in names for ref in (await cluster.read(A, name)).refs}
         for number, answer in enumerate(answers, start=1):
             committed = isinstance(answer, Outcome) and answer.kind is OutcomeKind.COMMITTED
@@ -160,7 +160,7 @@ async def test_a_push_whose_replica_is_reloaded_while_it_waits_for_its_turn_is_a
             answers = await asyncio.gather(first, second)
         assert all(isinstance(answer, Outcome) for answer in answers)
         assert answers[1].kind is OutcomeKind.COMMITTED  # type: ignore[union-attr]
-        assert repr(cluster[A].service.writes.limiter).startswith("<Gate writes: 0/")
+        assert repr(cluster[A].service.writes.limiter).startswith("<Limiter writes: 0/")
 
 
 @simulated

@@ -59,7 +59,7 @@ async def test_the_default_branch_moves_and_the_old_one_can_be_deleted() -> None
         assert (await cluster.push(B, 0, 1, ref=topic)).kind is REJECTED
         set_head = cluster[C].service.set_head
         absent = await set_head(NAME, RefName("refs/heads/absent"), by=Credential())
-        assert (absent.kind, absent.reason) == (REJECTED, "refs/heads/absent is no branch here: push it first")
+        assert (absent.kind, absent.reason) == (REJECTED, "refs/heads/absent is not a branch here: push it first")
         assert (await set_head(NAME, MAIN, by=Credential())).kind is COMMITTED
         assert (await cluster.push(B, 0, 1, ref=topic)).kind is COMMITTED
         await cluster.settle()

@@ -71,14 +71,14 @@ class DiskObsoletePacks:
             await asyncio.sleep(POLL_S)
 
     async def remove(
-        self, placed: Register, hide: AbstractSet[str], delete: AbstractSet[str], needed: Callable[[], Collection[str] | None]
+        self, on_disk: Register, hide: AbstractSet[str], delete: AbstractSet[str], needed: Callable[[], Collection[str] | None]
     ) -> tuple[int, int]:
-        name = placed.name
+        name = on_disk.name
         async with self.kept(name), self._turn:
             try:
                 if (staying := needed()) is None:
                     return 0, 0
-                held = self._stage.held_names(placed.repository, placed.position.version)
+                held = self._stage.held_names(on_disk.repository, on_disk.position.version)
                 going = frozenset(hide | delete).difference(staying, held)
                 self._stage.leaving = leaving = Leaving(name, going, set())
                 return await self._threads.finish(self._remove, leaving, hide)

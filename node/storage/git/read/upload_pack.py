@@ -13,7 +13,7 @@ from collections.abc import AsyncGenerator, Callable, Collection, Iterator
 from contextlib import aclosing, suppress
 from pathlib import Path
 
-from node.ports.errors import FetchBroke, FetchRefused
+from node.ports.errors import FetchFailed, FetchRefused
 from node.ports.object_reader import Export, Log, RemoteArchive
 from node.protocol.model.ids import ZERO_OID, Oid
 from node.storage.git.process import READ_BYTES, Git, GitProcess, Spawned, error_line
@@ -59,7 +59,7 @@ def safe_protocol(text: str) -> str:
 
 
 def upload_pack(git: Git, find: Callable[[], Path], protocol: str, request: bytes) -> AsyncGenerator[bytes, None]:
-    """``find`` returns the repository's folder; it runs in a thread. Raises its errors, ``FetchBroke``, ``ShortOfMemory``."""
+    """``find`` returns the repository's folder; it runs in a thread. Raises its errors, ``FetchFailed``, ``ShortOfMemory``."""
 
     def spawn() -> Spawned:
         folder = find()
@@ -142,10 +142,10 @@ async def _streamed(git: Git, spawn: Callable[[], Spawned], request: bytes, held
         yield piece
 
 
-def _failure(code: int, errors: str, held: bytes) -> FetchBroke:
+def _failure(code: int, errors: str, held: bytes) -> FetchFailed:
     """Classifies a failure as the client's or the node's (W1). upload-pack exits with ``DIED`` on an invalid request."""
     said, answer = error_line(errors) or f"git upload-pack failed ({code})", held if _says_why(held) else b""
-    return (FetchRefused if code == DIED and not _OURS.match(errors) else FetchBroke)(said, answer)
+    return (FetchRefused if code == DIED and not _OURS.match(errors) else FetchFailed)(said, answer)
 
 
 def _pieces(held: bytes) -> Iterator[bytes]:

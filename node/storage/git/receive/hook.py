@@ -9,7 +9,7 @@ import os
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 
-from node.ports.errors import PreReceiveBroke
+from node.ports.errors import PreReceiveFailed
 from node.protocol.model.change import RefUpdate
 from node.storage.git.process import Git, GitProcess, Spawned
 from node.storage.git.receive.index_pack import objects_of
@@ -31,7 +31,7 @@ async def run_pre_receive(
     environment: Mapping[str, str],
     say: Callable[[str], None],
 ) -> str:
-    """Returns why the hook refused the push, or an empty string. ``say`` gets stdout and stderr. Raises ``PreReceiveBroke``."""
+    """Returns why the hook refused the push, or an empty string. ``say`` gets its output. Raises ``PreReceiveFailed``."""
 
     def spawn() -> Spawned:
         objects = objects_of(repository, quarantine)
@@ -40,7 +40,7 @@ async def run_pre_receive(
         return git.spawn(["-c", _SHELL, str(program)], whole, repository, binary="/bin/sh")
 
     if not os.access(program, os.X_OK):
-        raise PreReceiveBroke("this node cannot run its pre-receive hook: tell its operator")
+        raise PreReceiveFailed("this node cannot run its pre-receive hook: tell its operator")
     try:
         async with asyncio.timeout(HOOK_S), await git.start(spawn) as process:
             lines = "".join(f"{update.old} {update.new} {update.ref}\n" for update in updates)
@@ -48,7 +48,7 @@ async def run_pre_receive(
             process.release()
             code, _ = await git.threads.finish(process.spawned.wait)
     except TimeoutError:
-        raise PreReceiveBroke(f"pre-receive hook took more than {HOOK_S:g} s") from None
+        raise PreReceiveFailed(f"pre-receive hook took more than {HOOK_S:g} s") from None
     say(said.decode("utf-8", "replace"))
     return "pre-receive hook declined" if code else ""
 

@@ -19,7 +19,7 @@ from typing import IO
 
 from node.common.counts import Load
 from node.ports.errors import Busy, DiskFull, PackRefused, ShortOfMemory
-from node.ports.objects import EMPTY_PACK, Place
+from node.ports.objects import EMPTY_PACK, WriteOut
 from node.protocol.messages import InlinePack
 from node.protocol.model.change import PackRef, RefUpdate
 from node.protocol.model.ids import Digest, Oid, RefName, TxnId
@@ -104,10 +104,10 @@ class IntakeTurns:
 class Intake:
     """Receives one pack for the repository at ``repository``, which need not exist."""
 
-    def __init__(self, shared: IntakeTurns, repository: Path, txn: TxnId, shallow: Sequence[Oid], place: Place) -> None:
+    def __init__(self, shared: IntakeTurns, repository: Path, txn: TxnId, shallow: Sequence[Oid], write_out: WriteOut) -> None:
         self.shared = shared
         self.repository = repository
-        self.place = place
+        self.write_out = write_out
         self.small = False
         """Whether the pack was received whole, and so may have used a prestarted process."""
         self._fed_bytes = 0
@@ -124,7 +124,7 @@ class Intake:
         return ReceivedObjects(self, await self._by_git(head, rest))
 
     async def _by_git(self, head: bytes, rest: AsyncIterator[bytes] | None) -> Indexed:
-        await self.place()
+        await self.write_out()
         try:
             async with self.shared.turn(small=rest is None):
                 if rest is None:
@@ -210,7 +210,7 @@ class ReceivedObjects:
     async def examine(self, updates: Sequence[RefUpdate]) -> tuple[tuple[RefUpdate, ...], Mapping[RefName, str]]:
         if all(update.new in self._parents and update.peeled is None and storable(update.ref) for update in updates):
             return tuple(updates), {}  # any ref may point at a commit
-        await self._intake.place()
+        await self._intake.write_out()
         return await self._shared.threads.run(self._examine, updates)
 
     def _examine(self, updates: Sequence[RefUpdate]) -> tuple[tuple[RefUpdate, ...], Mapping[RefName, str]]:
@@ -222,14 +222,14 @@ class ReceivedObjects:
     async def descends(self, old: Oid, new: Oid) -> bool | None:
         if leads_to(self._parents, old, new):
             return True
-        await self._intake.place()
+        await self._intake.write_out()
         async with self._shared.turn(small=True):
             return await descends(self._shared.git, self._repository, self._folder, old, new)
 
     async def run_pre_receive(
         self, program: Path, updates: Sequence[RefUpdate], environment: Mapping[str, str], say: Callable[[str], None]
     ) -> str:
-        await self._intake.place()
+        await self._intake.write_out()
         return await run_pre_receive(self._shared.git, program, self._repository, self._folder, updates, environment, say)
 
     @property
@@ -258,7 +258,7 @@ class ReceivedObjects:
             with ObjectLookup([], [Path(pack_base(self._repository, pack)) for pack in packs]) as objects:
                 return {oid for oid in oids if objects.kind(oid)}
 
-        await self._intake.place()
+        await self._intake.write_out()
         return await self._shared.threads.run(find)
 
     async def complete(self, tips: Collection[Oid], refs: RefTable) -> None:

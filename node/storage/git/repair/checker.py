@@ -44,8 +44,8 @@ class DiskChecker:
     async def verify_presence(self, name: str, packs: Sequence[PackRef]) -> Sequence[Finding]:
         return await self._threads.run(verify.verify_presence, self._locations, name, packs)
 
-    async def whole_packs(self, name: str, packs: Sequence[PackRef]) -> frozenset[PackRef]:
-        return await self._threads.run(verify.whole_packs, self._locations, name, packs)
+    async def intact_packs(self, name: str, packs: Sequence[PackRef]) -> frozenset[PackRef]:
+        return await self._threads.run(verify.intact_packs, self._locations, name, packs)
 
     async def verify_index(self, name: str) -> Finding | None:
         return await self._threads.run(verify.verify_index, self._locations, name)

@@ -178,7 +178,7 @@ def verify_presence(locations: Locations, name: str, packs: Sequence[PackRef]) -
     return [Finding("pack", f"{pack.name} is absent or has the wrong size", pack) for pack in absent]
 
 
-def whole_packs(locations: Locations, name: str, packs: Sequence[PackRef]) -> frozenset[PackRef]:
+def intact_packs(locations: Locations, name: str, packs: Sequence[PackRef]) -> frozenset[PackRef]:
     """The small packs whose files have the right checksums. Blocking."""
     folder = locations.find(name)
     return frozenset(

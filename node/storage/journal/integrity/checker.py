@@ -106,6 +106,6 @@ class SqliteIntegrity:
     async def drop_pack(self, sha256: Digest) -> None:
         await self._submit(lambda db: repair.drop_pack(db, sha256))
 
-    async def take_back(self, repository: RepoId, aside: SetAside | None) -> SetAside | None:
-        left: SetAside | None = await self._submit(lambda db: repair.take_back(db, repository, aside))
+    async def clear_set_aside(self, repository: RepoId, aside: SetAside | None) -> SetAside | None:
+        left: SetAside | None = await self._submit(lambda db: repair.clear_set_aside(db, repository, aside))
         return left

@@ -37,7 +37,7 @@ def reindex(db: sqlite3.Connection) -> None:
     db.execute("REINDEX")
 
 
-def take_back(db: sqlite3.Connection, repository: RepoId, aside: SetAside | None) -> SetAside | None:
+def clear_set_aside(db: sqlite3.Connection, repository: RepoId, aside: SetAside | None) -> SetAside | None:
     """Returns the repaired replica to service, if ``aside`` is still the reason why it is set aside."""
     row, _ = read_row(db, repository)
     if row is None or row.set_aside != aside:

@@ -414,7 +414,7 @@ def test_a_reader_can_require_a_minimum_version(filled: Server) -> None:
 def test_a_push_to_a_busy_node_is_refused_early_and_with_a_reason(server: Server) -> None:
     """The first request gets a status, whose text git shows. Later ones need a report, since git shows only the status code."""
     work = server.work()
-    why = "64 writes of this repository are under way and 128 wait; try again in a second"
+    why = "64 writes of this repository are running and 128 queued; try again in a second"
     server.service.fails["check_push"] = Busy(why)
     early = server.git("push", "origin", "main", cwd=work, ok=False)
     assert f"remote: {why}" in early.err

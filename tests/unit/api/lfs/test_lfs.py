@@ -43,7 +43,7 @@ class Site:
 
     async def edit(self, patch: Mapping[str, object]) -> None:
         await self.service.edit_access(OPERATOR, patch)
-        await self.service.access.ask()
+        await self.service.access.try_refresh()
 
     async def batch(self, who: str, operation: str, on: str = "acme/web", size: int = len(LOGO)) -> Answer:
         return await self.ask(

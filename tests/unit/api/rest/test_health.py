@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from api.app import create_app
-from node.common.platform.machine import Sampler, take
+from node.common.platform.machine import Sampler, read_sample
 from node.ports.service import PeerState
 from tests.support.asgi import ask
 from tests.support.fakes.service import SECOND, FakeService, make_config
@@ -75,12 +75,12 @@ async def test_the_sampler_renews_its_sample_and_ends_its_task(tmp_path: Path) -
 async def test_the_sampler_notices_when_the_pre_receive_program_changes(tmp_path: Path) -> None:
     program = tmp_path / "judge"
     config = make_config(tmp_path, pre_receive=program)
-    assert take(config).pre_receive == f"{program}: No such file or directory"
+    assert read_sample(config).pre_receive == f"{program}: No such file or directory"
     program.write_text("exit 0")
-    first = take(config).pre_receive
-    assert (len(first), take(config).pre_receive) == (64, first)
+    first = read_sample(config).pre_receive
+    assert (len(first), read_sample(config).pre_receive) == (64, first)
     program.write_text("exit 11")
-    assert take(config).pre_receive != first
+    assert read_sample(config).pre_receive != first
 
 
 async def test_a_node_is_not_ready_until_it_has_restored_every_repository(app, service):

@@ -142,7 +142,7 @@ async def test_an_agent_offers_twenty_keys_and_a_majority_is_asked_once(here: Ss
         asked.append(asyncio.current_task())
         return answers[0]
 
-    monkeypatch.setattr(access, "ask", ask)
+    monkeypatch.setattr(access, "try_refresh", ask)
     async with here.connect(*strangers[: ipc.KEYS_MAX - 1], "ada") as connection:
         assert await greeting(connection) == b"Hello ada"
     assert sum("SshConnection" in repr(task) for task in asked) == 1

@@ -179,7 +179,7 @@ async def test_a_partitioned_node_warns_and_later_serves_only_operators(tmp_path
     async with site(tmp_path, (A, B, C), access_max_age_s=6.0) as here:
         viewers = (await populate(here)).viewers
         assert "majority" not in await viewers["reader"].reads("/acme/hidden")
-        await here.service.access.ask()
+        await here.service.access.try_refresh()
         here.cluster.network.cut = {frozenset((A, B)), frozenset((A, C))}
         assert "This node cannot reach a majority" in await viewers["reader"].reads("/acme/hidden")
         while here.service.access.known:  # noqa: ASYNC110

@@ -48,7 +48,7 @@ async def test_each_role_sees_its_part_of_the_cluster(here: Site) -> None:
     ada, bob, root = await here.account("ada"), await here.account("bob"), await here.account("root", admin=True)
     await here.create("ada/Web", {"a": "1"})
     await refuse(here, "refs/heads/topic")
-    here.cluster[A].runtime.readings.context.alarms.tell(WEB.key, "its history differs")
+    here.cluster[A].runtime.readings.context.alarms.record(WEB.key, "its history differs")
     await until(lambda: bool(here.service.overview.largest()), every_s=0.05)
     assert await here.stranger().reads("/-/cluster") == "Accepting pushes. Sign in to see more."
     own, other, everything = [await each.reads("/-/cluster") for each in (ada, bob, root)]
@@ -76,10 +76,10 @@ async def test_revoking_a_grant_removes_its_pushes_from_the_list(here: Site) -> 
     await here.account("ada")
     bob = await here.account("bob")
     await here.create("ada/Web", {"a": "1"}, grants={"bob": "read"})
-    await here.service.access.ask()
+    await here.service.access.try_refresh()
     assert len(await listed(bob)) == 2
     await here.edit({"ada/web": {"grants": {"bob": None}}})
-    await here.service.access.ask()
+    await here.service.access.try_refresh()
     assert await listed(bob) == []
 
 
@@ -118,7 +118,7 @@ async def test_every_node_shows_and_verifies_the_details_of_a_push(tmp_path: Pat
         ada = await here.account("ada")
         await here.create("ada/Web", {"a": "1"})
         elsewhere, (address, _) = Visitor(here.apps[B], ada.cookie), await listed(ada)
-        await here.cluster[B].service.access.ask()
+        await here.cluster[B].service.access.try_refresh()
         assert (await elsewhere.get("/ada/Web/pushes")).status == 200
         for visitor in (ada, elsewhere):
             said = await visitor.reads(address)
@@ -165,7 +165,7 @@ async def test_admins_see_all_webhooks_without_the_path_of_their_address(tmp_pat
     async with site(tmp_path, hook_targets=("https://ci.example.org",)) as here:
         ada, root = await here.account("ada"), await here.account("root", admin=True)
         await here.service.hooks.add(Credential.of(ada.token), "ci", "https://ci.example.org/secret", ["ada/*"])
-        await here.service.access.ask()
+        await here.service.access.try_refresh()
         assert "Webhooks Name Target State ci ada/* → https://ci.example.org ✓" in await root.reads("/-/cluster")
         assert "Webhooks" not in await ada.reads("/-/cluster")
 

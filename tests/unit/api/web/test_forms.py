@@ -78,7 +78,7 @@ async def furnished(here: Site) -> World:
     await here.create("ada/web", {"a": "a"}, protect={"refs/heads/qa": {"push": ["admin"]}})
     await here.commit("ada/web", {"b": "b"}, branch="next")
     await here.service.hooks.add(Credential.of(ada.token), "ci", f"{TARGET}/secret-path", ["ada/*"])
-    await here.service.access.ask()
+    await here.service.access.try_refresh()
     return World(here, ada)
 
 
@@ -95,7 +95,7 @@ async def three(tmp_path: Path) -> AsyncIterator[World]:
 
 
 async def all_done(world: World) -> None:
-    await world.site.service.access.ask()
+    await world.site.service.access.try_refresh()
     assert [name for name, form in FORMS.items() if not form.done(world.records)] == []
     assert (await world.register("ada/web")).head == "refs/heads/next"
     assert (await world.register("ada/shop")).head == "refs/heads/trunk"
@@ -199,7 +199,7 @@ async def test_a_refused_form_comes_back_with_what_was_typed(world: World) -> No
         assert (answer.status in (409, 422), said in words(answer)) == (True, True), words(answer)
         assert {*typed.values()} <= {*values}
         assert world.ada.token not in values
-    assert "is no branch here" in words(await world.ada.post(SETTINGS, world.sure({"do": "branch", "branch": "gone"})))
+    assert "is not a branch here" in words(await world.ada.post(SETTINGS, world.sure({"do": "branch", "branch": "gone"})))
     assert await world.versions() == before
 
 

@@ -33,7 +33,7 @@ async def test_a_session_works_on_every_node_and_ends_with_its_token(tmp_path: P
         assert ada.token not in ada.cookie
         assert await signed_in(elsewhere)
         await here.edit({"ada": {"tokens": {"browser": None}}})
-        await here.cluster[C].service.access.ask()
+        await here.cluster[C].service.access.try_refresh()
         assert not await signed_in(elsewhere)
 
 

@@ -33,7 +33,7 @@ async def test_a_node_without_the_last_certificate_fetches_it_from_a_peer() -> N
     context.config.me = NODE
     context.journal.history = AsyncMock(return_value=(replace(made.entry, certificate=None),))
     away, other = PeerUnreachable("away"), Mock(entries=(snapshot(at_ms=1).entry,))
-    context.peers.ask = AsyncMock(side_effect=[away, Mock(entries=(made.entry,)), away, other])
+    context.peers.request = AsyncMock(side_effect=[away, Mock(entries=(made.entry,)), away, other])
     snapshots = NodeSnapshots(context, Mock(), Mock(), Mock())
     assert (await snapshots.proof(register)).entry == made.entry
     with pytest.raises(ReadUnavailable, match="certificate of version 1"):
@@ -48,4 +48,4 @@ async def test_a_pack_that_cannot_be_read_ends_early_so_that_other_repositories_
     stream = await NodeSnapshots(context, Mock(get=AsyncMock(return_value=Mock())), Mock(), Mock()).pack(Mock(), "pack-1")
     assert stream is not None
     assert [chunk async for chunk in stream] == []
-    context.damage_signs.tell.assert_called_once()
+    context.damage_signs.add.assert_called_once()

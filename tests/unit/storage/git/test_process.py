@@ -13,7 +13,7 @@ import psutil
 import pytest
 from dulwich.protocol import pkt_line
 
-from node.ports.errors import DiskRefused, FetchBroke, RepositoryAbsent, StorageError
+from node.ports.errors import DiskRefused, FetchFailed, RepositoryAbsent, StorageError
 from node.storage.git import store as store_module
 from node.storage.git.process import Git, GitLimits, Spawned, error_line
 from node.storage.git.read.upload_pack import HELD_BYTES, safe_protocol
@@ -188,7 +188,7 @@ async def test_a_failed_fetch_reports_the_error_and_output_of_git(objects: DiskO
         (b"zzzz", "protocol error: bad line length character: zzzz", b""),
         (b"0032want " + b"12" * 20 + b"\n0000", "upload-pack: not our ref", b"ERR upload-pack: not our ref"),
     ):
-        with pytest.raises(FetchBroke, match=said) as broke:
+        with pytest.raises(FetchFailed, match=said) as broke:
             await anext(objects.reader.upload_pack(str(NAME), protocol="", request=request))
         assert answer in broke.value.answer
 

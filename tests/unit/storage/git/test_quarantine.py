@@ -14,7 +14,7 @@ from pathlib import Path
 import psutil
 import pytest
 
-from node.ports.errors import Busy, DiskRefused, PackRefused, PreReceiveBroke
+from node.ports.errors import Busy, DiskRefused, PackRefused, PreReceiveFailed
 from node.protocol.messages import INLINE_PACK_BYTES_MAX
 from node.protocol.model.change import RefUpdate
 from node.protocol.model.ids import ZERO_OID, Oid, RefName, TxnId
@@ -125,7 +125,7 @@ async def test_a_pre_receive_hook_has_a_time_limit(
             reason = await received.run_pre_receive(program, updates, {}, said.append)
             assert reason.removeprefix("pre-receive hook ") == answer
         program.write_text("#!/bin/sh\nsleep 9\n")
-        with pytest.raises(PreReceiveBroke, match=r"took more than 0\.3 s"):
+        with pytest.raises(PreReceiveFailed, match=r"took more than 0\.3 s"):
             await received.run_pre_receive(program, updates, {}, said.append)
 
 

@@ -14,7 +14,7 @@ from node.protocol.messages import INLINE_PACK_BYTES_MAX, InlinePack
 from node.protocol.model.change import PackRef
 from node.protocol.model.ids import Digest, NodeId
 from node.protocol.model.names import RepositoryName
-from node.replica.materialise import place
+from node.replica.materialise import write_register
 from node.storage.git.packs import stage as stage_module
 from node.storage.git.packs.packfile import describe_small
 from node.storage.git.packs.stage import SmallPacks
@@ -340,7 +340,7 @@ async def test_writing_a_whole_value_releases_the_changes_up_to_it(
         assert await objects.missing(change) == ()
         values.append(values[-1].applied(change))
         packs.append(pack)
-    await place(MemoryJournal(NodeId("node-1")), objects, values[2], 0)
+    await write_register(MemoryJournal(NodeId("node-1")), objects, values[2], 0)
     await until(lambda: staged(objects.path(str(NAME)).parents[1]) == {packs[2].sha256}, 5.0, 0.01)
 
 

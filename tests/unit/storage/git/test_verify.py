@@ -268,6 +268,6 @@ async def test_a_small_pack_is_intact_only_if_both_its_files_are(objects: DiskOb
     path.chmod(0o644)
     for content in (right, b"?" + right[1:], right + b"?", b""):
         path.write_bytes(content)
-        assert await objects.checker.whole_packs(value.name, [ref]) == ({ref} if content == right else set())
+        assert await objects.checker.intact_packs(value.name, [ref]) == ({ref} if content == right else set())
     path.unlink()
-    assert not await objects.checker.whole_packs(value.name, [ref])
+    assert not await objects.checker.intact_packs(value.name, [ref])

@@ -264,7 +264,7 @@ async def test_a_checkpoint_error_stops_all_writes_unless_the_disk_is_full(
     monkeypatch.setattr(journal_whole, "copy_back", fail)
     copy_back_next(journal)
     assert await promise_all(journal, 1)
-    await journal.look()
+    await journal.check_gone()
     assert bool(journal.failed) is ends
 
 

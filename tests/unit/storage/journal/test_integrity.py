@@ -48,13 +48,13 @@ async def test_set_aside_replicas_are_listed_by_cause(journal: SqliteJournal) ->
 
 
 async def test_a_replica_is_readmitted_only_for_the_expected_reason(journal: SqliteJournal) -> None:
-    assert await journal.integrity.take_back(REPO, None) is None
+    assert await journal.integrity.clear_set_aside(REPO, None) is None
     await journal.set_aside(REPO, SetAside(Cause.DAMAGED, "a pack"))
-    assert await journal.integrity.take_back(REPO, None) == SetAside(Cause.DAMAGED, "a pack")
+    assert await journal.integrity.clear_set_aside(REPO, None) == SetAside(Cause.DAMAGED, "a pack")
     await journal.set_aside(REPO, TWO_DIGESTS)
-    assert await journal.integrity.take_back(REPO, SetAside(Cause.DAMAGED, "a pack")) == TWO_DIGESTS
+    assert await journal.integrity.clear_set_aside(REPO, SetAside(Cause.DAMAGED, "a pack")) == TWO_DIGESTS
     assert (await journal.load(REPO, MEMBERS)).aside == TWO_DIGESTS
-    assert await journal.integrity.take_back(REPO, TWO_DIGESTS) is None
+    assert await journal.integrity.clear_set_aside(REPO, TWO_DIGESTS) is None
     assert (await journal.load(REPO, MEMBERS)).aside is None
 
 

@@ -140,10 +140,10 @@ async def test_nothing_is_promised_on_a_journal_that_cannot_be_read_again(tmp_pa
 @pytest.mark.parametrize("strike", STRIKES)
 async def test_the_loss_is_detected_even_without_a_write(tmp_path: Path, strike: Strike) -> None:
     journal, data, old = await lived(tmp_path)
-    await journal.look()
+    await journal.check_gone()
     assert not journal.gone
     strike(data, old)
-    await journal.look()
+    await journal.check_gone()
     assert "while this node was running" in journal.gone
     await journal.close()
 
@@ -189,11 +189,11 @@ async def test_an_older_database_under_an_intact_log_is_detected(
     await promised(journal, 2)
     await checkpoint(journal)
     await promised(journal, 3)
-    await journal.look()
+    await journal.check_gone()
     assert not journal.gone
     shutil.copyfile(old, data / DATABASE)
     if idle:
-        await journal.look()
+        await journal.check_gone()
     else:
         with pytest.raises(StorageError, match="was overwritten while"):
             await promised(journal, 4)
@@ -212,7 +212,7 @@ async def test_an_older_database_under_an_intact_log_forces_a_rejoin_at_startup(
     await promised(journal, 2)
     await checkpoint(journal)
     await promised(journal, 3)
-    await journal.look()
+    await journal.check_gone()
     shutil.copyfile(old, data / DATABASE)
     shutil.copytree(data, left)
     await journal.close()
@@ -243,7 +243,7 @@ async def test_repeated_checkpoints_are_not_mistaken_for_an_older_copy(tmp_path:
     journal = await asyncio.to_thread(open_, data)
     stamps = set[int]()
     for round_ in range(1, 60):
-        await asyncio.gather(promised(journal, round_), journal.integrity.verify_database(0.0), journal.look())
+        await asyncio.gather(promised(journal, round_), journal.integrity.verify_database(0.0), journal.check_gone())
         stamps.add(stamp_of(data / DATABASE))
         if round_ % 20 == 0:
             await alone(journal, "VACUUM")
@@ -266,7 +266,7 @@ async def test_an_external_checkpoint_is_not_mistaken_for_an_older_copy(tmp_path
         await promised(journal, 3)
         copy_back_next(journal)
         await promised(journal, 4)
-        await journal.look()  # the writer has tried
+        await journal.check_gone()  # the writer has tried
         reader.execute("COMMIT")
         reader.execute("PRAGMA wal_checkpoint(RESTART)")
         await promised(journal, 5)
@@ -282,7 +282,7 @@ async def test_a_journal_that_stays_in_place_is_never_reported_as_gone(tmp_path:
     for statement in ("PRAGMA wal_checkpoint(TRUNCATE)", "VACUUM", "PRAGMA wal_checkpoint(TRUNCATE)"):
         await alone(journal, statement)
         await promised(journal, 3)
-        await journal.look()
+        await journal.check_gone()
     assert not journal.failed
     await journal.close()
     await journal.close()
@@ -324,7 +324,7 @@ async def test_a_full_disk_is_not_mistaken_for_an_older_copy(tmp_path: Path) -> 
     with pytest.raises(DiskRefused, match="disk full"):
         await within(journal, refuse)
     await journal.set_aside(REPO, SetAside(Cause.HISTORY, "for a reason"))
-    await journal.look()
+    await journal.check_gone()
     await promised(journal, 3)
     assert not journal.failed
     await journal.close()
@@ -343,7 +343,7 @@ def hurry(monkeypatch: pytest.MonkeyPatch) -> None:
 async def test_the_reopened_journal_trusts_nothing_that_it_finds(tmp_path: Path, strike: Strike) -> None:
     journal, data, old = await lived(tmp_path)
     strike(data, old)
-    await journal.look()
+    await journal.check_gone()
     following = await reopen.reopen_journal(journal, lambda lost: open_(data, lost), lambda wants: None)
     assert following.epochs.member_record.state is MemberState.REJOINING
     assert following.epochs.member_record.reason
@@ -371,7 +371,7 @@ async def test_the_same_files_are_not_trusted_if_an_older_copy_was_written_into_
     await checkpoint(journal)
     await promised(journal, 3)
     data.rename(tmp_path / "aside")
-    await journal.look()
+    await journal.check_gone()
     shutil.copyfile(old, tmp_path / "aside" / DATABASE)
     (tmp_path / "aside").rename(data)
     assert "was overwritten while" in journal.lost
@@ -384,7 +384,7 @@ async def test_reopening_waits_for_a_disk_and_reports_what_it_waits_for(
 ) -> None:
     journal, data, old = await lived(tmp_path)
     remove(data, old)
-    await journal.look()
+    await journal.check_gone()
     wants, said, opened = ["a disk", "a disk", ""], list[str](), list[str]()
     monkeypatch.setattr(PathGuard, "obstacle", lambda self: wants.pop(0) if wants else "")
 
