@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 from node.protocol.messages import HistoryEntry
 from node.protocol.recovery import catch_up
 from tests.scenarios.conditions import Occasion
-from tests.scenarios.laws import Broken
+from tests.scenarios.invariants import Broken
 from tests.scenarios.values import REPOSITORY
 
 if TYPE_CHECKING:
@@ -27,11 +27,11 @@ class Backfill:
     def wake(self) -> None:
         if not self._busy and self._node.disk.skipped:
             self._busy = True
-            self._node.after(self._node.world.conditions.backfill_delay(), self._round)
+            self._node.after(self._node.sim.conditions.backfill_delay(), self._round)
 
     def _round(self) -> None:
         node = self._node
-        peers = (peer for peer in node.world.nodes.values() if peer is not node and node.reaches(peer))
+        peers = (peer for peer in node.sim.nodes.values() if peer is not node and node.reaches(peer))
         if node.disk.failed or not any(self._of(peer) for peer in peers):
             node.after(PAUSE_S, self._round)
             return
@@ -39,28 +39,28 @@ class Backfill:
         self.wake()
 
     def _of(self, peer: "Node") -> bool:
-        node, world = self._node, self._node.world
+        node, sim = self._node, self._node.sim
         history, version = node.disk.history, node.disk.skipped
         above, rows = history[version], peer.disk.history[max(version - PAGE, 0) : version]
         entries = list(filter(None, takewhile(bool, reversed(rows))))[::-1]
         if len(peer.disk.history) < version or not entries:
             return False
         assert above is not None
-        if lies := world.conditions.lie() is not None:
+        if lies := sim.conditions.lie() is not None:
             entries[0] = _altered(entries[0])
         try:
             entries = catch_up.leading_to(REPOSITORY, above.change.base, entries)
         except catch_up.HistoryRefused as error:
             if not lies:
                 raise Broken(f"{node.name} refuses the skipped history of {peer.name}: {error}") from error
-            world.occasions[Occasion.FALSE_HISTORY] += 1
+            sim.occasions[Occasion.FALSE_HISTORY] += 1
             return False
         for entry in entries:
-            world.laws.committed(entry.change)
+            sim.invariants.committed(entry.change)
             if history[at := entry.change.base.version] is None:
                 history[at] = entry
-                world.occasions[Occasion.FILLED] += 1
-                world.tell(node.name, f"has the skipped version {at + 1} from {peer.name}")
+                sim.occasions[Occasion.FILLED] += 1
+                sim.log(node.name, f"has the skipped version {at + 1} from {peer.name}")
         return True
 
 

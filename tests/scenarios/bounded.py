@@ -20,7 +20,7 @@ class BoundedReader:
 
     def instant(self) -> Instant:
         node = self._node
-        return Instant(node.clock() - self.stood_still_s, node.world.now + node.wall_skew_s)
+        return Instant(node.clock() - self.stood_still_s, node.sim.now + node.wall_skew_s)
 
     def read(self, max_age_s: float, timeout_s: float) -> None:
         node, asked_at = self._node, self.instant()
@@ -28,5 +28,5 @@ class BoundedReader:
         if age_s is None or node.disk.aside:
             node.read(timeout_s, lambda _: self.confirmation.renew(asked_at))
         else:
-            node.world.occasions[Occasion.BOUNDED] += 1
-            node.world.laws.served_within(node.name, node.applied.position, age_s, max_age_s)
+            node.sim.occasions[Occasion.BOUNDED] += 1
+            node.sim.invariants.served_within(node.name, node.applied.position, age_s, max_age_s)

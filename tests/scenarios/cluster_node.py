@@ -71,19 +71,19 @@ from node.protocol.replica import Replica, machines
 from tests.scenarios.backfill import Backfill
 from tests.scenarios.bounded import BoundedReader
 from tests.scenarios.conditions import Fault, Occasion
+from tests.scenarios.descriptions import describe, describe_answer, describe_op, names
 from tests.scenarios.disk import SNAPSHOT, Disk, Pending, new_epoch
 from tests.scenarios.envelope import Envelope, Message
-from tests.scenarios.laws import Broken
+from tests.scenarios.invariants import Broken
 from tests.scenarios.learner import Learner
 from tests.scenarios.membership import Membership
 from tests.scenarios.mover import Mover
 from tests.scenarios.reader import Answers, Reader
 from tests.scenarios.restorer import Restorer
 from tests.scenarios.values import POINTERS, REPOSITORY, file, pack, sign, stem, update
-from tests.scenarios.words import describe, describe_answer, describe_op, names
 
 if TYPE_CHECKING:
-    from tests.scenarios.world import World
+    from tests.scenarios.simulator import Simulator
 
 TICKS_PER_SECOND_MAX = 250
 """A machine that asks to be woken more often than this does nothing useful."""
@@ -97,10 +97,10 @@ Then = Callable[[], None] | None
 class Node:
     """One node: a disk and, while it is up, two machines."""
 
-    def __init__(self, name: NodeId, world: "World") -> None:
+    def __init__(self, name: NodeId, sim: "Simulator") -> None:
         self.name = name
-        self.world = world
-        self.disk = Disk(Register(REPOSITORY, world.voters), epoch=new_epoch(f"{name}-1"))
+        self.sim = sim
+        self.disk = Disk(Register(REPOSITORY, sim.voters), epoch=new_epoch(f"{name}-1"))
         self.up = self.open = self.restoring = False
         """Whether the process runs, may answer for its repository (R4), or must first restore it (P6)."""
         self.epoch = 0
@@ -116,7 +116,7 @@ class Node:
         self.epoch += 1
         self.up = True
         self.suspected: frozenset[NodeId] = frozenset()
-        self._wish_at = self._armed_at = math.inf
+        self._wake_at = self._armed_at = math.inf
         self.disk.failed = False
         self.disk.stage.pop(SNAPSHOT, None)
         self.membership = Membership(self)
@@ -126,32 +126,32 @@ class Node:
         """Builds the state machines from the disk, once the node is allowed to answer."""
         if self.disk.unrestored:
             self.restoring = True
-            Restorer(self).ask()
+            Restorer(self).query()
             return
         self.open, self.restoring = True, False
-        world, disk = self.world, self.disk
-        world.laws.woken(self.name, self.incarnation, disk.record, disk.departed)
+        sim, disk = self.sim, self.disk
+        sim.invariants.woken(self.name, self.incarnation, disk.record, disk.departed)
         self.voter, self.coordinator = machines(
             self.name,
             disk.record,
             disk.register,
-            world.timing,
+            sim.timing,
             now=self.clock(),
-            quorum_rule=world.quorum,
-            spread=world.conditions.spread(self.name),
+            quorum_rule=sim.quorum,
+            spread=sim.conditions.spread(self.name),
             aside=disk.aside,
             incarnation=self.incarnation,
             incarnations=disk.incarnations,
             departed=disk.departed,
         )
-        self.replica = Replica(self.voter, self.coordinator, disk.register, disk.aside, world.value)
+        self.replica = Replica(self.voter, self.coordinator, disk.register, disk.aside, sim.value)
         self.applied = disk.register
         disk.applied = disk.register.position.version
         """Refs that are missing on the disk are replayed before anything else (V6)."""
         self._senders: dict[int, NodeId] = {}
         self._boxes: dict[NodeId, list[Message]] = {}
         self._ticks: Counter[int] = Counter()
-        self._written_at = self._synced_at = world.now
+        self._written_at = self._synced_at = sim.now
         self.queued: list[WriteLater] = []
         """Commits that are already in effect, but not yet in the log (J1)."""
         self._decided: Decided | None = None
@@ -166,7 +166,7 @@ class Node:
 
     def crash(self, kept: int | None = None) -> None:
         """The process dies. Without ``kept`` the whole tail reaches the disk; after a power cut only ``kept`` writes do."""
-        self.world.occasions[Occasion.CRASHED] += self.open and self.learner.skipping
+        self.sim.occasions[Occasion.CRASHED] += self.open and self.learner.skipping
         self.up = self.open = self.restoring = False
         self.epoch += 1
         self.paused_until = 0.0
@@ -174,7 +174,7 @@ class Node:
             self.disk.lose_loose()
         if self.disk.tail:
             self._durable(self.disk.cut(len(self.disk.tail) if kept is None else kept))
-        self.world.tell(self.name, "CRASHED")
+        self.sim.log(self.name, "CRASHED")
 
     @property
     def register(self) -> Register:
@@ -192,7 +192,7 @@ class Node:
 
     @property
     def awake(self) -> bool:
-        return self.open and self.paused_until <= self.world.now
+        return self.open and self.paused_until <= self.sim.now
 
     @property
     def departure(self) -> Moved | None:
@@ -201,7 +201,7 @@ class Node:
 
     def clock(self) -> float:
         """Monotonic seconds by this node's clock."""
-        return self.world.now * self.rate + self.skew_s
+        return self.sim.now * self.rate + self.skew_s
 
     def jump(self, seconds: float) -> None:
         """The clock jumps forward, so waiting timers are due earlier."""
@@ -211,12 +211,12 @@ class Node:
 
     def after(self, delay_s: float, what: Callable[..., None], *args: Any) -> None:
         """Calls ``what`` later, if the node has not died by then."""
-        self.world.after(delay_s, self.if_alive, self.epoch, what, args)
+        self.sim.after(delay_s, self.if_alive, self.epoch, what, args)
 
     def if_alive(self, epoch: int, what: Callable[..., None], args: tuple[Any, ...]) -> None:
         if self.up and self.epoch == epoch:
-            if self.paused_until > self.world.now:
-                self.world.at(self.paused_until, self.if_alive, epoch, what, args)
+            if self.paused_until > self.sim.now:
+                self.sim.at(self.paused_until, self.if_alive, epoch, what, args)
             else:
                 what(*args)
 
@@ -233,15 +233,15 @@ class Node:
         after: int | None = None,
         **more: Any,
     ) -> None:
-        world, register = self.world, self.register
+        sim, register = self.sim, self.register
         keeps_from = register.position.version if kind is ChangeKind.MARK else 0
-        at_ms = int((world.now + self.wall_skew_s) * 1000)
+        at_ms = int((sim.now + self.wall_skew_s) * 1000)
         request = Request(txn, "alice", self.name, at_ms, updates, head, packs, None, replaces, register.marked, keeps_from)
         request = replace(request, dropped=register.dropped, **more) if more or register.dropped else request
         self.disk.keep(txn, packs)
         name = str(REPOSITORY) if kind is ChangeKind.CREATE else ""
-        deadline_at = self.clock() + world.timing.of(request).prepare_s
-        listed = world.laws.judged[txn] = register.labeled
+        deadline_at = self.clock() + sim.timing.of(request).prepare_s
+        listed = sim.invariants.judged[txn] = register.labeled
         patient_until = deadline_at + PATIENCE_S
         self.feed(Submitted(kind, request, deadline_at, name=name, patient_until=patient_until, after=after, listed=listed))
 
@@ -260,7 +260,7 @@ class Node:
     def revive(self, txn: TxnId, word: str) -> None:
         """Pushes a new branch that points to an object the node already has, without sending a pack (K3)."""
         register, brought = self.register, pack(word)
-        completed = register.marked_packs and brought.name not in self.world.laws.truth.reached(register.refs)
+        completed = register.marked_packs and brought.name not in self.sim.invariants.reference.reached(register.refs)
         packs = (brought,) if completed else ()
         self.submit(txn, ChangeKind.UPDATE, (update(txn, "-", word),), packs, after=register.deleted_at_version)
 
@@ -275,7 +275,7 @@ class Node:
 
     def unneeded(self) -> tuple[Digest, ...]:
         """Returns the large files that no pointer refers to (L5)."""
-        pointed = {POINTERS.get(name) for name in self.world.laws.truth.objects(self.register.packs)}
+        pointed = {POINTERS.get(name) for name in self.sim.invariants.reference.objects(self.register.packs)}
         return tuple(sorted(name for name in self.register.files if name not in pointed))
 
     def drop(self, txn: TxnId) -> None:
@@ -289,8 +289,8 @@ class Node:
     def request(self, sender: NodeId, message: TransportRequest) -> None:
         voters = self.register.voters
         proof = message.certificate if isinstance(message, Commit) and message.voters == voters.digest else None
-        if proof and (flaw := self.world.flaw(proof, voters)):
-            if not self.world.forgers:
+        if proof and (flaw := self.sim.flaw(proof, voters)):
+            if not self.sim.forgers:
                 raise Broken(f"a commit of {sender} carries an invalid certificate: {flaw}")
             return
         self.requests += 1
@@ -304,9 +304,9 @@ class Node:
             return replace(status, committed=moved.committed, in_force=moved.voters)
         return status
 
-    def read(self, timeout_s: float, told: Callable[[Register], None]) -> None:
-        """Starts a linearizable read (R5). Calls ``told`` with the value if the read is served."""
-        self.reader.read(timeout_s, told)
+    def read(self, timeout_s: float, on_served: Callable[[Register], None]) -> None:
+        """Starts a linearizable read (R5). Calls ``on_served`` with the value if the read is served."""
+        self.reader.read(timeout_s, on_served)
 
     def catch_up(self, version: int, holders: tuple[NodeId, ...], known_committed: Position | None) -> None:
         self.learner.to(version, holders, known_committed)
@@ -314,7 +314,7 @@ class Node:
     # ------------------------------------------------------------ machines and effects
 
     def feed(self, event: Event, now: float = -math.inf) -> None:
-        epoch, world = self.epoch, self.world
+        epoch, sim = self.epoch, self.sim
         before = self.coordinator.state
         effects = self.replica.handle(event, max(now, self.clock()))
         if self.voter.record.committed.version < self.voter.register.position.version:
@@ -322,10 +322,10 @@ class Node:
                 f"{self.name} has committed {self.voter.register.position}, and would tell {self.voter.record.committed}"
             )
         if self.coordinator.state is not before:
-            world.tell(self.name, f"coordinator {before.name} → {self.coordinator.state.name}")
-        fragile = world.conditions.fragile
+            sim.log(self.name, f"coordinator {before.name} → {self.coordinator.state.name}")
+        fragile = sim.conditions.fragile
         for effect in effects:
-            if fragile and world.conditions.crashes(world, self.name, effect) and self.epoch == epoch:
+            if fragile and sim.conditions.crashes(sim, self.name, effect) and self.epoch == epoch:
                 self.crash()
             if self.epoch != epoch:
                 return
@@ -339,7 +339,7 @@ class Node:
 
     def _perform_write_later(self, effect: WriteLater, *_: object) -> None:
         self.queued.append(effect)
-        self.after(self.world.conditions.linger(), self._flush, effect)
+        self.after(self.sim.conditions.linger(), self._flush, effect)
 
     def _perform_send(self, effect: Send, *_: object) -> None:
         message = effect.message
@@ -352,14 +352,14 @@ class Node:
     def _perform_reply(self, effect: Reply, *_: object) -> None:
         to = self._senders.pop(effect.request)
         reply = self._finished(effect.message)
-        self.world.laws.said(self.name, self.incarnation, reply)
+        self.sim.invariants.replied(self.name, self.incarnation, reply)
         if isinstance(reply, Vote) and reply.kind is VoteKind.YES:
-            self.world.laws.agrees(self.name, self.register, self.disk)
-            self.world.occasions[Occasion.RETURNED] += self.disk.departed > 0
+            self.sim.invariants.agrees(self.name, self.register, self.disk)
+            self.sim.occasions[Occasion.RETURNED] += self.disk.departed > 0
         self._transmit(to, reply)
 
     def _perform_stage(self, effect: StageObjects, *_: object) -> None:
-        self.after(self.world.conditions.direct_delay(), self._stage, effect.change, effect.holders, 0)
+        self.after(self.sim.conditions.direct_delay(), self._stage, effect.change, effect.holders, 0)
 
     def _perform_check_history(self, effect: CheckHistory, *_: object) -> None:
         self._check_history(effect.certificate)
@@ -372,30 +372,30 @@ class Node:
 
     def _perform_discard(self, effect: Discard, *_: object) -> None:
         self.disk.stage.pop(effect.change.position.digest, None)
-        if self.world.say is not None:
-            self.world.tell(self.name, f"drops the objects of {names(effect.change)}")
+        if self.sim.on_log is not None:
+            self.sim.log(self.name, f"drops the objects of {names(effect.change)}")
 
     def _perform_aborted(self, effect: Aborted, *_: object) -> None:
-        self.world.laws.aborted(effect.change)
-        if self.world.say is not None:
-            self.world.tell(self.name, f"certainly aborted: {names(effect.change)}")
+        self.sim.invariants.aborted(effect.change)
+        if self.sim.on_log is not None:
+            self.sim.log(self.name, f"certainly aborted: {names(effect.change)}")
 
     def _perform_answer(self, effect: Answer, *_: object) -> None:
-        if self.world.say is not None:
-            self.world.tell(self.name, describe_answer(effect.submitted, effect.outcome))
+        if self.sim.on_log is not None:
+            self.sim.log(self.name, describe_answer(effect.submitted, effect.outcome))
         if effect.outcome.kind is not OutcomeKind.UNKNOWN:
             self.disk.stage.pop(effect.submitted, None)
-        self.world.laws.answered(effect.submitted, effect.outcome)
+        self.sim.invariants.answered(effect.submitted, effect.outcome)
 
     def _perform_settle(self, *_: object) -> None:
-        self.world.tell(self.name, "in doubt for too long: asks a majority")
+        self.sim.log(self.name, "in doubt for too long: asks a majority")
         if not self._settling:
             self._settling = True
-            self.reader.ask(self._settle_doubt)
+            self.reader.query(self._settle_doubt)
 
     def _perform_alarm(self, effect: Alarm, *_: object) -> None:
-        self.world.tell(self.name, f"ALARM {effect.reason}")
-        self.world.laws.alarm(self.name, effect.reason)
+        self.sim.log(self.name, f"ALARM {effect.reason}")
+        self.sim.invariants.alarm(self.name, effect.reason)
 
     def _perform_keep_aside(self, effect: KeepAside, *_: object) -> None:
         self.disk.aside = self.disk.aside or effect.aside
@@ -405,8 +405,8 @@ class Node:
         raise effect.error
 
     def _perform_note(self, effect: Note, *_: object) -> None:
-        if self.world.say is not None:
-            self.world.tell(self.name, f"nothing done: {effect.reason}")
+        if self.sim.on_log is not None:
+            self.sim.log(self.name, f"nothing done: {effect.reason}")
 
     # ------------------------------------------------------------ timers
 
@@ -414,7 +414,7 @@ class Node:
         """Replaces the requested wake-up time. Only an earlier time needs a new timer."""
         if effect.at <= self.clock() and isinstance(event, Tick):
             raise Broken(f"{self.name} was woken at {self.clock():.3f} and asks to be woken at {effect.at:.3f}")
-        self._wish_at = effect.at
+        self._wake_at = effect.at
         if effect.at < self._armed_at:
             self._arm(effect.at)
 
@@ -426,14 +426,14 @@ class Node:
         if self._armed_at != armed_at:
             return
         self._armed_at = math.inf
-        if self._wish_at > self.clock() + 1e-6:
-            self._arm(self._wish_at)
+        if self._wake_at > self.clock() + 1e-6:
+            self._arm(self._wake_at)
             return
-        second = int(self.world.now)
+        second = int(self.sim.now)
         self._ticks[second] += 1
         if self._ticks[second] > TICKS_PER_SECOND_MAX:
             raise Broken(f"{self.name} was woken {self._ticks[second]} times within one second")
-        self.feed(Tick(), self._wish_at)
+        self.feed(Tick(), self._wake_at)
 
     # ------------------------------------------------------------ the journal
 
@@ -446,8 +446,8 @@ class Node:
     def write(self, op: Op | None, certificate: Certificate | None, then: Then = None) -> None:
         """Queues a write. Writes reach the log, are fsynced and return their results in order. Each includes the commits queued
         before it (J1). If ``op`` is ``None``, only those commits are written."""
-        written_s, synced_s = self.world.conditions.journal_delays(self.name)
-        now = self.world.now
+        written_s, synced_s = self.sim.conditions.journal_delays(self.name)
+        now = self.sim.now
         self._written_at = max(self._written_at, now + written_s)
         self._synced_at = max(self._synced_at, self._written_at + synced_s)
         self.after(self._written_at - now, self._write_now, tuple(self.queued), op, certificate, self._synced_at, then)
@@ -455,8 +455,8 @@ class Node:
     def _write_now(
         self, commits: tuple[WriteLater, ...], op: Op | None, certificate: Certificate | None, synced_at: float, then: Then
     ) -> None:
-        disk, world = self.disk, self.world
-        fault = world.conditions.disk_fault(self.name)
+        disk, sim = self.disk, self.sim
+        fault = sim.conditions.disk_fault(self.name)
         pending: Pending | None = None
         verdict, record = WriteVerdict.REFUSED, self.voter.record
         if not disk.failed and fault is not Fault.REFUSED:
@@ -470,14 +470,14 @@ class Node:
             elif len(disk.tail) > logged:
                 pending = disk.tail[-1]
         # When a pause ends, the results of earlier writes come first.
-        if synced_at <= world.now != self.paused_until:
+        if synced_at <= sim.now != self.paused_until:
             self._synced(op, certificate, verdict, record, pending, then)
             return
-        if pending is not None and world.conditions.fragile:
+        if pending is not None and sim.conditions.fragile:
             epoch = self.epoch
-            if world.conditions.crashes(world, self.name, pending) and self.epoch == epoch:
+            if sim.conditions.crashes(sim, self.name, pending) and self.epoch == epoch:
                 self.crash()
-        self.after(max(0.0, synced_at - world.now), self._synced, op, certificate, verdict, record, pending, then)
+        self.after(max(0.0, synced_at - sim.now), self._synced, op, certificate, verdict, record, pending, then)
 
     def _log_commit(self, commit: WriteLater) -> None:
         if commit in self.queued:  # otherwise an earlier write has included it
@@ -487,24 +487,24 @@ class Node:
                 raise Broken(f"{self.name} counts {names(commit.op.change)} as committed, and its journal says {verdict.value}")
 
     def _log(self, op: Op, certificate: Certificate | None) -> tuple[WriteVerdict, AcceptorRecord]:
-        disk, world = self.disk, self.world
+        disk, sim = self.disk, self.sim
         before, register = disk.latest
         record, verdict = op.on(before)
         if verdict is WriteVerdict.DONE:
             disk.tail.append(self._pending(op, record, register, certificate))
-            world.laws.written(self.name, before, record)
+            sim.invariants.written(self.name, before, record)
             if isinstance(op, SnapshotOp):
-                world.laws.snapshot(self.name, before, record, op.register)
+                sim.invariants.snapshot(self.name, before, record, op.register)
         if isinstance(op, AcceptOp) and op.base.version > before.committed.version:
             raise Broken(f"{self.name} accepts on {op.base}, and the commit of that is not in its journal")
-        if world.say is not None:
-            world.tell(self.name, f"wrote {describe_op(op)}: {verdict.value}")
+        if sim.on_log is not None:
+            sim.log(self.name, f"wrote {describe_op(op)}: {verdict.value}")
         return verdict, record
 
     def _pending(self, op: Op, record: AcceptorRecord, register: Register, certificate: Certificate | None) -> Pending:
         if isinstance(op, AcceptOp) and op.change is not None:
             packs = op.change.packs
-            self.world.laws.named(op.change)
+            self.sim.invariants.named(op.change)
             if (packs and not self.disk.holds(packs)) or not self.disk.files.issuperset(op.change.files):
                 raise Broken(f"{self.name} accepts {names(op.change)} without its objects")
             return Pending(record, register, stage=(op.change.position.digest, packs) if packs else None)
@@ -512,8 +512,8 @@ class Node:
             change = op.change
             if change.packs and self.deleted_at_version < change.position.version and not self.disk.holds(change.packs):
                 raise Broken(f"{self.name} commits {names(change)} without its objects")
-            after = self.world.value(register, change)
-            self.world.laws.valued(after)
+            after = self.sim.value(register, change)
+            self.sim.invariants.valued(after)
             return Pending(record, after, HistoryEntry(change, certificate, 0))
         if isinstance(op, SnapshotOp):
             return Pending(record, op.register, HistoryEntry(op.change, certificate, 0))
@@ -531,37 +531,39 @@ class Node:
         if pending is not None:
             self._durable(self.disk.fsync(pending))
         if op is not None:
-            self._hear(op, certificate, verdict, record, then)
+            self._report_written(op, certificate, verdict, record, then)
 
     def _durable(self, settled: list[Pending]) -> None:
         for done in settled:
             if done.entry is not None:
-                self.world.laws.committed(done.entry.change)
+                self.sim.invariants.committed(done.entry.change)
 
-    def _hear(self, op: Op, certificate: Certificate | None, verdict: WriteVerdict, record: AcceptorRecord, then: Then) -> None:
+    def _report_written(
+        self, op: Op, certificate: Certificate | None, verdict: WriteVerdict, record: AcceptorRecord, then: Then
+    ) -> None:
         written = Written(op, verdict, record, certificate)
-        epoch, conditions = self.epoch, self.world.conditions
-        if conditions.fragile and conditions.crashes(self.world, self.name, written):
+        epoch, conditions = self.epoch, self.sim.conditions
+        if conditions.fragile and conditions.crashes(self.sim, self.name, written):
             if self.epoch == epoch:
                 self.crash()
             return
         doubt = self.coordinator._clients.doubt
         skips = isinstance(op, SnapshotOp) and verdict is WriteVerdict.DONE
         if skips and doubt is not None and doubt.change.position.version < record.committed.version:
-            self.world.laws.skipped.update(map(stem, doubt.change.txns))
-            self.world.occasions[Occasion.DOUBT_SKIPPED] += 1
+            self.sim.invariants.skipped.update(map(stem, doubt.change.txns))
+            self.sim.occasions[Occasion.DOUBT_SKIPPED] += 1
         self.feed(written)
         if self.epoch == epoch and then is not None:
             then()
 
     def _perform_apply(self, effect: Apply, *_: object) -> None:
-        self.world.laws.committed(effect.change)
+        self.sim.invariants.committed(effect.change)
         if self.disk.aside is None:
-            self.world.laws.in_service(self.name, effect.register)
+            self.sim.invariants.in_service(self.name, effect.register)
         if effect.snapshot:
             self.backfill.wake()
-        self.moved_at.append(self.world.now)
-        delay_s = self.world.conditions.apply_delay()
+        self.moved_at.append(self.sim.now)
+        delay_s = self.sim.conditions.apply_delay()
         if delay_s > 0:
             self.after(delay_s, self._apply, effect.register)
         else:
@@ -581,14 +583,14 @@ class Node:
         position, votes = effect.change.position, (*effect.votes, own)
         digest = self.register.voters.digest
         certificate = Certificate(REPOSITORY, digest, effect.quorum, position, effect.ballot, votes, decision)
-        if flaw := self.world.flaw(certificate, self.register.voters):
+        if flaw := self.sim.flaw(certificate, self.register.voters):
             raise Broken(f"{self.name} makes an invalid certificate: {flaw}")
-        self.world.laws.decided(effect.change, effect.quorum)
+        self.sim.invariants.decided(effect.change, effect.quorum)
         if effect.change.handover and effect.change.requests[0].node != self.name:
-            self.world.occasions[Occasion.HANDOVER_FOUND] += 1
-        self.world.laws.agrees(self.name, self.register, self.disk)
-        if self.world.say is not None:
-            self.world.tell(self.name, f"decided {names(effect.change)} at {effect.ballot}")
+            self.sim.occasions[Occasion.HANDOVER_FOUND] += 1
+        self.sim.invariants.agrees(self.name, self.register, self.disk)
+        if self.sim.on_log is not None:
+            self.sim.log(self.name, f"decided {names(effect.change)} at {effect.ballot}")
         self._decided = Decided(effect.change, certificate)
 
     def _signed(self, kind: StatementKind, effect: Decide) -> SignedVote:
@@ -615,7 +617,7 @@ class Node:
 
     def _transmit(self, to: NodeId, message: Message) -> None:
         """Puts a message into the outbox for its receiver (M2). A crash before the outbox is emptied loses it."""
-        if (gathers_s := self.world.conditions.gathers(self.name)) is None:
+        if (gathers_s := self.sim.conditions.gathers(self.name)) is None:
             self._seal(to, (message,))
             return
         if to not in self._boxes:
@@ -627,25 +629,25 @@ class Node:
 
     def _seal(self, to: NodeId, messages: tuple[Message, ...]) -> None:
         """Sends an envelope with this node's current epoch and the incarnations that it has granted (R4, M5)."""
-        envelope = Envelope(messages, self.disk.epoch if self.world.amnesia else None, self.disk.incarnations)
-        self.world.conditions.transmit(self.world, self, to, envelope)
+        envelope = Envelope(messages, self.disk.epoch if self.sim.amnesia else None, self.disk.incarnations)
+        self.sim.conditions.transmit(self.sim, self, to, envelope)
 
     def deliver(self, to: NodeId, envelope: Envelope) -> None:
         """The envelope arrives if the receiver is up."""
-        world = self.world
-        receiver = world.nodes[to]
+        sim = self.sim
+        receiver = sim.nodes[to]
         if not receiver.up:
-            world.conditions.absent(world, self, to, envelope)
+            sim.conditions.absent(sim, self, to, envelope)
             return
-        if receiver.paused_until > world.now:
-            world.after(receiver.paused_until - world.now, self.deliver, to, envelope)
+        if receiver.paused_until > sim.now:
+            sim.after(receiver.paused_until - sim.now, self.deliver, to, envelope)
             return
-        counts, epoch = receiver.membership.hears(self, envelope), receiver.epoch
+        counts, epoch = receiver.membership.accepts(self, envelope), receiver.epoch
         for message in envelope.messages:
             if not receiver.open or receiver.epoch != epoch:
                 return
-            if world.say is not None:
-                world.tell(to, f"from {self.name}: {describe(message)}{'' if counts else ', from an older life'}")
+            if sim.on_log is not None:
+                sim.log(to, f"from {self.name}: {describe(message)}{'' if counts else ', from an older life'}")
             if not counts:
                 continue
             if isinstance(message, Claim | Prepare | Abort | Commit):
@@ -664,7 +666,7 @@ class Node:
         return reply
 
     def reaches(self, other: "Node") -> bool:
-        return other.open and self.world.conditions.reaches(self.world, self.name, other.name)
+        return other.open and self.sim.conditions.reaches(self.sim, self.name, other.name)
 
     # ------------------------------------------------------------ objects
 
@@ -673,18 +675,18 @@ class Node:
             if tries < 5:
                 self.after(0.2, self._stage, change, holders, tries + 1)
                 return
-            self.world.tell(self.name, f"objects of {names(change)}: {problem}")
+            self.sim.log(self.name, f"objects of {names(change)}: {problem}")
         elif change.packs:
-            self.world.tell(self.name, f"objects of {names(change)} are here")
+            self.sim.log(self.name, f"objects of {names(change)} are here")
         self.feed(ObjectsStaged(change.position.digest, problem))
 
     def get(self, change: Change | Needs, holders: tuple[NodeId, ...]) -> str:
         """Gets the objects of a change or a snapshot, fsynced; or returns why not."""
         if missing := [each for each in change.packs if not self.disk.holds((each,))]:
-            if not self.world.conditions.may_stage(self.name):
+            if not self.sim.conditions.may_stage(self.name):
                 return "nobody in reach has the objects"
-            others = (name for name in dict.fromkeys((*holders, *self.world.nodes)) if name != self.name)
-            nodes = [self.world.nodes[name] for name in others]
+            others = (name for name in dict.fromkeys((*holders, *self.sim.nodes)) if name != self.name)
+            nodes = [self.sim.nodes[name] for name in others]
             if not all(any(self.reaches(node) and node.disk.holds((each,)) for node in nodes) for each in missing):
                 return "nobody in reach has the objects"
         self._keep(change.position.digest if isinstance(change, Change) else SNAPSHOT, change.packs)
@@ -693,8 +695,8 @@ class Node:
     def get_files(self, change: Change) -> str:
         """Fetches a change's large files for a vote (L1). A node that only learns of a change does not need them."""
         if missing := set(change.files) - self.disk.files:
-            peers = (node for node in self.world.nodes.values() if node is not self and missing <= node.disk.files)
-            if not (self.world.conditions.may_stage(self.name) and any(map(self.reaches, peers))):
+            peers = (node for node in self.sim.nodes.values() if node is not self and missing <= node.disk.files)
+            if not (self.sim.conditions.may_stage(self.name) and any(map(self.reaches, peers))):
                 return "nobody in reach has the large files"
             self.disk.files |= missing
         return ""

@@ -13,7 +13,7 @@ from tests.scenarios.envelope import Envelope
 
 if TYPE_CHECKING:
     from tests.scenarios.cluster_node import Node
-    from tests.scenarios.world import World
+    from tests.scenarios.simulator import Simulator
 
 
 class Fault(Enum):
@@ -36,7 +36,7 @@ class Lie(Enum):
 
 
 class Occasion(Enum):
-    """What happens around packs, snapshots and handovers. ``World.occasions`` counts them."""
+    """What happens around packs, snapshots and handovers. ``Simulator.occasions`` counts them."""
 
     JOINED = "packs joined"
     SWEPT = "objects swept"
@@ -83,22 +83,22 @@ class Conditions:
         """How long messages collect in the outbox before they are sent in one envelope. ``None`` sends each one separately."""
         return None
 
-    def transmit(self, world: "World", sender: "Node", to: NodeId, envelope: Envelope) -> None:
+    def transmit(self, sim: "Simulator", sender: "Node", to: NodeId, envelope: Envelope) -> None:
         """An envelope is sent."""
-        delays = self.deliveries(world, sender.name, to, envelope)
-        if not delays and world.say is not None:
-            world.tell(sender.name, f"lost on the way to {to}: {envelope}")
+        delays = self.deliveries(sim, sender.name, to, envelope)
+        if not delays and sim.on_log is not None:
+            sim.log(sender.name, f"lost on the way to {to}: {envelope}")
         for delay_s in delays:
-            world.after(delay_s, sender.deliver, to, envelope)
+            sim.after(delay_s, sender.deliver, to, envelope)
 
-    def deliveries(self, world: "World", sender: NodeId, to: NodeId, envelope: Envelope) -> list[float]:
+    def deliveries(self, sim: "Simulator", sender: NodeId, to: NodeId, envelope: Envelope) -> list[float]:
         """The delay of each copy of an envelope. Without a copy it does not arrive."""
-        return [self.network_s] if self.reaches(world, sender, to) else []
+        return [self.network_s] if self.reaches(sim, sender, to) else []
 
-    def absent(self, world: "World", sender: "Node", to: NodeId, envelope: Envelope) -> None:
+    def absent(self, sim: "Simulator", sender: "Node", to: NodeId, envelope: Envelope) -> None:
         """An envelope arrives at a node that is down. It is lost, unless a subclass keeps it."""
 
-    def reaches(self, world: "World", one: NodeId, other: NodeId) -> bool:
+    def reaches(self, sim: "Simulator", one: NodeId, other: NodeId) -> bool:
         """Whether direct HTTP between two nodes works now."""
         return True
 
@@ -141,7 +141,7 @@ class Conditions:
         """Whether ``node`` can get objects from any node now. If not, it tries again later, and finally votes no."""
         return True
 
-    def crashes(self, world: "World", node: NodeId, before: Effect | Written | Pending) -> bool:
+    def crashes(self, sim: "Simulator", node: NodeId, before: Effect | Written | Pending) -> bool:
         """Whether ``node`` dies now, instead of performing this effect, syncing this write or being told of it. An
         implementation that returns true has already crashed the node."""
         return False

@@ -151,10 +151,10 @@ class Disk:
     def _settle(self, count: int) -> list[Pending]:
         settled, self.tail = self.tail[:count], self.tail[count:]
         for done in settled:
-            self._take(done)
+            self._apply(done)
         return settled
 
-    def _take(self, done: Pending) -> None:
+    def _apply(self, done: Pending) -> None:
         self.record, self.register = done.record, done.register
         epoch = self.epoch
         self.epoch = JournalEpoch(

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from node.protocol.messages import TransportReply, TransportRequest
 from node.protocol.recovery.epochs import JournalEpoch
 from node.protocol.recovery.incarnations import Incarnations
-from tests.scenarios.words import describe
+from tests.scenarios.descriptions import describe
 
 Message = TransportRequest | TransportReply
 
@@ -17,7 +17,7 @@ class Envelope:
 
     messages: tuple[Message, ...]
     epoch: JournalEpoch | None
-    """The sender's journal epoch when the envelope was sealed (M5). It is ``None`` in worlds where no disk is lost."""
+    """The sender's journal epoch when the envelope was sealed (M5). It is ``None`` in clusters where no disk is lost."""
     known: Incarnations
     """Newer incarnations that the sender has granted."""
 

@@ -14,7 +14,7 @@ from node.protocol.recovery.catch_up import HistoryRefused
 from node.protocol.recovery.snapshot import Snapshot
 from tests.scenarios.conditions import Occasion
 from tests.scenarios.disk import SNAPSHOT
-from tests.scenarios.laws import Broken
+from tests.scenarios.invariants import Broken
 from tests.scenarios.snapshots import history_of, snapshot_of
 from tests.scenarios.values import REPOSITORY
 
@@ -47,7 +47,7 @@ class Learner:
             self._known_committed.add(known_committed)
         if not self._busy:
             self._busy = True
-            node.after(node.world.conditions.direct_delay(), self._page, 0)
+            node.after(node.sim.conditions.direct_delay(), self._page, 0)
 
     def _page(self, failures: int) -> None:
         node = self._node
@@ -55,8 +55,8 @@ class Learner:
         if here.version >= self._up_to:
             self._busy, self._holders, self._known_committed = False, (), set()
             return
-        names = dict.fromkeys((*self._holders, *node.register.voters.nodes, *node.world.nodes))
-        peers = [peer for name in names if name != node.name and node.reaches(peer := node.world.nodes[name])]
+        names = dict.fromkeys((*self._holders, *node.register.voters.nodes, *node.sim.nodes))
+        peers = [peer for name in names if name != node.name and node.reaches(peer := node.sim.nodes[name])]
         for peer in peers:
             if peer.disk.register.position.version > here.version and self._of(peer):
                 return
@@ -67,12 +67,12 @@ class Learner:
         here = node.register.position
         page = history_of(peer, here.version)
         try:
-            proved = node.world.steps(node.register, page, self._known_committed)
+            proved = node.sim.steps(node.register, page, self._known_committed)
         except HistoryRefused as error:
             raise Broken(f"{node.name} refuses the history of {peer.name}: {error}") from error
         if not proved or any(node.get(step.change, (peer.name,)) for step in proved if step.needs_objects):
             needed = (pack for step in proved if step.needs_objects for pack in step.change.packs)
-            node.world.occasions[Occasion.PACKS_GONE] += self._gone(needed)
+            node.sim.occasions[Occasion.PACKS_GONE] += self._gone(needed)
             return False
         node.deleted_at_version = max(node.deleted_at_version, page.deleted_at_version)
         for step in proved[:-1]:
@@ -86,26 +86,26 @@ class Learner:
         for number, peer in enumerate(peers, 1):
             if node.reaches(peer) and (snapshot := snapshot_of(peer, node.register.position, self._known_committed)):
                 self.skipping = True
-                delay_s = node.world.conditions.download_delay(node.name)
-                node.after(delay_s, self._take, snapshot, node.register.position, peers[number:], failures)
+                delay_s = node.sim.conditions.download_delay(node.name)
+                node.after(delay_s, self._install, snapshot, node.register.position, peers[number:], failures)
                 return
         node.after(min(0.2 * (failures + 1), PAUSE_S_MAX), self._page, failures + 1)
 
-    def _take(self, snapshot: Snapshot, here: Position, others: list["Node"], failures: int) -> None:
+    def _install(self, snapshot: Snapshot, here: Position, others: list["Node"], failures: int) -> None:
         node, needs = self._node, snapshot.register.needs(here.version)
         if snapshot.register.position.version > node.register.position.version:
             if not snapshot.register.voters.may_follow(node.register.voters):
                 raise Broken(f"{node.name} refuses a good snapshot for its voters")
-            node.world.occasions[Occasion.HANDOVER_SKIPPED] += snapshot.register.voters != node.register.voters
+            node.sim.occasions[Occasion.HANDOVER_SKIPPED] += snapshot.register.voters != node.register.voters
         if node.get(needs, ()):
             self.skipping = False
-            node.world.occasions[Occasion.REPLACED] += self._gone(needs.packs)
+            node.sim.occasions[Occasion.REPLACED] += self._gone(needs.packs)
             self._skip(others, failures)
             return
         op = SnapshotOp(REPOSITORY, snapshot.entry.change, snapshot.register)
-        node.write(op, snapshot.entry.certificate, lambda: self._taken(here))
+        node.write(op, snapshot.entry.certificate, lambda: self._installed(here))
 
-    def _taken(self, before: Position) -> None:
+    def _installed(self, before: Position) -> None:
         self.skipping = False
         if not self._node.disk.failed:  # else the snapshot may be on the disk at the next start
             self._node.disk.stage.pop(SNAPSHOT, None)
@@ -113,7 +113,7 @@ class Learner:
 
     def _gone(self, packs: Iterable[PackRef]) -> bool:
         """Whether one of them is on no disk."""
-        return any(not any(node.disk.holds((pack,)) for node in self._node.world.nodes.values()) for pack in packs)
+        return any(not any(node.disk.holds((pack,)) for node in self._node.sim.nodes.values()) for pack in packs)
 
     def _learned(self, before: Position) -> None:
         """Continues with the next page. If the journal accepted nothing, there is a pause first."""

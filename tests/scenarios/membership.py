@@ -1,14 +1,14 @@
 """Decides whether a test node may answer, and rejoins it after a lost disk, like ``node/membership/`` (R4). The state machine
 is the real one (``node/protocol/recovery/rejoin.py``).
 
-Without ``World.amnesia`` none of this happens. With it, a starting node asks all others what they have seen of it before it
+Without ``Simulator.amnesia`` none of this happens. With it, a starting node asks all others what they have seen of it before it
 sends anything else. A new journal is told that its cluster was founded without it. A node that is older than what was seen of
 it marks itself.
 
 Every message of a node carries its state, requests included. Its receiver remembers that until its process ends (a real node
 writes it to its disk every few seconds). If an answering node has received any later message, a disk that was set back must be
-noticed; that is a law here. If no reachable node has, nothing is guaranteed: then the operator runs ``rejoin``, as the
-documents demand (``World.unnoticed`` counts these). Of the heartbeats, only those are simulated that tell a node why its
+noticed; that is an invariant here. If no reachable node has, nothing is guaranteed: then the operator runs ``rejoin``, as the
+documents demand (``Simulator.unnoticed`` counts these). Of the heartbeats, only those are simulated that tell a node why its
 messages are refused.
 """
 
@@ -47,7 +47,7 @@ from node.protocol.recovery.rejoin_states import RejoinStep
 from tests.scenarios.conditions import Occasion
 from tests.scenarios.disk import SNAPSHOT
 from tests.scenarios.envelope import Envelope
-from tests.scenarios.laws import Broken
+from tests.scenarios.invariants import Broken
 from tests.scenarios.snapshots import history_of, snapshot_of
 from tests.scenarios.values import REPOSITORY
 
@@ -68,12 +68,12 @@ class Membership:
     def __init__(self, node: "Node") -> None:
         self._node = node
         self._seen: dict[NodeId, JournalEpoch] = {}
-        self._told: Incarnations = ()
+        self._reported: Incarnations = ()
         self._arrived: dict[NodeId, JournalEpoch] = {}
-        """The epoch with the most writes in any message from each node. Only the law uses it, not the node."""
+        """The epoch with the most writes in any message from each node. Only the invariant uses it, not the node."""
         self._heard: dict[NodeId, tuple[str, MemberRecord]] = {}
         self.machine: Rejoin | None = None
-        self._wish = 0
+        self._timer = 0
         self._asked = False
         self._heartbeat = False
 
@@ -83,11 +83,11 @@ class Membership:
         node, disk = self._node, self._node.disk
         epoch = disk.epoch
         disk.epoch = replace(epoch, boot=epoch.boot + 1, boot_id=f"{node.name} life {node.epoch}", writes_at_boot=epoch.writes)
-        if not node.world.amnesia:
+        if not node.sim.amnesia:
             node.begin()
         elif disk.member_record.state is MemberState.REJOINING:
             self._rejoin()
-        elif node.world.now == 0.0:
+        elif node.sim.now == 0.0:
             self._asked = True
             node.begin()
         else:
@@ -96,17 +96,17 @@ class Membership:
 
     def _hello(self) -> None:
         """Asks every node once for its member record, and for what it has seen of this node."""
-        world, node = self._node.world, self._node
+        sim, node = self._node.sim, self._node
         for peer in self._others:
-            world.after(world.conditions.direct_delay(), self._greet, peer, node.epoch)
+            sim.after(sim.conditions.direct_delay(), self._greet, peer, node.epoch)
 
     def _greet(self, peer: "Node", epoch: int) -> None:
-        node, world = self._node, self._node.world
+        node, sim = self._node, self._node.sim
         if not self.in_reach(peer) or node.epoch != epoch or not node.up:
             return
         peer.membership.counts(node.name, node.disk.epoch)
         seen = peer.membership._seen.get(node.name)
-        delay_s = world.conditions.answer_delay()
+        delay_s = sim.conditions.answer_delay()
         arrived = peer.membership._arrived.get(node.name)
         node.after(delay_s, self._met, peer.name, peer.disk.epoch, peer.disk.member_record, seen, arrived)
 
@@ -143,7 +143,7 @@ class Membership:
                 self._hello()
                 node.after(KNOCK_S, self._consider)
         elif disk.set_back:
-            node.world.unnoticed += 1
+            node.sim.unnoticed += 1
             self.lose("an operator restored an old copy, and says so")
         else:
             node.begin()
@@ -151,7 +151,7 @@ class Membership:
     def lose(self, reason: str) -> None:
         """Durably marks the node as rejoining. From now on it answers nothing."""
         node, disk = self._node, self._node.disk
-        node.world.tell(node.name, f"must rejoin: {reason}")
+        node.sim.log(node.name, f"must rejoin: {reason}")
         was_open = node.member
         if was_open:
             node.crash()  # drops its machines with everything that they wait for
@@ -161,7 +161,7 @@ class Membership:
         else:
             self._rejoin()
 
-    def hears(self, sender: "Node", envelope: Envelope) -> bool:
+    def accepts(self, sender: "Node", envelope: Envelope) -> bool:
         """Records the sender's state from an envelope. Returns False if its epoch is outdated, so that it must be ignored."""
         self.learn(envelope.known)
         epoch = envelope.epoch
@@ -174,12 +174,12 @@ class Membership:
 
     def learn(self, known: Incarnations) -> None:
         if known:
-            self._told = merged(self._told, known)
+            self._reported = merged(self._reported, known)
 
     @property
     def known(self) -> Incarnations:
         """The newest incarnations that this node has granted or was told of."""
-        return merged(self._node.disk.incarnations, self._told) if self._told else self._node.disk.incarnations
+        return merged(self._node.disk.incarnations, self._reported) if self._reported else self._node.disk.incarnations
 
     def refused(self, peer: "Node") -> bool:
         """A message of this node was older than what ``peer`` has seen. The next heartbeat says so."""
@@ -195,7 +195,7 @@ class Membership:
 
     def counts(self, peer: NodeId, epoch: JournalEpoch | None) -> bool:
         """Remembers the state of ``peer``. False for an epoch that is older than was seen."""
-        return epoch is None or not self._node.world.amnesia or self.counted(peer, epoch)
+        return epoch is None or not self._node.sim.amnesia or self.counted(peer, epoch)
 
     def counted(self, peer: NodeId, epoch: JournalEpoch) -> bool:
         counts, self._seen[peer] = merge_epochs(self._seen.get(peer), epoch)
@@ -203,11 +203,11 @@ class Membership:
 
     @property
     def _others(self) -> list["Node"]:
-        return [peer for peer in self._node.world.nodes.values() if peer is not self._node]
+        return [peer for peer in self._node.sim.nodes.values() if peer is not self._node]
 
     def in_reach(self, peer: "Node") -> bool:
-        node, world = self._node, self._node.world
-        return peer.up and peer.paused_until <= world.now and world.conditions.reaches(world, node.name, peer.name)
+        node, sim = self._node, self._node.sim
+        return peer.up and peer.paused_until <= sim.now and sim.conditions.reaches(sim, node.name, peer.name)
 
     # ------------------------------------------------------------ answers to a rejoining node
 
@@ -235,7 +235,7 @@ class Membership:
         held = HeldRecord(REPOSITORY, disk.register.voters, record.promised, record.accepted, record.committed)
         if disk.departure and disk.departure.committed.version > record.committed.version:
             known, held = True, HeldRecord(REPOSITORY, disk.departure.voters, NO_BALLOT, None, disk.departure.committed)
-        wanted = message.repositories or not self._node.world.placed
+        wanted = message.repositories or not self._node.sim.placed
         records = (held,) if granted and known and wanted and not disk.unrestored else ()
         unrestored = (REPOSITORY,) if message.repositories and disk.unrestored else ()
         seen = tuple((peer, epoch) for peer, epoch in sorted(self._seen.items()) if granted and peer != sender)
@@ -248,10 +248,10 @@ class Membership:
         node.open = False
         self.machine = Rejoin(
             node.name,
-            node.world.members,
+            node.sim.members,
             incarnation=disk.epoch.incarnation,
             tried=disk.member_record.tried,
-            spread=node.world.conditions.spread(node.name),
+            spread=node.sim.conditions.spread(node.name),
         )
         self._feed(Begin())
 
@@ -262,37 +262,37 @@ class Membership:
         before = machine.step
         effects = machine.handle(event, node.clock())
         if machine.step is not before:
-            node.world.tell(node.name, f"rejoining: {before.name} → {machine.step.name}")
+            node.sim.log(node.name, f"rejoining: {before.name} → {machine.step.name}")
         for effect in effects:
             match effect:
                 case Ask(to, message):
-                    world = node.world
-                    world.after(world.conditions.direct_delay(), self._ask, world.nodes[to], message, node.epoch)
+                    sim = node.sim
+                    sim.after(sim.conditions.direct_delay(), self._send_request, sim.nodes[to], message, node.epoch)
                 case Keep(incarnation):
                     node.after(0.001, self._keep, incarnation)
                 case Restore():
-                    node.after(node.world.conditions.direct_delay(), self._restore, effect)
+                    node.after(node.sim.conditions.direct_delay(), self._restore, effect)
                 case Clear():
                     node.after(0.001, self._clear, effect)
                 case Wake(at):
-                    self._wish += 1
-                    node.after(max(0.001, (at - node.clock()) / node.rate), self._tick, self._wish)
+                    self._timer += 1
+                    node.after(max(0.001, (at - node.clock()) / node.rate), self._tick, self._timer)
                 case _:
                     pass
 
-    def _tick(self, wish: int) -> None:
-        if wish == self._wish:
+    def _tick(self, timer: int) -> None:
+        if timer == self._timer:
             self._feed(Tick())
 
-    def _ask(self, peer: "Node", message: Enrol | AcceptorRecords, epoch: int) -> None:
-        node, world = self._node, self._node.world
+    def _send_request(self, peer: "Node", message: Enrol | AcceptorRecords, epoch: int) -> None:
+        node, sim = self._node, self._node.sim
         if not self.in_reach(peer) or not peer.member or node.epoch != epoch:
             return
         if isinstance(message, Enrol):
             answer: Enrolment | AcceptorPage = peer.membership.enrol(node.name, message)
         else:
             answer = peer.membership.page(node.name, message)
-        node.after(world.conditions.answer_delay(), self._answered, peer, answer)
+        node.after(sim.conditions.answer_delay(), self._answered, peer, answer)
 
     def _answered(self, peer: "Node", answer: Enrolment | AcceptorPage) -> None:
         if self.believes(peer, answer):
@@ -311,8 +311,8 @@ class Membership:
     def _keep(self, incarnation: int) -> None:
         disk = self._node.disk
         disk.member_record = replace(disk.member_record, tried=max(disk.member_record.tried, incarnation))
-        self._node.world.attempts += 1
-        disk.attempt = f"attempt {self._node.world.attempts}"
+        self._node.sim.attempts += 1
+        disk.attempt = f"attempt {self._node.sim.attempts}"
         self._feed(Kept(incarnation, disk.attempt))
 
     def restore(self, wanted: Restore) -> str:
@@ -327,15 +327,15 @@ class Membership:
 
     def _learn(self, wanted: Restore) -> str:
         """Copies history from any node that has it, and falls back to a snapshot (R4.3, K9)."""
-        node, disk, world = self._node, self._node.disk, self._node.world
-        for peer in (world.nodes[name] for name in wanted.holders):
+        node, disk, sim = self._node, self._node.disk, self._node.sim
+        for peer in (sim.nodes[name] for name in wanted.holders):
             here = disk.register.position
             if here.version >= wanted.committed.version:
                 break
             if not (self.in_reach(peer) and peer.open):
                 continue
             page = history_of(peer, here.version)
-            proved = world.steps(disk.register, page, {wanted.committed})
+            proved = sim.steps(disk.register, page, {wanted.committed})
             for step in proved:
                 if step.needs_objects:
                     if not peer.disk.holds(step.change.packs):
@@ -344,8 +344,8 @@ class Membership:
                 record, verdict = CommitOp(REPOSITORY, step.change).on(disk.record)
                 if verdict is not WriteVerdict.DONE:
                     raise Broken(f"{node.name} learns {step.change.position} and its record says {verdict.value}")
-                disk.learn(record, world.value(disk.register, step.change), HistoryEntry(step.change, step.certificate, 0))
-                world.laws.committed(step.change)
+                disk.learn(record, sim.value(disk.register, step.change), HistoryEntry(step.change, step.certificate, 0))
+                sim.invariants.committed(step.change)
             if disk.register.position.version < wanted.committed.version:
                 self._skip(peer, wanted)
         return "" if disk.register.position.version >= wanted.committed.version else "nobody in reach has that history"
@@ -359,11 +359,11 @@ class Membership:
         record, verdict = SnapshotOp(REPOSITORY, snapshot.entry.change, snapshot.register).on(disk.record)
         if verdict is not WriteVerdict.DONE:
             raise Broken(f"{node.name} takes a snapshot of {snapshot.register.position} and its record says {verdict.value}")
-        node.world.laws.snapshot(node.name, disk.record, record, snapshot.register)
+        node.sim.invariants.snapshot(node.name, disk.record, record, snapshot.register)
         disk.learn(record, snapshot.register, snapshot.entry)
         disk.stage.pop(SNAPSHOT, None)
-        node.world.occasions[Occasion.REJOINED] += 1
-        node.world.tell(node.name, f"rejoining: took a snapshot of version {record.committed.version}")
+        node.sim.occasions[Occasion.REJOINED] += 1
+        node.sim.log(node.name, f"rejoining: took a snapshot of version {record.committed.version}")
 
     def _take_over(self, wanted: Restore) -> str:
         """Adopts ``promised`` and ``accepted`` with their ballots, without sending a vote."""
@@ -371,7 +371,7 @@ class Membership:
         accepted = wanted.accepted
         change = accepted.change if accepted is not None else None
         if change is not None and change.base == disk.register.position and not disk.holds(change.packs):
-            peers = (self._node.world.nodes[name] for name in wanted.holders)
+            peers = (self._node.sim.nodes[name] for name in wanted.holders)
             if not any(self.in_reach(peer) and peer.disk.holds(change.packs) for peer in peers):
                 return "nobody in reach has the objects"
             disk.keep(change.position.digest, change.packs)
@@ -395,7 +395,7 @@ class Membership:
     def _clear(self, effect: Clear) -> None:
         node, disk = self._node, self._node.disk
         self.keep(effect.incarnations)
-        disk.unrestored = node.world.placed
+        disk.unrestored = node.sim.placed
         founders = {uuid for _, record in self._heard.values() for uuid in record.founders}
         disk.member_record = MemberRecord(MemberState.MEMBER, tuple(sorted(founders)), tried=disk.member_record.tried)
         disk.epoch = replace(disk.epoch, incarnation=effect.incarnation)
@@ -404,8 +404,8 @@ class Membership:
         assert self.machine is not None
         assert self.machine.step is RejoinStep.DONE
         self.machine = None
-        node.world.rejoined += 1
-        node.world.tell(node.name, f"rejoined in incarnation {effect.incarnation}")
+        node.sim.rejoined += 1
+        node.sim.log(node.name, f"rejoined in incarnation {effect.incarnation}")
         node.begin()
 
 

@@ -29,36 +29,36 @@ class Mover:
         self._node.submit(txn, ChangeKind.HANDOVER, (), handover=Handover(old, old.successor(nodes, listed)))
 
     def check_readiness(self, effect: CheckReadiness) -> None:
-        world = self._node.world
+        sim = self._node.sim
         for name in effect.voters.nodes:
-            until = world.now + effect.within_s
-            self._node.after(world.conditions.direct_delay(), self._poll, world.nodes[name], effect.base, until)
+            until = sim.now + effect.within_s
+            self._node.after(sim.conditions.direct_delay(), self._poll, sim.nodes[name], effect.base, until)
 
     def _poll(self, peer: "Node", base: Position, until: float) -> None:
-        node, world = self._node, self._node.world
+        node, sim = self._node, self._node.sim
         if self._answers(peer):
             if peer.disk.is_whole(base.version):
-                node.after(world.conditions.answer_delay(), node.feed, Ready(peer.name, base))
+                node.after(sim.conditions.answer_delay(), node.feed, Ready(peer.name, base))
                 return
             peer.catch_up(base.version, (node.name,), base)
-        if world.now < until:
+        if sim.now < until:
             node.after(POLL_S, self._poll, peer, base, until)
         else:
-            world.occasions[Occasion.NOT_READY] += 1
+            sim.occasions[Occasion.NOT_READY] += 1
 
     def _answers(self, peer: "Node") -> bool:
-        return peer is self._node or (self._node.reaches(peer) and peer.paused_until <= peer.world.now)
+        return peer is self._node or (self._node.reaches(peer) and peer.paused_until <= peer.sim.now)
 
     def leave(self) -> None:
         """Drops the copy if that is allowed now. The node restarts, which ends all work on the repository."""
-        node, world, register = self._node, self._node.world, self._node.register
+        node, sim, register = self._node, self._node.sim, self._node.register
         if node.name in register.voters.nodes or not register.position.version or node.disk.tail or node.disk.failed:
             return
-        voters = (world.nodes[name] for name in register.voters.nodes)
+        voters = (sim.nodes[name] for name in register.voters.nodes)
         if not all(self._answers(voter) and voter.disk.is_whole(register.position.version) for voter in voters):
             return
         node.crash()
-        node.disk.depart(Moved(register.position, register.voters), world.voters)
-        world.tell(node.name, "has dropped its copy")
-        world.laws.left(node.name, register)
+        node.disk.depart(Moved(register.position, register.voters), sim.voters)
+        sim.log(node.name, "has dropped its copy")
+        sim.invariants.left(node.name, register)
         node.start()

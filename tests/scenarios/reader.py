@@ -48,7 +48,7 @@ class Reading:
     until: float
     seen: int
     """The highest version that any client could know when the read began."""
-    told: Callable[[Register], None]
+    on_served: Callable[[Register], None]
     pause_s: float = PAUSE_S
     asked: VoterSet | None = None
     wall: Barrier | None = None
@@ -66,30 +66,30 @@ class Reader:
 
     # ------------------------------------------------------------ questions
 
-    def ask(self, then: Callable[[Answers], None]) -> None:
-        node, world = self._node, self._node.world
+    def query(self, then: Callable[[Answers], None]) -> None:
+        node, sim = self._node, self._node.sim
         own = {} if node.disk.aside or node.voter.abstains else {node.name: node.status()}
         question = Question(then, own, node.register.voters, node.register.position)
         if self._enough(question):
             return
         for name in node.register.voters.nodes:
             if name != node.name and name not in node.suspected:
-                world.after(world.conditions.direct_delay(), self._asked, world.nodes[name], question, node.epoch)
+                sim.after(sim.conditions.direct_delay(), self._on_query, sim.nodes[name], question, node.epoch)
         node.after(ASK_TIMEOUT_S, self._give_up, question)
 
-    def _asked(self, peer: "Node", question: Question, epoch: int) -> None:
-        node, world = self._node, self._node.world
+    def _on_query(self, peer: "Node", question: Question, epoch: int) -> None:
+        node, sim = self._node, self._node.sim
         if question.closed or not node.reaches(peer):
             return
-        if (left_s := peer.paused_until - world.now) > 0:
-            world.after(left_s, self._asked, peer, question, epoch)
+        if (left_s := peer.paused_until - sim.now) > 0:
+            sim.after(left_s, self._on_query, peer, question, epoch)
             return
         if not peer.disk.aside:
             if question.voters.number > peer.register.voters.number:
                 peer.catch_up(question.committed.version, (node.name,), question.committed)
-            delay_s = world.conditions.answer_delay()
+            delay_s = sim.conditions.answer_delay()
             said = (peer, question, peer.status(), peer.disk.epoch, peer.disk.incarnations)
-            world.after(delay_s, node.if_alive, epoch, self._answered, said)
+            sim.after(delay_s, node.if_alive, epoch, self._answered, said)
 
     def _answered(self, peer: "Node", question: Question, status: Status, epoch: JournalEpoch, known: Incarnations) -> None:
         self._node.membership.learn(known)
@@ -123,18 +123,18 @@ class Reader:
 
     # ------------------------------------------------------------ reads
 
-    def read(self, timeout_s: float, told: Callable[[Register], None]) -> None:
-        """Starts a linearizable read (R5). Calls ``told`` with the value if the read is served."""
-        world = self._node.world
-        self._ask_again(Reading(world.now, world.now + timeout_s, world.laws.seen, told))
+    def read(self, timeout_s: float, on_served: Callable[[Register], None]) -> None:
+        """Starts a linearizable read (R5). Calls ``on_served`` with the value if the read is served."""
+        sim = self._node.sim
+        self._query_again(Reading(sim.now, sim.now + timeout_s, sim.invariants.seen, on_served))
 
-    def _ask_again(self, reading: Reading) -> None:
+    def _query_again(self, reading: Reading) -> None:
         reading.asked = self._node.register.voters
         reading.turn += 1
-        self.ask(lambda answers: self._known(reading, answers))
+        self.query(lambda answers: self._known(reading, answers))
 
     def _known(self, reading: Reading, answers: Answers) -> None:
-        node, world = self._node, self._node.world
+        node, sim = self._node, self._node.sim
         if not answers:
             self._later(reading, reading.pause_s)
             return
@@ -143,10 +143,10 @@ class Reader:
         if self._serve(reading, wall.applied):
             return
         self._prefetch(wall, answers)
-        if wall.doubtful and world.now - reading.began_at > world.timing.prepare_s:
+        if wall.doubtful and sim.now - reading.began_at > sim.timing.prepare_s:
             node.feed(SettleNow(wall.applied - 1))
         self._waiting.append(reading)
-        self._later(reading, reading.pause_s if wall.doubtful else reading.until - world.now)
+        self._later(reading, reading.pause_s if wall.doubtful else reading.until - sim.now)
         reading.pause_s = min(reading.pause_s * 2, PAUSE_MAX_S)
 
     def _prefetch(self, wall: Barrier, answers: Answers) -> None:
@@ -162,8 +162,8 @@ class Reader:
             return
         if reading in self._waiting:
             self._waiting.remove(reading)
-        if self._node.world.now < reading.until:
-            self._ask_again(reading)
+        if self._node.sim.now < reading.until:
+            self._query_again(reading)
 
     def _serve(self, reading: Reading, wanted: int) -> bool:
         node = self._node
@@ -172,11 +172,11 @@ class Reader:
         assert reading.wall is not None
         assert reading.asked is not None
         if not reading.wall.holds(reading.asked, node.applied.voters):
-            node.world.occasions[Occasion.READ_AGAIN] += 1
+            node.sim.occasions[Occasion.READ_AGAIN] += 1
             return False
         reading.done = True
-        node.world.laws.served(node.name, node.applied.position, reading.seen)
-        reading.told(node.applied)
+        node.sim.invariants.served(node.name, node.applied.position, reading.seen)
+        reading.on_served(node.applied)
         return True
 
     def applied(self) -> None:

@@ -25,40 +25,40 @@ class Restorer:
     def __init__(self, node: "Node") -> None:
         self._node = node
 
-    def ask(self) -> None:
-        node, world = self._node, self._node.world
+    def query(self) -> None:
+        node, sim = self._node, self._node.sim
         if not node.disk.unrestored:
             return
         pages: dict[NodeId, AcceptorPage] = {}
-        for peer in world.nodes.values():
+        for peer in sim.nodes.values():
             if peer is not node:
-                node.after(world.conditions.direct_delay() + world.conditions.answer_delay(), self._asked, peer, pages)
-        node.after(ROUND_S, self.ask)
+                node.after(sim.conditions.direct_delay() + sim.conditions.answer_delay(), self._on_query, peer, pages)
+        node.after(ROUND_S, self.query)
 
-    def _asked(self, peer: "Node", pages: dict[NodeId, AcceptorPage]) -> None:
+    def _on_query(self, peer: "Node", pages: dict[NodeId, AcceptorPage]) -> None:
         node = self._node
         if node.disk.unrestored and peer.member and node.membership.in_reach(peer):
             question = AcceptorRecords(node.incarnation, "", repositories=(REPOSITORY,))
             page = peer.membership.page(node.name, question)
-            node.after(node.world.conditions.answer_delay(), self._answered, peer, page, pages)
+            node.after(node.sim.conditions.answer_delay(), self._answered, peer, page, pages)
 
     def _answered(self, peer: "Node", page: AcceptorPage, pages: dict[NodeId, AcceptorPage]) -> None:
-        node, world = self._node, self._node.world
+        node, sim = self._node, self._node.sim
         if not (node.disk.unrestored and page.granted and node.membership.believes(peer, page)):
             return
         pages[peer.name] = page
         node.membership.keep(page.incarnations)
-        wanted = rejoin_repository.decide(node.name, REPOSITORY, world.voters, pages)
+        wanted = rejoin_repository.decide(node.name, REPOSITORY, sim.voters, pages)
         if not isinstance(wanted, Restore):
-            world.tell(node.name, f"cannot restore yet: {wanted.reason}")
-            world.occasions[Occasion.RESTORE_WAITS] += "handover" in wanted.reason
+            sim.log(node.name, f"cannot restore yet: {wanted.reason}")
+            sim.occasions[Occasion.RESTORE_WAITS] += "handover" in wanted.reason
             return
         if node.name not in wanted.voters.nodes:
-            world.laws.restored_without_copy(node.name, wanted.voters)
-            node.disk.depart(Moved(wanted.committed, wanted.voters), world.voters)
+            sim.invariants.restored_without_copy(node.name, wanted.voters)
+            node.disk.depart(Moved(wanted.committed, wanted.voters), sim.voters)
         elif node.membership.restore(wanted):
             return
         node.disk.unrestored = False
-        world.occasions[Occasion.RESTORED] += wanted.voters.number > 0
-        world.tell(node.name, f"restored under set {wanted.voters.number}")
+        sim.occasions[Occasion.RESTORED] += wanted.voters.number > 0
+        sim.log(node.name, f"restored under set {wanted.voters.number}")
         node.begin()

@@ -41,11 +41,11 @@ from node.protocol.model.refs import Ref
 from node.protocol.model.register import Register
 from node.protocol.recovery.epochs import MemberRecord, MemberState
 from tests.scenarios.conditions import Conditions
+from tests.scenarios.descriptions import describe, describe_record
 from tests.scenarios.disk import Disk, new_epoch
 from tests.scenarios.envelope import Envelope
+from tests.scenarios.simulator import Simulator
 from tests.scenarios.values import REPOSITORY, creation, oid, pack, update
-from tests.scenarios.words import describe, describe_record
-from tests.scenarios.world import World
 
 
 @dataclass(slots=True)
@@ -59,7 +59,7 @@ class Rule:
     left: int
 
 
-class Stage(Conditions):
+class ScriptedConditions(Conditions):
     """Conditions without faults, except those in the script."""
 
     def __init__(self) -> None:
@@ -69,7 +69,7 @@ class Stage(Conditions):
         self.without_objects: set[NodeId] = set()
         self.crash_before: dict[NodeId, str] = {}
 
-    def deliveries(self, world: World, sender: NodeId, to: NodeId, envelope: Envelope) -> list[float]:
+    def deliveries(self, sim: Simulator, sender: NodeId, to: NodeId, envelope: Envelope) -> list[float]:
         (message,) = envelope.messages
         kind = type(message).__name__.lower()
         for rule in self.rules:
@@ -77,18 +77,18 @@ class Stage(Conditions):
                 rule.left -= 1
                 if rule.what == "hold":
                     self.held.append((sender, to, envelope))
-                    world.tell(sender, f"kept back on the way to {to}: {describe(message)}")
+                    sim.log(sender, f"kept back on the way to {to}: {describe(message)}")
                     return [float("inf")]
                 return [] if rule.what == "drop" else [self.network_s, self.network_s * 2]
-        return super().deliveries(world, sender, to, envelope)
+        return super().deliveries(sim, sender, to, envelope)
 
-    def reaches(self, world: World, one: NodeId, other: NodeId) -> bool:
+    def reaches(self, sim: Simulator, one: NodeId, other: NodeId) -> bool:
         return one not in self.away and other not in self.away
 
     def may_stage(self, node: NodeId) -> bool:
         return node not in self.without_objects
 
-    def crashes(self, world: World, node: NodeId, before: Effect | Written) -> bool:
+    def crashes(self, sim: Simulator, node: NodeId, before: Effect | Written) -> bool:
         wanted = self.crash_before.get(node)
         if wanted is None or wanted != effect_name(before):
             return False
@@ -108,14 +108,14 @@ class Script:
     """Runs one file's blocks in order."""
 
     def __init__(self) -> None:
-        self._stage = Stage()
-        self._world: World | None = None
-        self._said: list[str] = []
+        self._conditions = ScriptedConditions()
+        self._sim: Simulator | None = None
+        self._transcript: list[str] = []
         self._snapshots: dict[NodeId, Disk] = {}
 
     @property
-    def said(self) -> list[str]:
-        return self._said
+    def transcript(self) -> list[str]:
+        return self._transcript
 
     def play(self, text: str) -> str:
         """Runs a script, and returns its text with the results of this run."""
@@ -134,24 +134,24 @@ class Script:
                 if command and not command.startswith("#"):
                     self.do(command)
             block = []
-            out += ["----", *(self._said or ["(nothing)"]), ""]
-            self._said = []
+            out += ["----", *(self._transcript or ["(nothing)"]), ""]
+            self._transcript = []
         while out and not out[-1]:
             out.pop()
         return "\n".join(out) + "\n"
 
     @property
-    def world(self) -> World:
-        assert self._world is not None, "a script begins with 'cluster'"
-        return self._world
+    def sim(self) -> Simulator:
+        assert self._sim is not None, "a script begins with 'cluster'"
+        return self._sim
 
     def do(self, command: str) -> None:
         name, *words = command.split()
         doing: Callable[..., Any] = getattr(self, f"_do_{name}")
         doing(*words)
 
-    def _say(self, now: float, node: NodeId, text: str) -> None:
-        self._said.append(f"{now:7.3f}  {node}  {text}")
+    def _record(self, now: float, node: NodeId, text: str) -> None:
+        self._transcript.append(f"{now:7.3f}  {node}  {text}")
 
     def _do_cluster(self, size: str, *words: str) -> None:
         self._do_placed(size, "0", *words)
@@ -160,76 +160,82 @@ class Script:
         voters = VoterSet.of(NodeId(f"node-{n}") for n in range(1, (int(first) or int(size)) + 1))
         amnesia = "amnesia" in words
         quorum = next((word for word in words if word != "amnesia"), "majority")
-        self._world = World(
-            int(size), self._stage, quorum=quorum, say=self._say, history=[creation(voters)], amnesia=amnesia, voters=int(first)
+        self._sim = Simulator(
+            int(size),
+            self._conditions,
+            quorum=quorum,
+            on_log=self._record,
+            history=[creation(voters)],
+            amnesia=amnesia,
+            voters=int(first),
         )
 
     def _do_handover(self, node: str, txn: str, *numbers: str) -> None:
-        self._say(self.world.now, NodeId(node), f"handover {txn}: to {', '.join(numbers)}")
-        self.world.nodes[NodeId(node)].mover.hand_over(TxnId(txn), (NodeId(f"node-{n}") for n in numbers))
+        self._record(self.sim.now, NodeId(node), f"handover {txn}: to {', '.join(numbers)}")
+        self.sim.nodes[NodeId(node)].mover.hand_over(TxnId(txn), (NodeId(f"node-{n}") for n in numbers))
 
     def _do_leave(self, node: str) -> None:
-        self.world.nodes[NodeId(node)].mover.leave()
+        self.sim.nodes[NodeId(node)].mover.leave()
 
     def _do_wipe(self, name: str) -> None:
         """The node dies and loses its disk. The next start finds an empty one."""
-        world, node = self.world, self.world.nodes[NodeId(name)]
+        sim, node = self.sim, self.sim.nodes[NodeId(name)]
         if node.up:
             node.crash()
-        world.laws.destroyed(node.name, node.disk)
-        epoch = new_epoch(f"{name} of {world.now}")
-        node.disk = Disk(Register(REPOSITORY, world.voters), epoch=epoch, member_record=MemberRecord(MemberState.NEW))
-        world.tell(node.name, "DISK LOST")
+        sim.invariants.destroyed(node.name, node.disk)
+        epoch = new_epoch(f"{name} of {sim.now}")
+        node.disk = Disk(Register(REPOSITORY, sim.voters), epoch=epoch, member_record=MemberRecord(MemberState.NEW))
+        sim.log(node.name, "DISK LOST")
 
     def _do_snapshot(self, name: str) -> None:
-        self._snapshots[NodeId(name)] = self.world.nodes[NodeId(name)].disk.copy()
+        self._snapshots[NodeId(name)] = self.sim.nodes[NodeId(name)].disk.copy()
 
     def _do_restore(self, name: str) -> None:
-        node = self.world.nodes[NodeId(name)]
+        node = self.sim.nodes[NodeId(name)]
         if node.up:
             node.crash()
-        self.world.laws.destroyed(node.name, node.disk)
+        self.sim.invariants.destroyed(node.name, node.disk)
         node.disk = self._snapshots.pop(node.name)
-        self.world.tell(node.name, "DISK SET BACK")
+        self.sim.log(node.name, "DISK SET BACK")
 
     def _do_push(self, node: str, txn: str, branch: str, old: str, new: str, packed: str = "") -> None:
-        self._say(self.world.now, NodeId(node), f"push {txn}: {branch} {old} → {new}")
+        self._record(self.sim.now, NodeId(node), f"push {txn}: {branch} {old} → {new}")
         packs = (pack(txn),) if packed else ()
-        self.world.nodes[NodeId(node)].submit(TxnId(txn), ChangeKind.UPDATE, (update(branch, old, new),), packs)
+        self.sim.nodes[NodeId(node)].submit(TxnId(txn), ChangeKind.UPDATE, (update(branch, old, new),), packs)
 
     def _do_branches(self, node: str, txn: str, count: str) -> None:
-        self._say(self.world.now, NodeId(node), f"push {txn}: {count} branches")
+        self._record(self.sim.now, NodeId(node), f"push {txn}: {count} branches")
         updates = tuple(update(f"b{number}", "-", "a") for number in range(int(count)))
-        self.world.nodes[NodeId(node)].submit(TxnId(txn), ChangeKind.UPDATE, updates)
+        self.sim.nodes[NodeId(node)].submit(TxnId(txn), ChangeKind.UPDATE, updates)
 
     def _do_join(self, name: str, txn: str) -> None:
-        node = self.world.nodes[NodeId(name)]
-        self._say(self.world.now, node.name, f"join {txn}: {len(node.register.packs)} packs")
+        node = self.sim.nodes[NodeId(name)]
+        self._record(self.sim.now, node.name, f"join {txn}: {len(node.register.packs)} packs")
         node.join(TxnId(txn), node.register.packs)
 
     def _do_sweep(self, name: str, txn: str) -> None:
-        self.world.nodes[NodeId(name)].sweep(TxnId(txn))
+        self.sim.nodes[NodeId(name)].sweep(TxnId(txn))
 
     def _do_revive(self, name: str, txn: str, push: str) -> None:
-        self.world.nodes[NodeId(name)].revive(TxnId(txn), push)
+        self.sim.nodes[NodeId(name)].revive(TxnId(txn), push)
 
     def _do_delete(self, node: str, txn: str) -> None:
-        self.world.nodes[NodeId(node)].submit(TxnId(txn), ChangeKind.DELETE, ())
+        self.sim.nodes[NodeId(node)].submit(TxnId(txn), ChangeKind.DELETE, ())
 
     def _do_create(self, node: str, txn: str) -> None:
-        self.world.nodes[NodeId(node)].submit(TxnId(txn), ChangeKind.CREATE, ())
+        self.sim.nodes[NodeId(node)].submit(TxnId(txn), ChangeKind.CREATE, ())
 
     def _do_spoil(self, name: str) -> None:
-        node = self.world.nodes[NodeId(name)]
+        node = self.sim.nodes[NodeId(name)]
         refs = node.register.refs.changed({RefName("refs/heads/spoilt"): Ref(oid("x"), None)})
         node.replica.register = node.voter.register = node.coordinator.register = replace(node.register, refs=refs)
-        self.world.laws.spoilt = True
+        self.sim.invariants.spoilt = True
 
     def _do_run(self, seconds: str) -> None:
-        self.world.run(round(self.world.now + float(seconds), 6))
+        self.sim.run(round(self.sim.now + float(seconds), 6))
 
     def _rule(self, what: str, kind: str, sender: str, to: str, count: str) -> None:
-        self._stage.rules.append(Rule(what, kind, sender, to, int(count)))
+        self._conditions.rules.append(Rule(what, kind, sender, to, int(count)))
 
     def _do_drop(self, kind: str, sender: str, to: str, count: str = "1") -> None:
         self._rule("drop", kind, sender, to, count)
@@ -241,48 +247,48 @@ class Script:
         self._rule("double", kind, sender, to, count)
 
     def _do_release(self, order: str = "") -> None:
-        held, self._stage.held = self._stage.held, []
+        held, self._conditions.held = self._conditions.held, []
         for sender, to, message in reversed(held) if order else held:
-            self.world.nodes[sender].deliver(to, message)
+            self.sim.nodes[sender].deliver(to, message)
 
     def _do_crash(self, node: str, before: str = "", *what: str) -> None:
         if before:
-            self._stage.crash_before[NodeId(node)] = " ".join(what)
+            self._conditions.crash_before[NodeId(node)] = " ".join(what)
         else:
-            self.world.nodes[NodeId(node)].crash()
+            self.sim.nodes[NodeId(node)].crash()
 
     def _do_start(self, node: str) -> None:
-        self.world.tell(NodeId(node), "STARTED")
-        self.world.nodes[NodeId(node)].start()
+        self.sim.log(NodeId(node), "STARTED")
+        self.sim.nodes[NodeId(node)].start()
 
     def _do_cut(self, node: str) -> None:
-        self._stage.away.add(NodeId(node))
+        self._conditions.away.add(NodeId(node))
 
     def _do_heal(self) -> None:
-        self._stage.away.clear()
+        self._conditions.away.clear()
 
     def _do_calm(self) -> None:
-        self._stage.rules.clear()
-        self._stage.crash_before.clear()
+        self._conditions.rules.clear()
+        self._conditions.crash_before.clear()
         self._do_heal()
 
     def _do_suspect(self, node: str, *others: str) -> None:
-        self._say(self.world.now, NodeId(node), f"suspects {', '.join(others) or 'nobody'}")
-        self.world.nodes[NodeId(node)].suspect(frozenset(NodeId(other) for other in others))
+        self._record(self.sim.now, NodeId(node), f"suspects {', '.join(others) or 'nobody'}")
+        self.sim.nodes[NodeId(node)].suspect(frozenset(NodeId(other) for other in others))
 
     def _do_withhold(self, node: str) -> None:
-        self._stage.without_objects.add(NodeId(node))
+        self._conditions.without_objects.add(NodeId(node))
 
     def _do_supply(self, node: str) -> None:
-        self._stage.without_objects.discard(NodeId(node))
+        self._conditions.without_objects.discard(NodeId(node))
 
     def _do_read(self, node: str) -> None:
         name = NodeId(node)
-        self._say(self.world.now, name, "read")
-        self.world.nodes[name].read(
-            4.0, lambda value: self._say(self.world.now, name, f"READ serves version {value.position.version}")
+        self._record(self.sim.now, name, "read")
+        self.sim.nodes[name].read(
+            4.0, lambda value: self._record(self.sim.now, name, f"READ serves version {value.position.version}")
         )
 
     def _do_state(self) -> None:
-        for node in self.world.nodes.values():
-            self._say(self.world.now, node.name, ("" if node.up else "(down) ") + describe_record(node.disk.record))
+        for node in self.sim.nodes.values():
+            self._record(self.sim.now, node.name, ("" if node.up else "(down) ") + describe_record(node.disk.record))

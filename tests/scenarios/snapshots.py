@@ -14,7 +14,7 @@ from node.protocol.recovery import snapshot
 from node.protocol.recovery.catch_up import HistoryRefused
 from node.protocol.recovery.snapshot import Snapshot
 from tests.scenarios.conditions import Lie, Occasion
-from tests.scenarios.laws import Broken
+from tests.scenarios.invariants import Broken
 from tests.scenarios.values import REPOSITORY
 
 if TYPE_CHECKING:
@@ -23,16 +23,16 @@ if TYPE_CHECKING:
 
 def history_of(peer: "Node", since: int) -> HistoryPage:
     """Returns a peer's history up to its first skipped version. The page is empty if a snapshot would be shorter."""
-    world, register, rows = peer.world, peer.disk.register, peer.disk.history[since:]
+    sim, register, rows = peer.sim, peer.disk.register, peer.disk.history[since:]
     entries = tuple(filter(None, takewhile(bool, rows)))
-    world.occasions[Occasion.HISTORY_MISSING] += len(entries) < len(rows)
-    far = len(rows) > world.conditions.far
+    sim.occasions[Occasion.HISTORY_MISSING] += len(entries) < len(rows)
+    far = len(rows) > sim.conditions.far
     return HistoryPage(REPOSITORY, () if far else entries, register.position, register.deleted_at_version)
 
 
 def snapshot_of(peer: "Node", here: Position, known_committed: Collection[Position]) -> Snapshot | None:
     """The peer's present value, if it is proved and beyond ``here``."""
-    world, disk = peer.world, peer.disk
+    sim, disk = peer.sim, peer.disk
     if disk.register.position.version <= here.version:
         return None
     entry = disk.history[-1]
@@ -41,10 +41,10 @@ def snapshot_of(peer: "Node", here: Position, known_committed: Collection[Positi
     false = _false(peer, honest)
     try:
         pages = (false or honest.page(0),)
-        return snapshot.proved(REPOSITORY, pages, lambda voters, proof: world.flaw(proof, voters), known_committed)
+        return snapshot.proved(REPOSITORY, pages, lambda voters, proof: sim.flaw(proof, voters), known_committed)
     except HistoryRefused as error:
         if false is not None:
-            world.occasions[Occasion.FALSE_SNAPSHOT] += 1
+            sim.occasions[Occasion.FALSE_SNAPSHOT] += 1
         elif entry.change.value and (entry.certificate is not None or entry.change.position in known_committed):
             raise Broken(f"a good snapshot of {peer.name} is refused: {error}") from error
         return None
@@ -52,7 +52,7 @@ def snapshot_of(peer: "Node", here: Position, known_committed: Collection[Positi
 
 def _false(peer: "Node", honest: Snapshot) -> SnapshotPage | None:
     """Returns a falsified snapshot page, or ``None`` if the peer is honest or has nothing to falsify."""
-    lie, doubt = peer.world.conditions.lie(), peer.disk.record.in_doubt
+    lie, doubt = peer.sim.conditions.lie(), peer.disk.record.in_doubt
     if lie is Lie.REF and honest.register.refs:
         return replace(page := honest.page(0), refs=page.refs[1:])
     if lie is Lie.PACK and honest.register.packs:

@@ -12,8 +12,8 @@ from node.protocol.model.ids import NodeId, TxnId
 from node.protocol.model.quorum import VoterSet
 from tests.scenarios.conditions import Conditions
 from tests.scenarios.envelope import Envelope
+from tests.scenarios.simulator import Simulator
 from tests.scenarios.values import creation, update
-from tests.scenarios.world import World
 
 HOPS = 1500
 """The duration of a run, in network hops."""
@@ -32,10 +32,10 @@ class Uneven(Conditions):
     def about(self, time_s: float) -> float:
         return time_s * self.random.lognormvariate(-0.125, 0.5)
 
-    def deliveries(self, world: World, sender: NodeId, to: NodeId, envelope: Envelope) -> list[float]:
+    def deliveries(self, sim: Simulator, sender: NodeId, to: NodeId, envelope: Envelope) -> list[float]:
         self.sent.update(type(tagged).__name__ for tagged in envelope.messages)
-        at = self._arrives_at[sender, to] = max(self._arrives_at.get((sender, to), 0.0), world.now + self.about(self.hop_s))
-        return [at - world.now]
+        at = self._arrives_at[sender, to] = max(self._arrives_at.get((sender, to), 0.0), sim.now + self.about(self.hop_s))
+        return [at - sim.now]
 
     def journal_delays(self, node: NodeId) -> tuple[float, float]:
         return self.about(self.hop_s / 2), 0.0
@@ -58,31 +58,31 @@ class Crowd:
     def run(self) -> "Crowd":
         self.uneven = Uneven(self.hop_s, self.seed)
         voters = VoterSet.of(NodeId(f"node-{n + 1}") for n in range(self.nodes))
-        self._world = world = World(self.nodes, self.uneven, history=[creation(voters)])
+        self._sim = sim = Simulator(self.nodes, self.uneven, history=[creation(voters)])
         self._waiting: dict[TxnId, tuple[int, int, float]] = {}
-        self._judge, world.laws.answered = world.laws.answered, self._answered  # type: ignore[method-assign, assignment]
+        self._judge, sim.invariants.answered = sim.invariants.answered, self._answered  # type: ignore[method-assign, assignment]
         for client in range(self.clients):
             self._think(client, 0)
-        world.run(HOPS * self.hop_s)
+        sim.run(HOPS * self.hop_s)
         self.waits_s.sort()
         return self
 
     def _think(self, client: int, pushed: int) -> None:
-        self._world.after(self.uneven.about(2 * self.hop_s), self._push, client, pushed)
+        self._sim.after(self.uneven.about(2 * self.hop_s), self._push, client, pushed)
 
     def _push(self, client: int, pushed: int) -> None:
-        world = self._world
+        sim = self._sim
         txn = TxnId(f"c{client}-{len(self.waits_s) + self.refused}")
-        self._waiting[txn] = (client, pushed, world.now)
+        self._waiting[txn] = (client, pushed, sim.now)
         moved = update(f"b{client}", str(pushed) if pushed else "-", str(pushed + 1))
-        world.nodes[world.voters.nodes[client % self.nodes]].submit(txn, ChangeKind.UPDATE, (moved,))
+        sim.nodes[sim.voters.nodes[client % self.nodes]].submit(txn, ChangeKind.UPDATE, (moved,))
 
     def _answered(self, submitted: TxnId, outcome: Outcome) -> None:
         self._judge(submitted, outcome)
         if submitted in self._waiting:
             client, pushed, began_at = self._waiting.pop(submitted)
             if committed := outcome.kind is OutcomeKind.COMMITTED:
-                self.waits_s.append(self._world.now - began_at)
+                self.waits_s.append(self._sim.now - began_at)
             self.refused += not committed
             self._think(client, pushed + committed)
 

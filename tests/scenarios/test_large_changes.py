@@ -9,38 +9,38 @@ from node.protocol.messages import Prepare, Promise
 from node.protocol.model.ids import NodeId
 from node.protocol.timing import Timing
 from tests.scenarios.envelope import Envelope
-from tests.scenarios.script import Script, Stage
-from tests.scenarios.world import World
+from tests.scenarios.script import Script, ScriptedConditions
+from tests.scenarios.simulator import Simulator
 
 LARGE = "branches node-1 large 40"
 """Eight times as many refs as fit the normal deadline here, which corresponds to 20,000 refs in production."""
 READS = "; ".join(["run 0.5; read node-2; run 0.5; read node-3"] * 20)
 
 
-class Slow(Stage):
+class Slow(ScriptedConditions):
     """A message with the large change takes 3 s."""
 
     kinds: tuple[type, ...] = (Prepare,)
 
-    def deliveries(self, world: World, sender: NodeId, to: NodeId, envelope: Envelope) -> list[float]:
+    def deliveries(self, sim: Simulator, sender: NodeId, to: NodeId, envelope: Envelope) -> list[float]:
         (message,) = envelope.messages
         carrier = message.accepted if isinstance(message, Promise) else message if isinstance(message, Prepare) else None
         if isinstance(message, self.kinds) and carrier and carrier.change and carrier.change.update_count > 5:
             return [3.0]
-        return super().deliveries(world, sender, to, envelope)
+        return super().deliveries(sim, sender, to, envelope)
 
 
 @pytest.fixture(autouse=True)
 def slow(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("tests.scenarios.script.Stage", Slow)
-    monkeypatch.setattr("tests.scenarios.world.Timing", partial(Timing, updates_in_time=5))
+    monkeypatch.setattr("tests.scenarios.script.ScriptedConditions", Slow)
+    monkeypatch.setattr("tests.scenarios.simulator.Timing", partial(Timing, updates_in_time=5))
 
 
 def played(commands: str) -> str:
     script = Script()
     for command in f"cluster 3; {commands}".split(";"):
         script.do(command)
-    return "\n".join(script.said)
+    return "\n".join(script.transcript)
 
 
 @pytest.mark.parametrize(
@@ -54,15 +54,15 @@ def played(commands: str) -> str:
     ids=["a read", "many reads", "a push in the same moment", "a push through another node"],
 )
 def test_a_large_change_commits_within_its_extended_deadline(meanwhile: str) -> None:
-    said = played(f"{LARGE}; {meanwhile}; run 20")
-    assert re.search(r"ANSWER large\S* committed", said)
+    transcript = played(f"{LARGE}; {meanwhile}; run 20")
+    assert re.search(r"ANSWER large\S* committed", transcript)
 
 
 def test_steady_reads_abort_a_large_change_that_no_other_voter_sees_in_time(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(Slow, "kinds", (Prepare, Promise))
-    said = played(f"{LARGE}; {READS}; run 20; push node-2 small x - a; run 1")
-    assert re.search(r"ANSWER large\S* aborted", said)
-    assert "ANSWER small committed at version 2" in said
+    transcript = played(f"{LARGE}; {READS}; run 20; push node-2 small x - a; run 1")
+    assert re.search(r"ANSWER large\S* aborted", transcript)
+    assert "ANSWER small committed at version 2" in transcript
 
 
 def test_other_nodes_finish_a_large_change_when_its_coordinator_dies(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -1,6 +1,6 @@
 """``python -m tests.simulation --schedules 100000 --workers 2``: runs schedules, shows progress, prints the table.
 
-Exit code 1 if a law was broken or a kind of fault never fired.
+Exit code 1 if an invariant was broken or a kind of fault never fired.
 """
 
 import argparse
@@ -8,7 +8,7 @@ import json
 import sys
 import time
 
-from tests.simulation.fleet import Report, replay_command, run
+from tests.simulation.runner import Report, replay_command, run
 from tests.simulation.schedule import HANDOVER_SEEDS, REGION_SEEDS
 
 
@@ -40,7 +40,7 @@ class Progress:
 
     def __init__(self, wanted: int) -> None:
         self._wanted = wanted
-        self._said_at = 0.0
+        self._printed_at = 0.0
         self._broken: set[int] = set()
 
     def __call__(self, report: Report) -> None:
@@ -49,9 +49,9 @@ class Progress:
                 self._broken.add(seed)
                 sys.stderr.write(f"\nBROKEN {text[:400]}\n  replay: {replay_command(seed)}\n")
         terminal = sys.stdout.isatty()
-        if time.monotonic() - self._said_at < (0.5 if terminal else 10.0):
+        if time.monotonic() - self._printed_at < (0.5 if terminal else 10.0):
             return
-        self._said_at = time.monotonic()
+        self._printed_at = time.monotonic()
         rate = report.schedules / report.seconds
         line = f"{report.schedules} of {self._wanted} schedules, {rate:.0f}/s, {len(report.failures)} broken"
         sys.stdout.write(f"\r{line}  " if terminal else f"{line}\n")
@@ -74,7 +74,7 @@ def table(report: Report, first: int) -> str:
     lines += [f"NEVER FIRED: {name}" for name in report.silent]
     for seed, text in report.failures:
         lines += [f"BROKEN {text[:400]}", f"  replay: {replay_command(seed)}"]
-    lines.append("no law was broken" if not report.failures else f"{len(report.failures)} schedules broke a law")
+    lines.append("no invariant was broken" if not report.failures else f"{len(report.failures)} schedules broke an invariant")
     return "\n".join(lines) + "\n"
 
 

@@ -68,7 +68,7 @@ class Fault(Enum):
     """A message with the signature of another node, or for another receiver. Its receiver refuses it."""
     REPLAYED = "replayed message"
     """A genuine message, repeated at any later time."""
-    GRUDGE = "grudge"
+    TARGETED = "targeted loss or delay"
     """One kind of message between certain nodes is nearly always lost or late, so that take-overs find the rarest states."""
     AIMED = "aimed crash"
     """A node dies just before a certain effect: before its decision is written, before its commit is sent …"""
@@ -114,9 +114,9 @@ class Profile:
     """How many disks are lost. Their nodes are always a minority."""
     intruders: tuple[int, ...] = (0, 0, 0, 1)
     """Forged and replayed messages."""
-    grudges: tuple[int, ...] = (0, 0, 1)
-    against: tuple[str, ...] = ("Claim", "Promise", "Prepare", "Vote", "Vote", "Commit", "Abort")
-    """The kinds of messages that targeted losses and delays (grudges) may affect."""
+    targeted: tuple[int, ...] = (0, 0, 1)
+    targeted_kinds: tuple[str, ...] = ("Claim", "Promise", "Prepare", "Vote", "Vote", "Commit", "Abort")
+    """The kinds of messages that targeted losses and delays may affect."""
     unstaged: tuple[float, ...] = (0.0, 0.0, 0.2)
     withheld: tuple[int, ...] = (0, 0, 0, 1)
     """Nodes that get no objects from others for some time."""
@@ -159,7 +159,7 @@ PROFILES = (
         sizes=(1, 2, 3, 3, 4, 5, 5, 6),
     ),
     Profile(
-        "storm", 3, faults_s=3.0, pushes=(0, 1), rivals=(1,), suspicions=(1, 2), aimed=(0, 1, 2), grudges=(0, 1), reads=(0,)
+        "storm", 3, faults_s=3.0, pushes=(0, 1), rivals=(1,), suspicions=(1, 2), aimed=(0, 1, 2), targeted=(0, 1), reads=(0,)
     ),
     Profile(
         "late",
@@ -167,8 +167,8 @@ PROFILES = (
         faults_s=4.0,
         late=(0.1, 0.3),
         double=(0.1, 0.4),
-        grudges=(1, 2),
-        against=("Vote", "Vote", "Abort", "Prepare", "Claim"),
+        targeted=(1, 2),
+        targeted_kinds=("Vote", "Vote", "Abort", "Prepare", "Claim"),
         pushes=(0, 1),
         rivals=(0, 1),
         reads=(0,),
@@ -180,8 +180,8 @@ PROFILES = (
         faults_s=7.0,
         pushes=(1, 1),
         rivals=(0, 0, 1),
-        grudges=(1, 2),
-        against=("Vote", "Vote", "Prepare", "Promise"),
+        targeted=(1, 2),
+        targeted_kinds=("Vote", "Vote", "Prepare", "Promise"),
         aimed=(1, 2),
         aimed_at="Send Commit",
         down_s=7.0,
@@ -189,7 +189,7 @@ PROFILES = (
         withheld=(0, 1, 2),
         loss=(0.0, 0.1, 0.3),
     ),
-    Profile("minority", 3, pushes=(1, 2), grudges=(1, 2, 3), aimed=(1, 2), reads=(0, 1), cuts=(0, 1)),
+    Profile("minority", 3, pushes=(1, 2), targeted=(1, 2, 3), aimed=(1, 2), reads=(0, 1), cuts=(0, 1)),
     Profile("power", 2, sync_s=(0.005, 0.05, 0.3), power=(1, 2, 3), disks=(0, 1), pushes=(0, 2), rivals=(1,)),
     Profile(
         "amnesia",
@@ -197,7 +197,7 @@ PROFILES = (
         faults_s=3.0,
         amnesia=(1, 1, 2, 3),
         late=(0.0, 0.1, 0.3),
-        grudges=(0, 1, 2),
+        targeted=(0, 1, 2),
         pushes=(1, 2),
         rivals=(0, 1),
         aimed=(0, 1),
@@ -227,8 +227,8 @@ PROFILES = (
         handovers=(1, 2, 4),
         labels=(0, 0, 2),
         pushes=(1, 3),
-        grudges=(0, 1, 2),
-        against=("Claim", "Promise", "Prepare", "Vote", "Commit", "Commit"),
+        targeted=(0, 1, 2),
+        targeted_kinds=("Claim", "Promise", "Prepare", "Vote", "Commit", "Commit"),
         far=(FAR, 1),
         network_s=(0.002, 0.02, 0.05),
     ),
@@ -241,8 +241,8 @@ PROFILES = (
         handovers=(1, 2, 3),
         labels=(0,),
         amnesia=(1, 1, 2),
-        grudges=(0, 1, 2),
-        against=("Prepare", "Vote", "Commit", "Commit"),
+        targeted=(0, 1, 2),
+        targeted_kinds=("Prepare", "Vote", "Commit", "Commit"),
         far=(FAR, 1),
         network_s=(0.002, 0.02, 0.05),
     ),
@@ -253,8 +253,8 @@ PROFILES = (
         pushes=(1, 2),
         rivals=(0,),
         reads=(3, 6),
-        grudges=(1, 2),
-        against=("Commit", "Commit", "Vote"),
+        targeted=(1, 2),
+        targeted_kinds=("Commit", "Commit", "Vote"),
         aimed=(0, 1),
         cuts=(0, 1),
     ),

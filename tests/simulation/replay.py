@@ -8,15 +8,15 @@ import hashlib
 import sys
 
 from node.protocol.model.ids import NodeId
-from tests.scenarios.laws import Broken
+from tests.scenarios.invariants import Broken
 from tests.simulation.schedule import Schedule
 
 
 class Trace:
     """Prints and hashes the events of a schedule."""
 
-    def __init__(self, *, aloud: bool) -> None:
-        self._aloud = aloud
+    def __init__(self, *, verbose: bool) -> None:
+        self._verbose = verbose
         self._hash = hashlib.sha256()
         self.lines = 0
 
@@ -24,7 +24,7 @@ class Trace:
         line = f"{at:9.4f}  {node}  {text}\n"
         self.lines += 1
         self._hash.update(line.encode())
-        if self._aloud:
+        if self._verbose:
             sys.stdout.write(line)
 
     @property
@@ -32,9 +32,9 @@ class Trace:
         return self._hash.hexdigest()
 
 
-def replay(seed: int, *, aloud: bool = False) -> tuple[str, Broken | None]:
-    """The trace's hash, and the broken law."""
-    trace = Trace(aloud=aloud)
+def replay(seed: int, *, verbose: bool = False) -> tuple[str, Broken | None]:
+    """The trace's hash, and the broken invariant."""
+    trace = Trace(verbose=verbose)
     try:
         Schedule(seed, trace).run()
     except Broken as broken:
@@ -49,7 +49,7 @@ def main() -> int:
     options = parser.parse_args()
     code = 0
     for seed in options.seed:
-        digest, broken = replay(seed, aloud=not options.hash)
+        digest, broken = replay(seed, verbose=not options.hash)
         sys.stdout.write(f"{digest}\n" if options.hash else f"seed {seed}: trace {digest}\n")
         if broken is not None:
             sys.stdout.write(f"BROKEN {broken}\n")

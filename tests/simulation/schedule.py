@@ -1,10 +1,10 @@
 """One random schedule: a cluster, some seconds of seeded faults, then a phase without faults, and the checks at its end.
 
 Everything random comes from ``random.Random(seed)``, so a seed determines the schedule, in any process and with any
-PYTHONHASHSEED. The machines are the real ones; disks, clocks and the network are ``tests/scenarios`` with ``weather.py``. The
-laws (``tests/scenarios/laws.py``) are checked at every step. In the calm phase there are no new faults (late messages still
-arrive), but a minority may stay dead. Then everything must settle, all voters must become equal, and every node must be able to
-write and read.
+PYTHONHASHSEED. The machines are the real ones; disks, clocks and the network are ``tests/scenarios`` with
+``random_conditions.py``. The invariants (``tests/scenarios/invariants.py``) are checked at every step. In the calm phase there
+are no new faults (late messages still arrive), but a minority may stay dead. Then everything must settle, all voters must
+become equal, and every node must be able to write and read.
 """
 
 from collections import Counter
@@ -26,14 +26,14 @@ from node.protocol.timing import Timing
 from tests.scenarios.cluster_node import PATIENCE_S, Node
 from tests.scenarios.conditions import Occasion
 from tests.scenarios.disk import Disk, new_epoch
-from tests.scenarios.laws import Broken
+from tests.scenarios.invariants import Broken
+from tests.scenarios.simulator import Simulator
 from tests.scenarios.values import FILES, REPOSITORY, creation, file, pack, update
-from tests.scenarios.world import World
 from tests.simulation.faults import PROFILES, Fault, Profile
 from tests.simulation.moves import Moves
-from tests.simulation.weather import Weather
+from tests.simulation.random_conditions import RandomConditions
 
-PEACE_S = 20.0
+CALM_S = 20.0
 """Within this time of calm everything must settle."""
 
 HANDOVER_SEEDS = 10**9
@@ -42,13 +42,13 @@ HANDOVER_SEEDS = 10**9
 REGION_SEEDS = 2 * 10**9
 """Seeds from here on use only the profile with read replicas."""
 
-Say = Callable[[float, NodeId, str], None]
+Log = Callable[[float, NodeId, str], None]
 
 
 class Schedule:
     """``run`` returns how often clients got each outcome, or raises ``Broken`` with the seed in its text."""
 
-    def __init__(self, seed: int, say: Say | None = None, profiles: tuple[Profile, ...] = PROFILES) -> None:
+    def __init__(self, seed: int, on_log: Log | None = None, profiles: tuple[Profile, ...] = PROFILES) -> None:
         self.seed = seed
         self._rng = rng = Random(seed)
         if seed >= REGION_SEEDS:
@@ -56,7 +56,7 @@ class Schedule:
         elif seed >= HANDOVER_SEEDS:
             profiles = tuple(profile for profile in PROFILES if profile.handovers)
         self.profile = profile = rng.choices(profiles, tuple(profile.weight or len(profiles) == 1 for profile in profiles))[0]
-        self.weather = Weather(rng, profile)
+        self.conditions = RandomConditions(rng, profile)
         size = rng.choice(profile.sizes)
         quorum = "all" if rng.random() < 0.08 else "majority"
         voters = min(rng.choice(profile.voters), size - 1) if profile.voters else 0
@@ -64,70 +64,77 @@ class Schedule:
         history = [creation(first)] if rng.random() < 0.9 else []
         losses = rng.choice(profile.amnesia)
         timing = Timing(turn_s=0.0) if seed % 3 == 0 else Timing()  # without turns, nodes overtake each other more often (C7)
-        self.world = World(
-            size, self.weather, timing=timing, quorum=quorum, say=say, history=history, amnesia=losses > 0, voters=voters
+        self.sim = Simulator(
+            size,
+            self.conditions,
+            timing=timing,
+            quorum=quorum,
+            on_log=on_log,
+            history=history,
+            amnesia=losses > 0,
+            voters=voters,
         )
         self._losses = losses
         self._snapshots: dict[NodeId, Disk] = {}
-        self._names = self.world.members.nodes
+        self._names = self.sim.members.nodes
         self._spare = len(first.nodes) - first.majority
-        self._asked: dict[TxnId, tuple[NodeId, int, float]] = {}
+        self._submitted: dict[TxnId, tuple[NodeId, int, float]] = {}
         self._strained: set[NodeId] = set()
         """Nodes whose clients may wait longer: they are paused, or their clock is off."""
         self._slept: set[NodeId] = set()
         self._stepped: set[NodeId] = set()
         """Nodes whose boot clock has stood still, and those whose wall clock was set."""
         self.served = 0
-        troubles: dict[Fault, Callable[[NodeId], object]] = {
+        faults: dict[Fault, Callable[[NodeId], object]] = {
             Fault.HANDOVER_PUSH: self._push,
             Fault.HANDOVER_READ: self._read,
-            Fault.OWNER_DIES: self.weather.aim,
+            Fault.OWNER_DIES: self.conditions.aim,
             Fault.NEWCOMER_DIES: self._crash,
             Fault.NEWCOMER_FULL: self._fill,
             Fault.NEWCOMER_LAGS: self._withhold,
             Fault.REPLACED_CUT_OFF: self._strand,
         }
         if losses:
-            troubles[Fault.HANDOVER_LOSS] = self._lose_disk
-        self._moves = Moves(rng, self.world, self.weather, self._begin, troubles)
+            faults[Fault.HANDOVER_LOSS] = self._lose_disk
+        self._moves = Moves(rng, self.sim, self.conditions, self._begin, faults)
 
     def run(self) -> Counter[str]:
         try:
             return self._run()
         except Exception as error:
-            text = f"seed={self.seed} ({self.profile.name}) at {self.world.now:.3f}: {type(error).__name__}: {error}"
+            text = f"seed={self.seed} ({self.profile.name}) at {self.sim.now:.3f}: {type(error).__name__}: {error}"
             raise Broken(text) from error
 
     @property
     def fired(self) -> Counter[Fault]:
-        return self.weather.fired
+        return self.conditions.fired
 
     def _run(self) -> Counter[str]:
         self._plan()
-        self.world.run(self.profile.faults_s)
-        rng, world = self._rng, self.world
+        self.sim.run(self.profile.faults_s)
+        rng, sim = self._rng, self.sim
         lost = any(self._in_amnesia(name) for name in self._names)  # these already are the minority that may fail
         dead = []
-        if world.quorum == "majority" and rng.random() < 0.3 and not lost:
-            dead = self._moves.may_stay_dead() if world.placed else rng.sample(self._names, self._spare)
+        if sim.quorum == "majority" and rng.random() < 0.3 and not lost:
+            dead = self._moves.may_stay_dead() if sim.placed else rng.sample(self._names, self._spare)
         if dead:
-            self._make_peace(dead)
-        self._make_peace([])
+            self._end_faults(dead)
+        self._end_faults([])
         self._check_answers()
-        for name in world.laws.truth.voters.nodes:
-            world.laws.kept(name, world.nodes[name].disk)
-        return Counter(outcome.kind.value for told in world.laws.told.values() for outcome in told)
+        for name in sim.invariants.reference.voters.nodes:
+            sim.invariants.kept(name, sim.nodes[name].disk)
+        return Counter(outcome.kind.value for outcomes in sim.invariants.outcomes.values() for outcome in outcomes)
 
     # ------------------------------------------------------------ the plan
 
     def _plan(self) -> None:
-        rng, profile, weather, names = self._rng, self.profile, self.weather, self._names
+        rng, profile, conditions, names = self._rng, self.profile, self.conditions, self._names
         for _ in range(rng.randint(*profile.pushes)):
             self._at(self._push)
         for _ in range(rng.choice(profile.rivals)):
             self._at(self._rivals)
-        for _ in range(rng.choice(profile.grudges)):
-            weather.bear_grudge(names, profile.faults_s)
+        for _ in range(rng.choice(profile.targeted)):
+            conditions.target_messages(names, profile.faults_s)
         plans: tuple[tuple[tuple[int, ...], tuple[Callable[[], None], ...]], ...] = (
             (profile.reads, (self._read,)),
             (profile.crashes, (self._crash,)),
@@ -147,7 +154,7 @@ class Schedule:
         for counts, kinds in plans:
             for _ in range(rng.choice(counts)):
                 self._at(rng.choice(kinds))
-        if self.world.placed:
+        if self.sim.placed:
             for counts, move in ((profile.handovers, self._moves.hand_over), (profile.labels, self._moves.label)):
                 for _ in range(rng.choice(counts)):
                     self._at(move)
@@ -160,68 +167,68 @@ class Schedule:
                 self._at(self._take_snapshot)
             self._at(self._lose_disk)
         if trouble := rng.choice(profile.broker):
-            weather.brokered = True
+            conditions.brokered = True
             for _ in range(trouble):
                 self._at(rng.choice((self._restart_broker, self._purge, self._stall, self._redeliver)))
         if intrusions := rng.choice(profile.intruders):
-            weather.recording = self.world.forgers = True
+            conditions.recording = self.sim.forgers = True
             for _ in range(intrusions * 4):
-                self.world.after(rng.uniform(0, profile.faults_s + 3.0), weather.intrude, self.world)
+                self.sim.after(rng.uniform(0, profile.faults_s + 3.0), conditions.intrude, self.sim)
 
     def _at(self, what: Callable[..., object], *args: NodeId) -> None:
-        self.world.after(self._rng.uniform(0, self.profile.faults_s), what, *args)
+        self.sim.after(self._rng.uniform(0, self.profile.faults_s), what, *args)
 
     def _any(self) -> NodeId:
         """Picks a random node, usually a voter."""
-        voting = self.world.placed and self._rng.random() < 0.8
-        return self._rng.choice(self.world.laws.truth.voters.nodes if voting else self._names)
+        voting = self.sim.placed and self._rng.random() < 0.8
+        return self._rng.choice(self.sim.invariants.reference.voters.nodes if voting else self._names)
 
     def _begin(self, node: Node) -> TxnId:
-        txn = TxnId(f"t{len(self._asked) + 1}")
-        self._asked[txn] = (node.name, node.epoch, self.world.now)
+        txn = TxnId(f"t{len(self._submitted) + 1}")
+        self._submitted[txn] = (node.name, node.epoch, self.sim.now)
         return txn
 
     def _crash(self, name: NodeId | None = None) -> None:
         name = name or self._any()
-        if self.world.nodes[name].up:
-            self.weather.kill(self.world, name, self._rng.choice((Fault.CRASH, Fault.POWER_CUT, Fault.TORN)))
+        if self.sim.nodes[name].up:
+            self.conditions.kill(self.sim, name, self._rng.choice((Fault.CRASH, Fault.POWER_CUT, Fault.TORN)))
 
     def _aim(self) -> None:
-        self.weather.aim(self._any())
+        self.conditions.aim(self._any())
 
     def _power(self) -> None:
-        self.weather.cut_power_soon(self._any())
+        self.conditions.cut_power_soon(self._any())
 
     def _take_snapshot(self) -> None:
         name = self._any()
-        self._snapshots[name] = self.world.nodes[name].disk.copy()
+        self._snapshots[name] = self.sim.nodes[name].disk.copy()
 
     def _in_amnesia(self, name: NodeId) -> bool:
-        disk = self.world.nodes[name].disk
+        disk = self.sim.nodes[name].disk
         return disk.member_record.state is not MemberState.MEMBER or disk.set_back or disk.unrestored
 
     def _lose_disk(self, name: NodeId | None = None) -> bool:
         """A disk is lost, set back or damaged; never on more nodes at once than the guarantees allow."""
-        world, rng, weather = self.world, self._rng, self.weather
+        sim, rng, conditions = self.sim, self._rng, self.conditions
         old = [name for name in self._names if name in self._snapshots]
         name = name or (rng.choice(old) if old and rng.random() < 0.7 else self._any())
         others = sum(self._in_amnesia(other) for other in self._names if other != name)
         if others >= self._spare or self._in_amnesia(name):
             return False
-        node = world.nodes[name]
+        node = sim.nodes[name]
         fault = Fault.SNAPSHOT if name in self._snapshots else rng.choice((Fault.WIPE, Fault.WIPE, Fault.FLIP))
         if fault is Fault.SNAPSHOT and self._snapshots[name].epoch == node.disk.epoch:
             return False  # nothing would be lost
         if node.up:
             node.crash()
-        world.laws.destroyed(name, node.disk)
+        sim.invariants.destroyed(name, node.disk)
         if fault is Fault.SNAPSHOT:
             node.disk = self._snapshots.pop(name)
             node.disk.set_back = True
         else:
             disk = Disk(
-                Register(REPOSITORY, world.voters),
-                epoch=new_epoch(f"{name} of {world.now}"),
+                Register(REPOSITORY, sim.voters),
+                epoch=new_epoch(f"{name} of {sim.now}"),
                 member_record=MemberRecord(MemberState.NEW),
             )
             if fault is Fault.FLIP:
@@ -229,72 +236,72 @@ class Schedule:
                 disk.epoch, disk.enrolled = node.disk.epoch, node.disk.enrolled
                 disk.member_record = replace(node.disk.member_record, state=MemberState.REJOINING, reason="a row is damaged")
             node.disk = disk
-        weather.fired[fault] += 1
-        world.tell(name, f"died: {fault.value}")
-        world.after(rng.choice((0.02, 0.5, 2.0)) * rng.random(), weather.restart, world, name, node.epoch)
+        conditions.fired[fault] += 1
+        sim.log(name, f"died: {fault.value}")
+        sim.after(rng.choice((0.02, 0.5, 2.0)) * rng.random(), conditions.restart, sim, name, node.epoch)
         return True
 
     def _fill(self, name: NodeId | None = None) -> None:
         name = name or self._any()
-        self.weather.full.add(name)
-        self.world.after(self._rng.uniform(0.1, 2.0), self.weather.full.discard, name)
+        self.conditions.full.add(name)
+        self.sim.after(self._rng.uniform(0.1, 2.0), self.conditions.full.discard, name)
 
     def _fail(self) -> None:
         name = self._any()
-        self.weather.failing.add(name)
-        self.world.after(self._rng.uniform(0.2, 2.0), self._restart_failed, name)
+        self.conditions.failing.add(name)
+        self.sim.after(self._rng.uniform(0.2, 2.0), self._restart_failed, name)
 
     def _restart_failed(self, name: NodeId) -> None:
         """The supervisor restarts the process. The write of the failed fsync may be on the disk or not."""
-        node = self.world.nodes[name]
-        if node.up and node.disk.failed and not self.weather.calm:
+        node = self.sim.nodes[name]
+        if node.up and node.disk.failed and not self.conditions.calm:
             node.crash(self._rng.randint(0, len(node.disk.tail)))
-            self.weather.restart(self.world, name)
+            self.conditions.restart(self.sim, name)
 
     def _slow(self) -> None:
         name = self._any()
-        self.weather.slow.add(name)
-        self.world.after(self._rng.uniform(0.5, 2.0), self.weather.slow.discard, name)
+        self.conditions.slow.add(name)
+        self.sim.after(self._rng.uniform(0.5, 2.0), self.conditions.slow.discard, name)
 
     def _withhold(self, name: NodeId | None = None) -> None:
         name = name or self._any()
-        self.weather.withheld.add(name)
-        self.world.after(self._rng.uniform(0.5, 4.0), self.weather.withheld.discard, name)
+        self.conditions.withheld.add(name)
+        self.sim.after(self._rng.uniform(0.5, 4.0), self.conditions.withheld.discard, name)
 
     def _pause(self) -> None:
-        node = self.world.nodes[self._any()]
+        node = self.sim.nodes[self._any()]
         if node.up:
-            node.paused_until = self.world.now + self._rng.choice((0.1, 1.0, 4.0)) * self._rng.random()
+            node.paused_until = self.sim.now + self._rng.choice((0.1, 1.0, 4.0)) * self._rng.random()
             self._strained.add(node.name)
-            self.weather.fired[Fault.PAUSE] += 1
-            self.world.tell(node.name, "PAUSED")
+            self.conditions.fired[Fault.PAUSE] += 1
+            self.sim.log(node.name, "PAUSED")
 
     def _jump(self) -> None:
-        node = self.world.nodes[self._any()]
+        node = self.sim.nodes[self._any()]
         seconds = self._rng.choice((0.3, 3.0, 100.0)) * self._rng.random()
         self._strained.add(node.name)
-        self.weather.fired[Fault.CLOCK] += 1
-        self.world.tell(node.name, f"its clock leaps by {seconds:.3f} s")
+        self.conditions.fired[Fault.CLOCK] += 1
+        self.sim.log(node.name, f"its clock leaps by {seconds:.3f} s")
         if node.up:
             node.jump(seconds)
         else:
             node.skew_s += seconds
 
     def _drift(self) -> None:
-        node, now = self.world.nodes[self._any()], self.world.now
+        node, now = self.sim.nodes[self._any()], self.sim.now
         rate = self._rng.uniform(0.8, 1.2)
         self._strained.add(node.name)
         node.skew_s += now * (node.rate - rate)
         node.rate = rate
-        self.weather.fired[Fault.DRIFT] += 1
+        self.conditions.fired[Fault.DRIFT] += 1
 
     def _wall(self, name: NodeId | None = None) -> None:
-        node = self.world.nodes[name or self._any()]
+        node = self.sim.nodes[name or self._any()]
         if node.name in self._slept:  # bounded reads need one clock that works (B2)
             return
         self._stepped.add(node.name)
         node.wall_skew_s = self._rng.uniform(-1e6, 1e6)
-        self.weather.fired[Fault.WALL] += 1
+        self.conditions.fired[Fault.WALL] += 1
 
     def _cut(self) -> None:
         names = list(self._names)
@@ -309,51 +316,51 @@ class Schedule:
         self._sever([(other, one) if into else (one, other) for other in others], both=False)
 
     def _sever(self, pairs: list[tuple[NodeId, NodeId]], *, both: bool) -> None:
-        cut, fault = self.weather.cut, Fault.CUT if both else Fault.ONE_WAY
+        cut, fault = self.conditions.cut, Fault.CUT if both else Fault.ONE_WAY
         every = [*pairs, *((other, one) for one, other in pairs)] if both else pairs
         cut.update(dict.fromkeys(every, fault))
-        self.world.after(self._rng.uniform(0.1, 3.0), self._mend, every)
+        self.sim.after(self._rng.uniform(0.1, 3.0), self._mend, every)
 
     def _mend(self, pairs: list[tuple[NodeId, NodeId]]) -> None:
         for pair in pairs:
-            self.weather.cut.pop(pair, None)
+            self.conditions.cut.pop(pair, None)
 
     def _restart_broker(self) -> None:
-        self.weather.restart_broker(self.world)
+        self.conditions.restart_broker(self.sim)
 
     def _purge(self) -> None:
-        self.weather.purge(self.world, self._any())
+        self.conditions.purge(self.sim, self._any())
 
     def _stall(self) -> None:
-        self.weather.stall(self.world, self._any(), self._rng.uniform(0.1, 3.0))
+        self.conditions.stall(self.sim, self._any(), self._rng.uniform(0.1, 3.0))
 
     def _redeliver(self) -> None:
-        self.weather.redeliver(self.world, self._any())
+        self.conditions.redeliver(self.sim, self._any())
 
     def _suspect(self) -> None:
-        node = self.world.nodes[self._any()]
+        node = self.sim.nodes[self._any()]
         others = [name for name in self._names if name != node.name]
         if node.open and others:
             node.suspect(frozenset(self._rng.sample(others, self._rng.randint(0, len(others)))))
-            self.weather.fired[Fault.SUSPICION] += len(node.suspected)
-            self.world.after(self._rng.uniform(0.1, 2.0), self._trust, node.name)
+            self.conditions.fired[Fault.SUSPICION] += len(node.suspected)
+            self.sim.after(self._rng.uniform(0.1, 2.0), self._trust, node.name)
 
     def _trust(self, name: NodeId) -> None:
-        if self.world.nodes[name].open:
-            self.world.nodes[name].suspect(frozenset())
+        if self.sim.nodes[name].open:
+            self.sim.nodes[name].suspect(frozenset())
 
     # ------------------------------------------------------------ clients
 
     def _rivals(self) -> None:
-        voters = self.world.laws.truth.voters.nodes
+        voters = self.sim.invariants.reference.voters.nodes
         names = self._rng.sample(voters, min(self._rng.choice((2, 2, 3)), len(voters)))
-        if sum(self.world.nodes[name].open for name in names) > 1:
-            self.weather.fired[Fault.RIVALS] += 1
+        if sum(self.sim.nodes[name].open for name in names) > 1:
+            self.conditions.fired[Fault.RIVALS] += 1
         for name in names:
             self._push(name)
 
     def _push(self, name: NodeId | None = None) -> None:
-        node, rng = self.world.nodes[name or self._any()], self._rng
+        node, rng = self.sim.nodes[name or self._any()], self._rng
         if not node.awake:
             return
         txn = self._begin(node)
@@ -366,7 +373,7 @@ class Schedule:
             branch = rng.choice(("main", "topic", txn))
             known = node.register.refs.get(RefName(f"refs/heads/{branch}"))
             made = update(branch, "-", f"{txn}")
-            if len(self._asked) % 8 == 0:
+            if len(self._submitted) % 8 == 0:
                 node.submit(txn, ChangeKind.UPDATE, (), head=RefName(f"refs/heads/{branch}"))
                 return
             old = known.oid if known and rng.random() < 0.9 else ZERO_OID
@@ -375,37 +382,37 @@ class Schedule:
             node.submit(txn, ChangeKind.UPDATE, (made,), rng.choice(((), (), (pack(txn),), (pack(branch),))))
 
     def _join(self) -> None:
-        node, rng = self.world.nodes[self._any()], self._rng
+        node, rng = self.sim.nodes[self._any()], self._rng
         if node.awake and (listed := sorted(node.register.packs)):
             txn = self._begin(node)
             node.join(txn, rng.sample(listed, rng.choice((len(listed), rng.randint(1, len(listed))))))
 
     def _sweep(self) -> None:
-        self.world.after(self._rng.choice((0.005, 0.1)) * self._rng.random(), self._revive)
-        node = self.world.nodes[self._any()]
+        self.sim.after(self._rng.choice((0.005, 0.1)) * self._rng.random(), self._revive)
+        node = self.sim.nodes[self._any()]
         if node.awake and node.register.exists:
             txn = self._begin(node)
             node.sweep(txn)
 
     def _revive(self) -> None:
-        node, truth = self.world.nodes[self._any()], self.world.laws.truth
+        node, reference = self.sim.nodes[self._any()], self.sim.invariants.reference
         if node.awake:
-            unreached = truth.objects(node.register.packs) - truth.reached(node.register.refs)
-            if words := [word for word in ("main", "topic", *self._asked) if pack(word).name in unreached]:
+            unreached = reference.objects(node.register.packs) - reference.reached(node.register.refs)
+            if words := [word for word in ("main", "topic", *self._submitted) if pack(word).name in unreached]:
                 txn = self._begin(node)
-                self.world.occasions[Occasion.REVIVED] += 1
+                self.sim.occasions[Occasion.REVIVED] += 1
                 node.revive(txn, self._rng.choice(words))
 
     def _two_with_files(self) -> None:
         self._with_files()
-        self.world.after(0.01 * self._rng.random(), self._with_files)
+        self.sim.after(0.01 * self._rng.random(), self._with_files)
 
     def _with_files(self) -> None:
-        node, rng = self.world.nodes[self._any()], self._rng
+        node, rng = self.sim.nodes[self._any()], self._rng
         if not (node.awake and node.register.exists):
             return
-        txn, word, draw = TxnId(f"t{len(self._asked) + 1}"), rng.choice(FILES), rng.random()
-        self._asked[txn] = (node.name, node.epoch, self.world.now)
+        txn, word, draw = TxnId(f"t{len(self._submitted) + 1}"), rng.choice(FILES), rng.random()
+        self._submitted[txn] = (node.name, node.epoch, self.sim.now)
         if draw < 0.2:
             held = node.register.locks.get("a")
             node.submit(txn, ChangeKind.LOCK, (), lfs=LfsUpdate(unlocks=held, locks=None if held else Lock(txn, "a", "al", 0)))
@@ -420,35 +427,35 @@ class Schedule:
         name = name or self._any()
         self._push(name)
         pairs = [(name, other) for other in self._names if other != name]
-        self.world.after(self._rng.choice((0.005, 0.05)) * self._rng.random(), lambda: self._sever(pairs, both=True))
+        self.sim.after(self._rng.choice((0.005, 0.05)) * self._rng.random(), lambda: self._sever(pairs, both=True))
 
     def _read(self, name: NodeId | None = None) -> None:
-        node = self.world.nodes[name or self._any()]
+        node = self.sim.nodes[name or self._any()]
         if node.awake:
             node.read(4.0, self._count_read)
 
     def _read_nearby(self) -> None:
-        rng, world = self._rng, self.world
-        others = [name for name in self._names if name not in world.laws.truth.voters.nodes]
+        rng, sim = self._rng, self.sim
+        others = [name for name in self._names if name not in sim.invariants.reference.voters.nodes]
         name, max_age_s = rng.choice(others if others and rng.random() < 0.8 else self._names), rng.choice((0.3, 1.0, 3.0))
         for number in range(12):
-            world.after(0.15 * (number + rng.random()), self._read_bounded, name, max_age_s)
+            sim.after(0.15 * (number + rng.random()), self._read_bounded, name, max_age_s)
         if trouble := rng.choice((None, self._wall, self._sleep)):
-            world.after(rng.uniform(0.2, 1.0), trouble, name)
+            sim.after(rng.uniform(0.2, 1.0), trouble, name)
 
     def _read_bounded(self, name: NodeId, max_age_s: float) -> None:
-        if (node := self.world.nodes[name]).awake:
+        if (node := self.sim.nodes[name]).awake:
             node.bounded.read(max_age_s, 4.0)
 
     def _sleep(self, name: NodeId) -> None:
-        node, seconds = self.world.nodes[name], self._rng.uniform(0.2, 1.5)
-        if node.awake and name not in self._stepped and not self.weather.calm:
+        node, seconds = self.sim.nodes[name], self._rng.uniform(0.2, 1.5)
+        if node.awake and name not in self._stepped and not self.conditions.calm:
             self._slept.add(name)
             self._strained.add(name)
-            node.paused_until = self.world.now + seconds
+            node.paused_until = self.sim.now + seconds
             node.bounded.stood_still_s += seconds * node.rate
-            self.weather.fired[Fault.SUSPENDED] += 1
-            self.world.tell(name, "SUSPENDED")
+            self.conditions.fired[Fault.SUSPENDED] += 1
+            self.sim.log(name, "SUSPENDED")
 
     def _count_read(self, value: Register) -> None:
         self.served += 1
@@ -458,68 +465,68 @@ class Schedule:
 
     def _learn_of_others(self, name: NodeId) -> None:
         """Does the work of the runtime's summaries: learns the position of another node's history, and fetches it."""
-        node = self.world.nodes[name]
-        other = self.world.nodes[self._any()]
-        if self.world.placed and self.weather.calm:  # among many nodes, random choice would take too long
-            other = max(self.world.nodes.values(), key=lambda each: each.open * len(each.disk.history))
+        node = self.sim.nodes[name]
+        other = self.sim.nodes[self._any()]
+        if self.sim.placed and self.conditions.calm:  # among many nodes, random choice would take too long
+            other = max(self.sim.nodes.values(), key=lambda each: each.open * len(each.disk.history))
         if node.open and other.open and other is not node and name in other.disk.register.voters.nodes:
             position = other.disk.register.position
             node.catch_up(position.version, (other.name,), position)
 
-    def _look_for_voters(self, node: Node) -> None:
+    def _find_voters(self, node: Node) -> None:
         """Does the work of the rebalancer: a voter that reaches no majority asks the nodes that placement wants. Here, these
         are always the voters in force."""
-        nodes = self.world.nodes
+        nodes = self.sim.nodes
         known = node.register.voters.nodes if node.open else ()
         if node.name in known and sum(nodes[name].up for name in known) < node.register.voters.majority:
-            for other in (nodes[name] for name in self.world.laws.truth.voters.nodes):
+            for other in (nodes[name] for name in self.sim.invariants.reference.voters.nodes):
                 if other.open and (later := moved(node.register.voters, other.status())):
                     node.catch_up(later.committed.version, later.voters.nodes, later.committed)
 
     # ------------------------------------------------------------ the end
 
-    def _make_peace(self, dead: list[NodeId]) -> None:
+    def _end_faults(self, dead: list[NodeId]) -> None:
         """Ends all faults, except that ``dead`` nodes do not come back. The others must settle everything and continue."""
-        world, weather = self.world, self.weather
-        weather.calm, weather.fragile = True, False
-        weather.cut.clear()
+        sim, conditions = self.sim, self.conditions
+        conditions.calm, conditions.fragile = True, False
+        conditions.cut.clear()
         live = [name for name in self._names if name not in dead]
         for name in self._names:
-            node = world.nodes[name]
+            node = sim.nodes[name]
             if node.up and (node.disk.failed or name in dead):
                 node.crash()
             if name in live:
-                weather.restart(world, name)
+                conditions.restart(sim, name)
         for name in live:
-            if world.nodes[name].open:
-                world.nodes[name].suspect(frozenset(dead))
-        began = world.now
-        reason: str | None = "nobody looked"
-        while reason is not None and world.now < began + PEACE_S:
-            world.run(world.now + 0.5)
+            if sim.nodes[name].open:
+                sim.nodes[name].suspect(frozenset(dead))
+        began = sim.now
+        reason: str | None = "not checked yet"
+        while reason is not None and sim.now < began + CALM_S:
+            sim.run(sim.now + 0.5)
             for name in live:
                 self._learn_of_others(name)
-                if world.placed and world.now > began + PEACE_S / 2:
-                    self._look_for_voters(world.nodes[name])
+                if sim.placed and sim.now > began + CALM_S / 2:
+                    self._find_voters(sim.nodes[name])
             reason = self._unsettled(live)
-            if reason is None and world.now < weather.late_until:
-                world.run(weather.late_until + 0.01)  # late messages arrive, and may start new work
+            if reason is None and sim.now < conditions.late_until:
+                sim.run(conditions.late_until + 0.01)  # late messages arrive, and may start new work
                 reason = self._unsettled(live)
         if reason is not None:
-            raise Broken(f"after {world.now - began:.1f} s of peace, with {dead or 'nobody'} dead, {reason}")
-        live = [name for name in live if name in world.laws.truth.voters.nodes]
+            raise Broken(f"after {sim.now - began:.1f} s without faults, with {dead or 'nobody'} dead, {reason}")
+        live = [name for name in live if name in sim.invariants.reference.voters.nodes]
         draw = self._rng.random()
         if not dead or draw < 0.3:
             self._check_alive(live if draw < 0.05 else [self._rng.choice(live)])
 
     def _unsettled(self, live: list[NodeId]) -> str | None:
         """What is left to do, or ``None`` if all voters are equal, all nodes are idle, and nothing is in doubt."""
-        voters = self.world.laws.truth.voters
-        nodes = sorted((self.world.nodes[name] for name in live), key=lambda node: node.name not in voters.nodes)
+        voters = self.sim.invariants.reference.voters
+        nodes = sorted((self.sim.nodes[name] for name in live), key=lambda node: node.name not in voters.nodes)
         first = nodes[0].disk.register
         for node in nodes:
             disk = node.disk
-            if node.paused_until > self.world.now:
+            if node.paused_until > self.sim.now:
                 return f"{node.name} stands still"  # a pause is not cut short: what waits in it must keep its order
             if not node.open:
                 return f"{node.name} is not back: {disk.member_record}, {node.membership.machine!r}"
@@ -533,47 +540,49 @@ class Schedule:
                 return f"not all are settled: {[(n.disk.record, n.coordinator, n.voter) for n in nodes]}"
             if disk.register.refs != first.refs or node.register != disk.register:
                 return f"{node.name} has other refs than {nodes[0].name}"
-            if disk.skipped and self.world.laws.anybody_has(disk.skipped, live):
+            if disk.skipped and self.sim.invariants.anybody_has(disk.skipped, live):
                 return f"{node.name} does not get the skipped version {disk.skipped}"
             if node.coordinator.busy or node.coordinator.state not in (Doing.IDLE, Doing.OWNING):
                 return f"{node.name} is still busy: {node.coordinator!r}"
         return None
 
     def _check_answers(self) -> None:
-        for txn, (name, epoch, _) in self._asked.items():
-            told = self.world.laws.told.get(txn, [])
-            if self.world.nodes[name].epoch == epoch and (not told or not (told[-1].settled or txn in self.world.laws.skipped)):
-                raise Broken(f"{txn} of {name} has no settled answer: {told}")
-        timing = self.world.timing
-        for txn, at in self.world.laws.told_at.items():
-            name, _, asked_at = self._asked[txn]
-            moved_at = (when for when in self.world.nodes[name].moved_at if asked_at < when < at)
-            longest_s = max(later - earlier for earlier, later in pairwise((asked_at, *moved_at, at)))
+        for txn, (name, epoch, _) in self._submitted.items():
+            outcomes = self.sim.invariants.outcomes.get(txn, [])
+            if self.sim.nodes[name].epoch == epoch and (
+                not outcomes or not (outcomes[-1].settled or txn in self.sim.invariants.skipped)
+            ):
+                raise Broken(f"{txn} of {name} has no settled answer: {outcomes}")
+        timing = self.sim.timing
+        for txn, at in self.sim.invariants.answered_at.items():
+            name, _, submitted_at = self._submitted[txn]
+            moved_at = (when for when in self.sim.nodes[name].moved_at if submitted_at < when < at)
+            longest_s = max(later - earlier for earlier, later in pairwise((submitted_at, *moved_at, at)))
             if name not in self._strained and longest_s > timing.prepare_s + timing.abort_s + 0.2:
                 raise Broken(f"{txn} waited {longest_s:.3f} s for its first answer, and nothing was decided meanwhile")
-            if name not in self._strained and at - asked_at > timing.prepare_s + PATIENCE_S + timing.abort_s + 0.2:
-                raise Broken(f"{txn} waited {at - asked_at:.3f} s for its first answer")
+            if name not in self._strained and at - submitted_at > timing.prepare_s + PATIENCE_S + timing.abort_s + 0.2:
+                raise Broken(f"{txn} waited {at - submitted_at:.3f} s for its first answer")
 
     def _check_alive(self, names: list[NodeId]) -> None:
         """Every node can write, and (sometimes) serve a read that sees the write."""
-        world = self.world
+        sim = self.sim
         for name in names:
-            txn = TxnId(f"t{len(self._asked) + 1}")
-            node = world.nodes[name]
-            self._asked[txn] = (name, node.epoch, world.now)
+            txn = TxnId(f"t{len(self._submitted) + 1}")
+            node = sim.nodes[name]
+            self._submitted[txn] = (name, node.epoch, sim.now)
             exists = node.register.exists
             made = (update(txn, "-", txn),) if exists else ()
             node.submit(txn, ChangeKind.UPDATE if exists else ChangeKind.CREATE, made, (pack(txn),) if exists else ())
-            world.run(world.now + 1.0)
-            told = world.laws.told.get(txn, [])
-            if told and told[-1].kind is OutcomeKind.ABORTED and name not in world.laws.truth.voters.nodes:
+            sim.run(sim.now + 1.0)
+            outcomes = sim.invariants.outcomes.get(txn, [])
+            if outcomes and outcomes[-1].kind is OutcomeKind.ABORTED and name not in sim.invariants.reference.voters.nodes:
                 continue  # its claim found a handover that replaces it, on a node that has since come back (P15)
-            if not told or told[-1].kind is not OutcomeKind.COMMITTED:
-                raise Broken(f"in peace {txn} of {name} is told {told}")
+            if not outcomes or outcomes[-1].kind is not OutcomeKind.COMMITTED:
+                raise Broken(f"without faults, {txn} of {name} has the outcomes {outcomes}")
             if self._rng.random() < 0.7:
                 continue
-            before = world.laws.reads
+            before = sim.invariants.reads
             node.read(2.0, self._count_read)
-            world.run(world.now + 0.5)
-            if world.laws.reads == before:
-                raise Broken(f"in peace a read at {name} is not served")
+            sim.run(sim.now + 0.5)
+            if sim.invariants.reads == before:
+                raise Broken(f"without faults, a read at {name} is not served")

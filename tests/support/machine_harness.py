@@ -2,7 +2,7 @@
 
 from dataclasses import replace
 
-from node.protocol.consensus.acceptor import AcceptOp, AcceptorRecord, CommitOp, Op, WriteVerdict
+from node.protocol.consensus.acceptor import AcceptorRecord, CommitOp, Op, WriteVerdict
 from node.protocol.consensus.coordinator import Coordinator
 from node.protocol.consensus.coordinator_states import State
 from node.protocol.consensus.voter import Voter
@@ -28,7 +28,7 @@ from tests.scenarios.values import REPOSITORY, founding_certificate
 from tests.support.values.machines import BASE, RECORD, REGISTER, TIMING, VOTERS, A, B, ballot, change
 
 
-class Desk:
+class Harness:
     """Holds ``machine`` and its journal. If ``slow`` is set, writes are queued until ``write`` is called."""
 
     def __init__(self, machine: Voter | Coordinator, record: AcceptorRecord = RECORD) -> None:
@@ -78,11 +78,11 @@ class Desk:
         self.record, verdict = op.on(self.record)
         return self.feed(Written(op, verdict, self.record))
 
-    def ask(self, message: TransportRequest, sender: NodeId = A, now: float | None = None) -> list[Effect]:
+    def request(self, message: TransportRequest, sender: NodeId = A, now: float | None = None) -> list[Effect]:
         self.requests += 1
         return self.feed(Requested(self.requests, sender, message), now)
 
-    def hear(
+    def receive(
         self, message: TransportReply, sender: NodeId = B, now: float | None = None, *, known: Incarnations = ()
     ) -> list[Effect]:
         """Delivers a reply. ``known`` holds the incarnations in its envelope."""
@@ -92,12 +92,12 @@ class Desk:
         return self.feed(Tick(), now)
 
 
-def voter_desk(record: AcceptorRecord = RECORD, me: NodeId = B) -> Desk:
-    return Desk(Voter(me, 1, record, REGISTER, TIMING, now=0.0), record)
+def voter_harness(record: AcceptorRecord = RECORD, me: NodeId = B) -> Harness:
+    return Harness(Voter(me, 1, record, REGISTER, TIMING, now=0.0), record)
 
 
-def coordinator_desk(record: AcceptorRecord = RECORD, quorum: str = "majority") -> Desk:
-    return Desk(Coordinator(A, record, REGISTER, TIMING, quorum_rule=quorum, spread=0.5), record)
+def coordinator_harness(record: AcceptorRecord = RECORD, quorum: str = "majority") -> Harness:
+    return Harness(Coordinator(A, record, REGISTER, TIMING, quorum_rule=quorum, spread=0.5), record)
 
 
 def made(txn: str) -> Change:
@@ -107,9 +107,9 @@ def made(txn: str) -> Change:
     return replace(first, value=REGISTER.value_after(first))
 
 
-def state(desk: Desk) -> State:
-    assert isinstance(desk.machine, Coordinator)
-    return desk.machine.state
+def state(harness: Harness) -> State:
+    assert isinstance(harness.machine, Coordinator)
+    return harness.machine.state
 
 
 def claim(round_: int, node: NodeId = A) -> Claim:
@@ -155,8 +155,5 @@ def sent(effects: list[Effect]) -> list[tuple[str, NodeId]]:
     return [(type(effect.message).__name__.lower(), effect.to) for effect in effects if isinstance(effect, Send)]
 
 
-def wishes(effects: list[Effect]) -> list[float]:
+def wake_times(effects: list[Effect]) -> list[float]:
     return [effect.at for effect in effects if isinstance(effect, Wake)]
-
-
-__all__ = ["AcceptOp", "Desk"]

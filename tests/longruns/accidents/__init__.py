@@ -1,1 +1,2 @@
-"""The test of operators' accidents: a seed damages a cluster, and only what ``gitquorum doctor`` prints may repair it."""
+"""Tests operators' accidents: a seed damages a cluster, and only the commands that ``gitquorum doctor`` prints may repair
+it."""

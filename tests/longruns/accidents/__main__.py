@@ -18,40 +18,40 @@ def main():
     parser.add_argument("--seeds", type=int, default=20)
     parser.add_argument("--from", dest="first", type=int, default=0)
     parser.add_argument("--real", action="store_true", help="Use real processes and real time.")
-    parser.add_argument("--story", action="store_true", help="Print everything that was done, and the simulated nodes' log.")
-    parser.add_argument("--without", choices=FIXES, help="Take this fix out. The run then succeeds as soon as a seed fails.")
+    parser.add_argument("--trace", action="store_true", help="Print everything that was done, and the simulated nodes' log.")
+    parser.add_argument("--without", choices=FIXES, help="Remove this fix. The run then succeeds as soon as a seed fails.")
     options = parser.parse_args()
     for number in (signal.SIGINT, signal.SIGTERM):
         signal.signal(number, _interrupt)
     if options.without and options.real:
         parser.error("--without works only in the simulation")
     if options.without:
-        return _hunt(options.without, range(options.first, options.first + options.seeds))
+        return _find_failing_seed(options.without, range(options.first, options.first + options.seeds))
     counts, failed, began_at = Counter(), [], time.monotonic()
     for seed in range(options.first, options.first + options.seeds):
-        report = run(seed, real=options.real, verbose=options.story)
+        report = run(seed, real=options.real, verbose=options.trace)
         counts += report.counts
         gc.collect()
-        gc.freeze()  # what is left now stays, so later collections need not search it
-        if options.story or (report.violation and options.real):
-            _say("\n".join(report.story))
+        gc.freeze()  # the surviving objects are permanent, so later collections can skip them
+        if options.trace or (report.violation and options.real):
+            _print("\n".join(report.trace))
         failed += [seed] * bool(report.violation)
         steps = ", ".join(name.partition(": ")[2] for name in report.counts if ": " in name)
-        _say(f"seed {seed}: " + (f"FAILED: {report.violation}" if report.violation else steps))
+        _print(f"seed {seed}: " + (f"FAILED: {report.violation}" if report.violation else steps))
     for name, number in sorted(counts.items()):
-        _say(f"{number:6,} {name}")
-    _say(f"{options.seeds} seeds in {time.monotonic() - began_at:.0f} s; failed: {failed or 'none'}")
+        _print(f"{number:6,} {name}")
+    _print(f"{options.seeds} seeds in {time.monotonic() - began_at:.0f} s; failed: {failed or 'none'}")
     return bool(failed)
 
 
-def _hunt(name, seeds):
+def _find_failing_seed(name, seeds):
     for seed in seeds:
-        with FIXES[name].taken_out():
+        with FIXES[name].removed():
             violation = run(seed).violation
         if violation and not run(seed).violation:
-            _say(f"without {name}, seed {seed} fails: {violation}")
+            _print(f"without {name}, seed {seed} fails: {violation}")
             return False
-    _say(f"without {name}, no seed fails")
+    _print(f"without {name}, no seed fails")
     return True
 
 
@@ -60,7 +60,7 @@ def _interrupt(*_):
     raise BaseException("terminated")
 
 
-def _say(text):
+def _print(text):
     sys.stdout.write(f"{text}\n")
     sys.stdout.flush()
 

@@ -1,7 +1,7 @@
-"""What operators and machines do to a cluster. Each accident returns whether it happened.
+"""The accidents that operators and hardware cause in a cluster. Each method returns whether its accident happened.
 
 Two things are left out. Some member always keeps its disk, so there is no total loss. And a disk is rolled back, or a founder
-rebuilt, only while a peer reaches it that has seen its later state: otherwise nothing can tell (docs/limits.md).
+rebuilt, only while a reachable peer has seen its later state, because nothing else can detect it (docs/limits.md).
 """
 
 import re
@@ -18,45 +18,45 @@ SAVED_FILES = ("node.toml", "key.pem", "hook.key", "ssh.key")
 FULL = "free_bytes_min = 1_000_000_000_000_000\n"
 NODES_MAX = 6
 NOTICED_S = 2.5
-"""Long enough for heartbeats to tell a node's peers about it."""
+"""Long enough for a node's peers to receive its heartbeats."""
 
 
 class Accidents:
-    def __init__(self, site, ledger, chance):
+    def __init__(self, deployment, ledger, rng):
         self.lost_keys = {}
         """The public keys of the nodes that are lost for good, by name."""
         self.data_lost = False
         """Whether a disk was destroyed or rolled back. Otherwise there is no loss to accept."""
-        self._site, self._ledger, self._chance = site, ledger, chance
+        self._deployment, self._ledger, self._rng = deployment, ledger, rng
         self._copies = {}
         self._numbers = count(1)
 
     # ------------------------------------------------------------ nodes
 
     def grow(self):
-        nodes = self._site.nodes
+        nodes = self._deployment.nodes
         if nodes[0].region or len(nodes) >= NODES_MAX or len(self._ready()) < len(nodes):
             return False
-        total = min(NODES_MAX, len(nodes) + self._chance.choice((1, 2)))
-        return self._site.run("up", "--nodes", total).code == 0
+        total = min(NODES_MAX, len(nodes) + self._rng.choice((1, 2)))
+        return self._deployment.run("up", "--nodes", total).code == 0
 
     def drain(self):
-        return self._command("node", "drain", self._chance.choice(self._site.nodes).id)
+        return self._command("node", "drain", self._rng.choice(self._deployment.nodes).id)
 
     def remove(self):
         """Half of the time, the removed node keeps running, as on a machine of its own."""
-        node, before = self._chance.choice(self._site.nodes), self._site.home.load()
+        node, before = self._rng.choice(self._deployment.nodes), self._deployment.home.load()
         if len(self._ready()) < len(before.nodes) or not self._command("node", "drain", node.id, "--watch"):
             return False
         if not self._command("node", "remove", node.id, "--yes"):
             return False
-        if self._chance.random() < 0.5:
-            self._site.home.save(before)
+        if self._rng.random() < 0.5:
+            self._deployment.home.save(before)
             self._start(node)
         return True
 
     def lose_nodes(self):
-        """Machines are destroyed, with their keys. They are often two voters of a deleted repository."""
+        """Destroys machines together with their keys. The victims are often two voters of a deleted repository."""
         if not (victims := self._victims(most=3, preferred=self._voters_in_trash())):
             return False
         for node in victims:
@@ -69,12 +69,12 @@ class Accidents:
         return True
 
     def crash(self):
-        if len(running := self._site.running) < 2:
+        if len(running := self._deployment.running) < 2:
             return False
-        return self._site.run("kill", self._chance.choice(running).id).code == 0
+        return self._deployment.run("kill", self._rng.choice(running).id).code == 0
 
     def cut_region(self):
-        if not self._site.nodes[0].region or self._site.run("link", "cut").code:
+        if not self._deployment.nodes[0].region or self._deployment.run("link", "cut").code:
             return False
         time.sleep(NOTICED_S)
         return True
@@ -82,19 +82,19 @@ class Accidents:
     # ------------------------------------------------------------ folders
 
     def copy_folder(self, node=None):
-        node = node or self._chance.choice(self._site.running)
+        node = node or self._rng.choice(self._deployment.running)
         processes.kill(node)
-        copy = self._site.home.folder.with_name(f"copy-{next(self._numbers)}")
+        copy = self._deployment.home.folder.with_name(f"copy-{next(self._numbers)}")
         self._copies[node.id] = shutil.copytree(node.folder, copy, ignore=shutil.ignore_patterns("process.json", "log"))
-        self._site.tell(f"copied the folder of {node.id}")
+        self._deployment.record(f"copied the folder of {node.id}")
         self._start(node)
         return True
 
     def restore_old_folder(self):
-        """Either the data directory, or the whole folder."""
+        """Restores an old copy of either the data directory or the whole folder."""
         if not (nodes := [node for node in self._witnessed() if node.id in self._copies]):
             return False
-        node, part = self._chance.choice(nodes), self._chance.choice(("data", "data", ""))
+        node, part = self._rng.choice(nodes), self._rng.choice(("data", "data", ""))
         processes.kill(node)
         shutil.rmtree(node.folder / part)
         shutil.copytree(self._copies[node.id] / part, node.folder / part)
@@ -104,8 +104,9 @@ class Accidents:
         return True
 
     def restore_founder_alone(self):
-        """The founder gets its data from before the growth while its peers are down. Only the list beside its key can tell."""
-        founder, *peers = self._site.nodes
+        """Restores the founder's data from before the growth while its peers are down. Only the list beside its key shows
+        it."""
+        founder, *peers = self._deployment.nodes
         copy = self._copies.get(founder.id)
         if (
             copy is None
@@ -126,7 +127,7 @@ class Accidents:
     def rebuild_from_saved_files(self):
         if not (nodes := self._witnessed()):
             return False
-        node = nodes[0] if self._chance.random() < 0.5 else self._chance.choice(nodes)
+        node = nodes[0] if self._rng.random() < 0.5 else self._rng.choice(nodes)
         processes.kill(node)
         for path in node.folder.iterdir():
             if path.name not in SAVED_FILES:
@@ -137,7 +138,7 @@ class Accidents:
         return True
 
     def start_on_empty_folder(self):
-        """The disks are gone for good."""
+        """Restarts nodes whose disks are permanently lost."""
         if not (victims := self._victims(most=2)):
             return False
         for node in victims:
@@ -149,25 +150,25 @@ class Accidents:
         return True
 
     def mount_late(self):
-        """Nodes start on empty mount points, take what clients send, and get their volumes one after the other."""
-        running = self._site.running
-        late = running if self._chance.random() < 0.5 else self._chance.sample(running, self._chance.randint(1, len(running)))
+        """Nodes start on empty mount points, receive a push, and then get their volumes one by one."""
+        running = self._deployment.running
+        late = running if self._rng.random() < 0.5 else self._rng.sample(running, self._rng.randint(1, len(running)))
         self._start_unmounted(late)
-        self.push(self._chance.choice(late))
+        self.push(self._rng.choice(late))
         self._mount(late)
         self.data_lost |= len(late) < len(running)  # a node that has rejoined meanwhile is rolled back by its own volume
         return True
 
     def found_second_cluster(self):
-        """All nodes start on empty mount points with no files beside their keys, as where that folder is read-only.
+        """All nodes start on empty mount points with no files beside their keys, as if that folder were read-only.
 
         Nothing can keep them from founding a cluster, so no client pushes to it. Some volumes may never come back.
         """
-        nodes = self._site.nodes
+        nodes = self._deployment.nodes
         if len(self._ready()) < len(nodes) or self._witnessed() != nodes:
             return False
         self._start_unmounted(nodes, forget=True)
-        self._mount(self._chance.sample(nodes, self._chance.choice((len(nodes), len(nodes) - 1, 1))))
+        self._mount(self._rng.sample(nodes, self._rng.choice((len(nodes), len(nodes) - 1, 1))))
         for node in (node for node in nodes if (node.folder / "volume").exists()):
             shutil.rmtree(node.folder / "volume")
             self._lose(f"lost the volume of {node.id}")
@@ -180,7 +181,7 @@ class Accidents:
             node.data.mkdir()
             for path in vars(DiskFolder.of_key(node.key)).values() if forget else ():
                 path.unlink(missing_ok=True)
-        self._site.tell(f"started before their volumes were mounted: {_names(nodes)}")
+        self._deployment.record(f"started before their volumes were mounted: {_names(nodes)}")
         self._start(*nodes)
         time.sleep(2 * NOTICED_S)
 
@@ -189,30 +190,30 @@ class Accidents:
             processes.kill(node)
             shutil.rmtree(node.data)
             (node.folder / "volume").rename(node.data)
-            self._site.tell(f"mounted the volume of {node.id}")
+            self._deployment.record(f"mounted the volume of {node.id}")
             self._start(node)
-            time.sleep(self._chance.choice((0.0, 1.0)))
+            time.sleep(self._rng.choice((0.0, 1.0)))
 
     def fill_disk(self):
         """Raising ``free_bytes_min`` has the effect of a full disk, without filling the one that the test runs on."""
-        node = self._chance.choice(self._site.running)
-        self._site.tell(f"filled the disk of {node.id}")
+        node = self._rng.choice(self._deployment.running)
+        self._deployment.record(f"filled the disk of {node.id}")
         self.configure(node, FULL + node.config.read_text().replace(FULL, ""))
         return True
 
     def free_space(self, node):
-        self._site.tell(f"freed space on {node.id}")
+        self._deployment.record(f"freed space on {node.id}")
         self.configure(node, node.config.read_text().replace(FULL, ""))
 
     # ------------------------------------------------------------ repositories
 
     def push(self, node=None):
         live = self._ledger.live
-        return bool(live) and self._ledger.push(self._chance.choice(sorted(live)), node or self._any_node())
+        return bool(live) and self._ledger.push(self._rng.choice(sorted(live)), node or self._any_node())
 
     def rename(self):
         live, new = self._ledger.live, f"acme/renamed-{next(self._numbers)}"
-        if not live or not self._command("repo", "rename", name := self._chance.choice(sorted(live)), new):
+        if not live or not self._command("repo", "rename", name := self._rng.choice(sorted(live)), new):
             return False
         live[new] = live.pop(name)
         return True
@@ -221,8 +222,8 @@ class Accidents:
         live = self._ledger.live
         if not live:
             return False
-        name = self._chance.choice(sorted(live))
-        result = self._site.run("repo", "delete", name, "--yes", "--node", self._any_node().id)
+        name = self._rng.choice(sorted(live))
+        result = self._deployment.run("repo", "delete", name, "--yes", "--node", self._any_node().id)
         if result.code in (0, 5):
             self._ledger.trash.append((name, live.pop(name)))
         return result.code == 0
@@ -232,24 +233,24 @@ class Accidents:
         ledger = self._ledger
         if not any(name not in ledger.live for name, _ in ledger.trash) and not self.delete():
             return False
-        name = self._chance.choice([name for name, _ in ledger.trash if name not in ledger.live])
+        name = self._rng.choice([name for name, _ in ledger.trash if name not in ledger.live])
         ledger.create(name, self._any_node())
         return name in ledger.live
 
     def purge(self):
         if not (kept := [each for _, each in self._ledger.trash if not each.purged]):
             return False
-        repository = self._chance.choice(kept)
-        code = self._site.run("repo", "purge", "--id", repository.id, "--yes", "--node", self._any_node().id).code
+        repository = self._rng.choice(kept)
+        code = self._deployment.run("repo", "purge", "--id", repository.id, "--yes", "--node", self._any_node().id).code
         repository.purged = code in (0, 4, 5)
         return code == 0
 
     def add_outpost(self):
         live = self._ledger.live
-        if not live or not self._site.nodes[0].region or len(self._ready()) < len(self._site.nodes):
+        if not live or not self._deployment.nodes[0].region or len(self._ready()) < len(self._deployment.nodes):
             return False
-        name, writes = self._chance.choice(sorted(live)), self._chance.choice(("always", "cut-off"))
-        result = self._site.run("repo", "edit", name, "--outpost", "eu", "--writes", writes, "--json")
+        name, writes = self._rng.choice(sorted(live)), self._rng.choice(("always", "cut-off"))
+        result = self._deployment.run("repo", "edit", name, "--outpost", "eu", "--writes", writes, "--json")
         if result.code == 0:
             live[name].outposts.add(result.json["id"])
         return result.code == 0
@@ -258,49 +259,49 @@ class Accidents:
 
     def _lose(self, what):
         self.data_lost = True
-        self._site.tell(what)
+        self._deployment.record(what)
 
     def _command(self, *arguments):
-        return self._site.run(*arguments, "--node", self._any_node().id).code == 0
+        return self._deployment.run(*arguments, "--node", self._any_node().id).code == 0
 
     def _any_node(self):
-        return self._chance.choice(self._site.running)
+        return self._rng.choice(self._deployment.running)
 
     def _health(self):
-        return {node: health for node in self._site.running if (health := self._site.get(node, "/health"))}
+        return {node: health for node in self._deployment.running if (health := self._deployment.get(node, "/health"))}
 
     def _ready(self):
         return [node for node, health in self._health().items() if health["status"] == "ok"]
 
     def _intact(self):
-        """The health of the members that other members know, and that have restored everything."""
+        """Returns the health of each member that the others still list and that has restored everything."""
         found = {node: health for node, health in self._health().items() if health.get("history_whole")}
         return {node: health for node, health in found.items() if not self._is_removed(node)}
 
     def _is_removed(self, node):
-        lists = filter(None, (self._site.get(each, "/health") for each in self._site.running if each != node))
+        lists = filter(None, (self._deployment.get(each, "/health") for each in self._deployment.running if each != node))
         return any(node.id not in {peer["node_id"] for peer in each["peers"]} for each in lists if each.get("history_whole"))
 
     def _voters_in_trash(self):
-        if not self._ledger.trash or self._chance.random() < 0.3:
+        if not self._ledger.trash or self._rng.random() < 0.3:
             return []
-        found = self._site.get(self._any_node(), f"/-/stored/{self._ledger.trash[-1][1].id}")
+        found = self._deployment.get(self._any_node(), f"/-/stored/{self._ledger.trash[-1][1].id}")
         return found["voters"][:2] if found else []
 
     def _victims(self, most, preferred=()):
-        """Any nodes but one that has its data."""
+        """Picks nodes to damage, always sparing one that has its data."""
         if not (intact := list(self._intact())):
             return []
-        survivor = self._chance.choice([node for node in intact if node.id not in preferred] or intact)
-        others = [node for node in self._site.nodes if node != survivor and node.data.exists()]
+        survivor = self._rng.choice([node for node in intact if node.id not in preferred] or intact)
+        others = [node for node in self._deployment.nodes if node != survivor and node.data.exists()]
         if chosen := [node for node in others if node.id in preferred]:
             return chosen
-        return self._chance.sample(others, min(len(others), self._chance.randint(1, most)))
+        return self._rng.sample(others, min(len(others), self._rng.randint(1, most)))
 
     def _witnessed(self):
-        """The nodes that a member with its data sees alive."""
+        """Returns the nodes that an intact member considers alive."""
         seen = {peer["node_id"] for health in self._intact().values() for peer in health["peers"] if peer["state"] == "alive"}
-        return [node for node in self._site.running if node.id in seen]
+        return [node for node in self._deployment.running if node.id in seen]
 
     def configure(self, node, text):
         processes.kill(node)
@@ -308,12 +309,12 @@ class Accidents:
         self._start(node)
 
     def _start(self, *nodes):
-        """Starts them as a supervisor would, and returns when they listen or have ended."""
+        """Starts them as a supervisor would, and returns when they are listening or have exited."""
         for node in nodes:
             processes.start(node)
         give_up_at = time.monotonic() + 60
         for node in nodes:
-            while processes.running(node) and self._site.get(node, "/livez") is None and time.monotonic() < give_up_at:
+            while processes.running(node) and self._deployment.get(node, "/livez") is None and time.monotonic() < give_up_at:
                 time.sleep(0.1)
 
 

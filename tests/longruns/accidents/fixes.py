@@ -1,4 +1,4 @@
-"""Takes one fix out of the product, to show that the test notices. ``seed`` is one that fails without the fix."""
+"""Removes one fix from the product, to show that the test detects its absence. ``seed`` fails without the fix."""
 
 from contextlib import ExitStack, contextmanager
 from typing import NamedTuple
@@ -20,7 +20,7 @@ class Fix(NamedTuple):
     patches: list[Patch]
 
     @contextmanager
-    def taken_out(self):
+    def removed(self):
         with ExitStack() as stack:
             for patch in self.patches:
                 stack.enter_context(patch.planted())
@@ -44,7 +44,7 @@ FIXES = {
             rewritten(recall, "recall", ("newest = key_nodes if", "newest = nodes or key_nodes if")),
         ],
     ),
-    # A founder that is shown a growth which it has signed stops serving.
+    # A founder stops serving when a peer proves that it signed a growth that it has forgotten.
     "vouchers": Fix(70, [replaced(Vouchers, "issue", lambda *_: UNSET)]),
     # Recovery finds a repository by its ID, not by a name that has passed to another one.
     "recovery-by-id": Fix(60, [rewritten(RecoveryService, "_find", ("name.key if by_id else ", ""))]),

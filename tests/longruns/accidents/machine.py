@@ -1,4 +1,4 @@
-"""A node of the simulation, built from its real folder as ``node/serve.py`` builds it, with its journal and objects in memory.
+"""A simulated node, built from its real folder like a real node, with its journal and objects in memory.
 
 When a node stops, its disk is kept under a number that is written into ``data/.journal``. So copying, moving and deleting a
 data directory have the effect that they have on a real node.
@@ -43,12 +43,12 @@ class Blobs(FakeObjects):
 class Machine(Box):
     """One process. A node that starts again gets a new ``Machine``."""
 
-    def __init__(self, simulation, place):
-        super().__init__(SimpleNamespace(network=simulation.network, disks=None), place.id)
-        self.place, self.pid = place, next(simulation.numbers)
-        self.config = Config.from_file(place.config)
+    def __init__(self, simulation, local_node):
+        super().__init__(SimpleNamespace(network=simulation.network, disks=None), local_node.id)
+        self.local_node, self.pid = local_node, next(simulation.numbers)
+        self.config = Config.from_file(local_node.config)
         self._simulation = simulation
-        self._label = place.data / ".journal" / "disk"
+        self._label = local_node.data / ".journal" / "disk"
 
     async def start(self):
         config, network = self.config, self._simulation.network

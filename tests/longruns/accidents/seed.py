@@ -1,4 +1,4 @@
-"""One seed: a cluster, rounds of accidents and of doctor's advice, and the checks after each round."""
+"""Runs one seed: it starts a cluster, causes rounds of accidents, follows doctor's advice, and checks the result."""
 
 import os
 import random
@@ -14,11 +14,11 @@ from unittest.mock import patch
 
 from node.command.local.home import SSH_ABOVE, Home
 from tests.longruns.accidents.accidents import NOTICED_S, Accidents
+from tests.longruns.accidents.deployment import Deployment, Violation
 from tests.longruns.accidents.forking import forking
 from tests.longruns.accidents.ledger import Ledger
 from tests.longruns.accidents.shortcuts import shortcuts
 from tests.longruns.accidents.simulation import Simulation
-from tests.longruns.accidents.site import Site, Violation
 from tests.support.cluster.harness import free_port_range
 
 CLUSTERS = (
@@ -53,7 +53,7 @@ WEIGHTS = {
     "lose_nodes": 4,
 }
 LAST = "found_second_cluster"
-"""It may leave two clusters. Until doctor has resolved that, no client can know which one it talks to."""
+"""This accident ends a round, because it may leave two clusters. A client could not know which one it talks to."""
 SETTINGS = {"outpost_after_s": 2, "client_requests_per_s": 0}
 IN_MEMORY = "/dev/shm" if shutil.disk_usage("/dev/shm").free > 2 * 1024**3 else None
 PATIENCE_S = 90.0
@@ -66,33 +66,33 @@ class Report:
     seed: int
     counts: Counter[str] = field(default_factory=Counter)
     violation: str = ""
-    story: list[str] = field(default_factory=list)
+    trace: list[str] = field(default_factory=list)
 
 
 @contextmanager
 def local_cluster(*, real=False):
-    """Yields a ``Site`` without a cluster yet, and its ``Simulation`` unless the processes are real."""
+    """Yields a ``Deployment`` without a cluster yet, and its ``Simulation`` unless the processes are real."""
     with ExitStack() as stack:
         folder = stack.enter_context(tempfile.TemporaryDirectory(prefix="accidents-", dir=IN_MEMORY))
         stack.enter_context(patch.dict(os.environ, {f"GITQUORUM_{name.upper()}": str(each) for name, each in SETTINGS.items()}))
         stack.enter_context(shortcuts(SETTINGS))
         home = Home(Path(folder) / "cluster")
         simulation = None if real else stack.enter_context(Simulation(home).running())
-        site = Site(home)
+        deployment = Deployment(home)
         if real:
             stack.enter_context(forking())
-            stack.callback(site.run, "down")
-        yield site, simulation
+            stack.callback(deployment.run, "down")
+        yield deployment, simulation
 
 
 def run(seed, *, real=False, verbose=False):
-    """Returns a ``Report``. ``verbose`` adds the log of simulated nodes to its story."""
-    with local_cluster(real=real) as (site, simulation):
-        report = Report(seed, story=site.story)
+    """Returns a ``Report``. ``verbose`` adds the log of simulated nodes to its trace."""
+    with local_cluster(real=real) as (deployment, simulation):
+        report = Report(seed, trace=deployment.trace)
         if simulation and verbose:
-            simulation.log = site.tell
+            simulation.log = deployment.record
         try:
-            Seed(site, random.Random(seed), report.counts).play(free_port_range(SSH_ABOVE // 2) if real else 3001)
+            Seed(deployment, random.Random(seed), report.counts).play(free_port_range(SSH_ABOVE // 2) if real else 3001)
             if simulation and (errors := simulation.errors + simulation.loop.problems):
                 raise Violation(f"a node had an internal error: {errors[0]}")
         except Violation as violation:
@@ -101,56 +101,56 @@ def run(seed, *, real=False, verbose=False):
 
 
 class Seed:
-    def __init__(self, site, chance, counts):
-        self._site, self._chance, self._counts = site, chance, counts
-        self._ledger = Ledger(site)
-        self._accidents = Accidents(site, self._ledger, chance)
+    def __init__(self, deployment, rng, counts):
+        self._deployment, self._rng, self._counts = deployment, rng, counts
+        self._ledger = Ledger(deployment)
+        self._accidents = Accidents(deployment, self._ledger, rng)
 
     def play(self, port):
         self._found(port)
-        for _ in range(self._chance.choice((1, 1, 1, 2))):
-            self._have_accidents(self._chance.randint(2, 5))
+        for _ in range(self._rng.choice((1, 1, 1, 2))):
+            self._cause_accidents(self._rng.randint(2, 5))
             self._follow_advice()
             self._check_nodes()
-            self._ledger.audit(self._chance)
+            self._ledger.audit(self._rng)
             self._accidents.data_lost = False
         self._counts["pushes lost after an announcement"] += self._ledger.lost
 
     def _found(self, port):
-        """One node gets an old copy of its folder. Most clusters begin with the accident that suits their shape."""
-        site, chance, accidents = self._site, self._chance, self._accidents
-        site.must("up", "--base-port", port, "--broker", "direct", "--admin", "ada", *chance.choice(CLUSTERS))
-        for name in ("acme/web", "acme/api", "acme/docs")[: chance.randint(2, 3)]:
-            self._ledger.create(name, chance.choice(site.nodes))
-        accidents.copy_folder(chance.choice(site.nodes))
+        """Starts a cluster and copies one node's folder. Most clusters begin with the accident that suits their shape."""
+        deployment, rng, accidents = self._deployment, self._rng, self._accidents
+        deployment.must("up", "--base-port", port, "--broker", "direct", "--admin", "ada", *rng.choice(CLUSTERS))
+        for name in ("acme/web", "acme/api", "acme/docs")[: rng.randint(2, 3)]:
+            self._ledger.create(name, rng.choice(deployment.nodes))
+        accidents.copy_folder(rng.choice(deployment.nodes))
         time.sleep(NOTICED_S)
-        if site.nodes[0].region:
-            self._have("add_outpost")
-        elif first := {1: "grow", 5: "recreate"}.get(len(site.nodes)):
-            self._have(first)
+        if deployment.nodes[0].region:
+            self._cause("add_outpost")
+        elif first := {1: "grow", 5: "recreate"}.get(len(deployment.nodes)):
+            self._cause(first)
 
-    def _have_accidents(self, number):
-        for name in self._chance.choices(list(WEIGHTS), list(WEIGHTS.values()), k=4 * number):
-            if self._have(name) and (name == LAST or not (number := number - 1)):
+    def _cause_accidents(self, number):
+        for name in self._rng.choices(list(WEIGHTS), list(WEIGHTS.values()), k=4 * number):
+            if self._cause(name) and (name == LAST or not (number := number - 1)):
                 return
 
-    def _have(self, name):
+    def _cause(self, name):
         if not getattr(self._accidents, name)():
             return False
         self._counts[f"accident: {name.replace('_', ' ')}"] += 1
-        time.sleep(self._chance.choice((0.0, 0.3, 2.0)))
+        time.sleep(self._rng.choice((0.0, 0.3, 2.0)))
         for _ in range(0 if name == LAST else 2):
             self._counts["pushes acknowledged between accidents"] += self._accidents.push()
         return True
 
     def _follow_advice(self):
-        """Runs doctor and the commands that it prints, until it is content."""
+        """Runs doctor and the commands that it prints, until it reports no problem."""
         steps, advised_at = 0, time.monotonic()
         time.sleep(2.0)
-        while (result := self._site.run("doctor", "--json")).code:
+        while (result := self._deployment.run("doctor", "--json")).code:
             problems = [each for each in result.json if each["state"] == "problem"]
             for each in problems:
-                self._site.tell(f"  {each['check']}: {each['detail']} -> {each['fix']} {each['may_lose'] or ''}")
+                self._deployment.record(f"  {each['check']}: {each['detail']} -> {each['fix']} {each['may_lose'] or ''}")
             if any([self._follow(each) for each in problems]):  # noqa: C419 - every finding is followed
                 steps, advised_at = steps + 1, time.monotonic()
             if steps > STEPS_MAX or time.monotonic() - advised_at > PATIENCE_S:
@@ -158,26 +158,26 @@ class Seed:
             time.sleep(min(10.0, 1.0 + (time.monotonic() - advised_at) / 2))
 
     def _follow(self, finding):
-        """Returns whether there was anything to do. Freeing disk space is the one step that no command can take."""
-        if finding["fix"].startswith("free space") and (not finding["commands"] or self._chance.random() < 0.5):
-            self._accidents.free_space(self._site.home.load().node(re.match(r"node-\d+", finding["detail"])[0]))
+        """Returns whether there was anything to do. Freeing disk space is the one step that no command can perform."""
+        if finding["fix"].startswith("free space") and (not finding["commands"] or self._rng.random() < 0.5):
+            self._accidents.free_space(self._deployment.home.load().node(re.match(r"node-\d+", finding["detail"])[0]))
             return True
         for line in finding["commands"]:
             if "--accept-loss" in line:
                 if not self._accidents.data_lost:
                     raise Violation(f"all disks are intact, but doctor proposes a loss: {line}")
                 self._ledger.accept(finding["may_lose"])
-            result = self._site.paste(line)
+            result = self._deployment.paste(line)
             command = re.match(r"gitquorum (?:-C \S+ )?((?:node |repo |link )?\S+)", line)[1]
             self._counts[f"advice: {command}"] += 1
-            if result.code and not (command == "start" and result.code == 4):  # it runs, and says what it waits for
+            if result.code and not (command == "start" and result.code == 4):  # the node runs, but is waiting for peers
                 raise Violation(f"doctor's command failed: {line}: {result.err}")
         return bool(finding["commands"])
 
     def _check_nodes(self):
-        listed = self._site.must("node", "list", "--watch", "--json").json["nodes"]
+        listed = self._deployment.must("node", "list", "--watch", "--json").json["nodes"]
         if unwell := [each["node_id"] for each in listed if each["problem"] or not each["reachable"]]:
-            raise Violation(f"doctor is content, but the cluster still lists {unwell}")
+            raise Violation(f"doctor reports no problem, but the cluster still lists {unwell}")
         keys = {key for each in listed for key in each["public_keys"]}
         if kept := [node for node, key in self._accidents.lost_keys.items() if key in keys]:
-            raise Violation(f"doctor is content, but the cluster still trusts the lost {kept}")
+            raise Violation(f"doctor reports no problem, but the cluster still trusts the lost {kept}")

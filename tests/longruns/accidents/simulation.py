@@ -1,7 +1,7 @@
 """Runs the real command code against nodes in this process, on simulated time.
 
-The commands stay synchronous. The nodes' event loop runs whenever a command sleeps or waits for an answer. Replaced are the
-clock, the HTTP connection, the control of processes, and the link between regions.
+The commands stay synchronous. The nodes' event loop runs whenever a command sleeps or waits for an answer. The clock, the
+HTTP connection, process control and the link between regions are replaced.
 """
 
 import asyncio
@@ -33,7 +33,7 @@ from tests.support.in_process.runtime import SimulatedLoop
 
 NEVER_S = 1e9
 POLL_S = 0.7
-"""Commands ask less often than usual, because every request costs more than a simulated second of an idle node."""
+"""Commands poll less often than usual, because every request costs more than a simulated second of an idle node."""
 
 
 class Simulation:
@@ -55,7 +55,7 @@ class Simulation:
     def running(self):
         replacements = {
             time: {"sleep": self._sleep, "monotonic": self.loop.time, "time": lambda: 1_700_000_000 + self.loop.time()},
-            client: {"connection_to": self._connect, "ThreadPoolExecutor": _InTurn},
+            client: {"connection_to": self._connect, "ThreadPoolExecutor": _SerialExecutor},
             processes: {"running": self._running, "start": self._start, "kill": self._kill, "stop": self._stop},
             link: {"_apply": self._apply_link},
             _Upstream: {"simulation": self},
@@ -70,18 +70,18 @@ class Simulation:
             for owner, values in replacements.items():
                 stack.enter_context(patch.multiple(owner, **values))
             stack.callback(structlog.configure, **structlog.get_config())
-            structlog.configure(processors=[self._note], wrapper_class=structlog.make_filtering_bound_logger("info"))
+            structlog.configure(processors=[self._capture_log], wrapper_class=structlog.make_filtering_bound_logger("info"))
             stack.callback(self._close)
             yield self
 
-    def _note(self, logger, level, event):
+    def _capture_log(self, logger, level, event):
         if event.get("exc_info") or level == "exception":
             self.errors.append(structlog.processors.format_exc_info(logger, level, {"exc_info": True} | event))
         self.log(f"{getattr(serving.get(None), 'node', '')}: {event}")
         raise structlog.DropEvent
 
     def _close(self):
-        self._stop([each.place for each in self.machines.values()], 0)
+        self._stop([each.local_node for each in self.machines.values()], 0)
         for task in (tasks := asyncio.all_tasks(self.loop)):
             task.cancel()
         self.loop.run_until_complete(_ended(tasks))
@@ -93,14 +93,14 @@ class Simulation:
 
     # ------------------------------------------------------------ processes
 
-    def _running(self, place):
-        return self._link if place.id == "link" else self.machines.get(place.id)
+    def _running(self, local_node):
+        return self._link if local_node.id == "link" else self.machines.get(local_node.id)
 
-    def _start(self, place, command=None, environ=None):
-        if place.id in self.machines:
-            return self.machines[place.id]
-        place.process.write_text("{}")
-        machine = self.machines[place.id] = Machine(self, place)
+    def _start(self, local_node, command=None, environ=None):
+        if local_node.id in self.machines:
+            return self.machines[local_node.id]
+        local_node.process.write_text("{}")
+        machine = self.machines[local_node.id] = Machine(self, local_node)
 
         async def start():
             serving.set(machine)
@@ -109,24 +109,24 @@ class Simulation:
         try:
             self.loop.run_until_complete(start())
         except (NodeError, KeyRefused) as error:
-            del self.machines[place.id]
-            place.log.write_text(f"gitquorum: {error}\n")
+            del self.machines[local_node.id]
+            local_node.log.write_text(f"gitquorum: {error}\n")
         return machine
 
-    def _kill(self, place):
-        if (machine := self.machines.pop(place.id, None)) is None:
+    def _kill(self, local_node):
+        if (machine := self.machines.pop(local_node.id, None)) is None:
             return None
         self.loop.run_until_complete(machine.crash())
         return machine.pid
 
-    def _stop(self, places, timeout_s):
-        how = {place.id: "stopped" if self._kill(place) else "was not running" for place in places}
-        for place in places:
-            place.process.unlink(missing_ok=True)
+    def _stop(self, local_nodes, timeout_s):
+        how = {local_node.id: "stopped" if self._kill(local_node) else "was not running" for local_node in local_nodes}
+        for local_node in local_nodes:
+            local_node.process.unlink(missing_ok=True)
         return how
 
-    def _apply_link(self, place, settings, *, launch=False):
-        place.save_settings(settings)
+    def _apply_link(self, local_node, settings, *, launch=False):
+        local_node.save_settings(settings)
         self._link = self._link or (SimpleNamespace(pid=next(self.numbers)) if launch else None)
         pairs = permutations(self.home.load().nodes, 2)
         self.network.cut = {frozenset((a.id, b.id)) for a, b in pairs if direction_name(a.region, b.region) in settings.cut}
@@ -138,7 +138,7 @@ class Simulation:
 
     def listener(self, url):
         port = urlsplit(url).port
-        if (found := next((each for each in self.machines.values() if each.place.port == port), None)) is None:
+        if (found := next((each for each in self.machines.values() if each.local_node.port == port), None)) is None:
             raise ConnectionRefusedError
         return found
 
@@ -151,7 +151,7 @@ class Simulation:
 
 
 class _Loop(SimulatedLoop):
-    """Work for a thread is done at once, so that time cannot jump meanwhile."""
+    """Runs executor jobs synchronously, so that simulated time cannot jump while they run."""
 
     def run_in_executor(self, executor, function, *arguments):
         future = self.create_future()
@@ -162,7 +162,7 @@ class _Loop(SimulatedLoop):
         return future
 
 
-class _InTurn(ExitStack):
+class _SerialExecutor(ExitStack):
     """Stands in for a pool of threads."""
 
     map = map
@@ -180,17 +180,17 @@ class _KeyedNetwork(Network):
         self._machines = machines
 
     async def carry(self, sender, to, message):
-        place = await super().carry(sender, to, message)
+        receiver = await super().carry(sender, to, message)
         self.log.clear()
         known = self._machines[to].runtime.nodes.public_keys.get(sender, ()) if to in self._machines else ()
         trusted = sender in self._machines and self._machines[sender].public_key in known
         if not trusted and not isinstance(message, bytes) and frozenset((sender, to)) not in self.probed:
             raise PeerUnreachable(f"{to} refused: unknown sender")
-        return place
+        return receiver
 
 
 class _Connection:
-    """What the commands use of ``http.client.HTTPConnection``."""
+    """The part of ``http.client.HTTPConnection`` that the commands use."""
 
     def __init__(self, simulation, url, timeout_s):
         self._simulation, self._url, self._timeout_s = simulation, url, timeout_s
@@ -232,7 +232,7 @@ class _Upstream(Upstream):
 
 
 class _Forwarded:
-    """What forwarding uses of ``aiohttp.ClientResponse``."""
+    """The part of ``aiohttp.ClientResponse`` that forwarding uses."""
 
     def __init__(self, answer):
         self.status, self.headers, self.content, self._body = answer.status, answer.headers, self, answer.body
@@ -249,7 +249,7 @@ class _Forwarded:
 
 
 class _Serving:
-    """A part of whichever machine answers the current request."""
+    """A proxy for an attribute of the machine that answers the current request."""
 
     def __init__(self, path):
         self._path = path.split(".")
@@ -260,7 +260,7 @@ class _Serving:
 
 @cache
 def _application():
-    """All nodes share one, because building it takes longer than most seeds."""
+    """All nodes share one application, because building it takes longer than most seeds."""
     service, config = _Serving("service"), _Serving("config")
     return create_app(
         service,

@@ -1,4 +1,4 @@
-"""Each stuck state makes doctor exit 1 with its cause, and the printed commands end it. No command waits in vain."""
+"""Each stuck state makes doctor exit 1 with its cause, and the printed commands resolve it. No command waits forever."""
 
 import random
 import shutil
@@ -22,15 +22,18 @@ WEB = "acme/web"
 class Operator:
     """A simulated cluster with one repository that has one push."""
 
-    def __init__(self, site, simulation):
-        self.site, self.simulation, self.ledger = site, simulation, Ledger(site)
-        self.accidents = Accidents(site, self.ledger, random.Random(0))
+    def __init__(self, deployment, simulation):
+        self.deployment, self.simulation, self.ledger = deployment, simulation, Ledger(deployment)
+        self.accidents = Accidents(deployment, self.ledger, random.Random(0))
 
     def up(self, *options):
         """Returns the repository's voters."""
-        self.site.must("up", "--broker", "direct", "--admin", "ada", *options)
-        self.ledger.create(WEB, self.site.nodes[0])
-        return [self.site.home.load().node(each) for each in self.site.must("repo", "where", WEB, "--json").json["voters"]]
+        self.deployment.must("up", "--broker", "direct", "--admin", "ada", *options)
+        self.ledger.create(WEB, self.deployment.nodes[0])
+        return [
+            self.deployment.home.load().node(each)
+            for each in self.deployment.must("repo", "where", WEB, "--json").json["voters"]
+        ]
 
     def lose(self, *nodes):
         for node in nodes:
@@ -38,9 +41,9 @@ class Operator:
             shutil.rmtree(node.folder)
 
     def advice(self, *options):
-        """The one finding that has commands."""
+        """Returns the one finding that has commands."""
         time.sleep(3)
-        result = self.site.run("doctor", "--json", *options)
+        result = self.deployment.run("doctor", "--json", *options)
         assert result.code == Exit.FAILED
         assert "firewall" not in result.out
         (found,) = [each for each in result.json if each["commands"]]
@@ -51,14 +54,13 @@ class Operator:
         assert cause in found["detail"]
         assert all(word in " ".join(found["commands"]) for word in words), found["commands"]
         for line in found["commands"]:
-            assert (result := self.site.paste(line)).code == 0, result.err
+            assert (result := self.deployment.paste(line)).code == 0, result.err
         return found
 
-    def is_healthy(self):
+    def assert_healthy(self):
         time.sleep(12)
-        assert (result := self.site.run("doctor")).code == 0, result.out
+        assert (result := self.deployment.run("doctor")).code == 0, result.out
         self.ledger.audit(random.Random(0))
-        return True
 
 
 @pytest.fixture
@@ -71,25 +73,25 @@ def test_two_lost_nodes_are_drained_their_repository_is_recovered_and_they_are_r
     first, second, _ = operator.up("--nodes", 5)
     operator.lose(first, second)
     operator.follow("only one silent node of a region", f"drain {first.id}", f"drain {second.id}")
-    watched = operator.site.run("node", "list", "--watch")
+    watched = operator.deployment.run("node", "list", "--watch")
     assert (watched.code, "has no majority, such as acme/web" in watched.err) == (Exit.UNAVAILABLE, True)
-    printed = operator.site.run("doctor").out
+    printed = operator.deployment.run("doctor").out
     assert printed.index("# MAY BE LOST: acme/web: any push after version 2\n") < printed.index(" repo recover --id acme/web ")
     operator.follow("1 repository has no majority", "--accept-loss")
     operator.follow("until removed", f"remove {first.id}", f"remove {second.id}")
-    assert operator.is_healthy()
-    assert len(operator.site.nodes) == 3
+    operator.assert_healthy()
+    assert len(operator.deployment.nodes) == 3
 
 
 def test_a_cluster_that_lost_most_nodes_with_their_keys_gets_them_back(operator):
     first, second, third = operator.up()
     third.config.write_text("# my own note\n" + third.config.read_text())
-    assert operator.site.run("node", "replace", third.id).code == Exit.USAGE
+    assert operator.deployment.run("node", "replace", third.id).code == Exit.USAGE
     operator.lose(first, second)
     operator.follow("too few to change the cluster", "node replace node-1 node-2")
     found = operator.follow("node-1 cannot rejoin", "rejoin --node node-1 --from node-3 --accept-loss")
     assert {each["id"] for each in found["may_lose"]} == {WEB, "gitquorum/access"}
-    assert operator.is_healthy()
+    operator.assert_healthy()
     assert third.config.read_text().startswith("# my own note\n")
 
 
@@ -97,10 +99,10 @@ def test_an_interrupted_replacement_can_be_run_again(operator):
     _, second, third = sorted(operator.up(), key=lambda node: node.id)
     operator.lose(second, third)
     with patch.object(replace.brokers, "configure", side_effect=CommandError("interrupted")):
-        assert operator.site.run("node", "replace", second.id, third.id, "--yes").code == Exit.FAILED
-    operator.site.must("node", "replace", second.id, third.id, "--yes")
+        assert operator.deployment.run("node", "replace", second.id, third.id, "--yes").code == Exit.FAILED
+    operator.deployment.must("node", "replace", second.id, third.id, "--yes")
     operator.follow("cannot rejoin")
-    assert operator.is_healthy()
+    operator.assert_healthy()
 
 
 def test_no_loss_is_proposed_while_a_node_can_be_started_and_waiting_commands_end(operator):
@@ -108,20 +110,20 @@ def test_no_loss_is_proposed_while_a_node_can_be_started_and_waiting_commands_en
     for node in (first, second):
         processes.kill(node)
     shutil.rmtree(first.data)
-    began_at, started = time.monotonic(), operator.site.run("start", first.id)
+    began_at, started = time.monotonic(), operator.deployment.run("start", first.id)
     assert (started.code, "it needs 2 other members with their data" in started.err) == (Exit.UNAVAILABLE, True)
-    rejoined = operator.site.run("rejoin", "--node", first.id, "--from", second.id, "--accept-loss", "--yes")
+    rejoined = operator.deployment.run("rejoin", "--node", first.id, "--from", second.id, "--accept-loss", "--yes")
     assert (rejoined.code, "it waits for node-2" in rejoined.err) == (Exit.UNAVAILABLE, True)
     assert time.monotonic() - began_at < 15
     operator.follow("node-2 is gone", "start node-2")
-    assert operator.is_healthy()
+    operator.assert_healthy()
 
 
 def test_an_outpost_of_two_voters_that_lost_a_disk_rejoins_without_a_loss(operator):
     operator.up("--regions", "us:3,eu:2")
-    operator.site.must("repo", "edit", WEB, "--outpost", "eu", "--writes", "always")
-    operator.site.must("link", "cut")
-    node = operator.site.nodes[-1]
+    operator.deployment.must("repo", "edit", WEB, "--outpost", "eu", "--writes", "always")
+    operator.deployment.must("link", "cut")
+    node = operator.deployment.nodes[-1]
     assert operator.ledger.push(WEB, node)
     processes.kill(node)
     shutil.rmtree(node.data)
@@ -129,52 +131,52 @@ def test_an_outpost_of_two_voters_that_lost_a_disk_rejoins_without_a_loss(operat
     operator.follow("link between the regions is cut", "link restore")
     time.sleep(10)
     assert not operator.follow("acme/web (outpost", f"rejoin --node {node.id}")["may_lose"]
-    assert operator.is_healthy()
+    operator.assert_healthy()
 
 
 def test_a_removed_node_is_named_in_the_cluster_folder_and_on_its_own_machine(operator):
     operator.up("--nodes", 4)
-    before = operator.site.home.load()
+    before = operator.deployment.home.load()
     node = before.nodes[0]
-    operator.site.must("node", "drain", node.id, "--watch")
-    operator.site.must("kill", node.id)
-    operator.site.must("node", "remove", node.id, "--yes")
-    operator.site.home.save(before)
+    operator.deployment.must("node", "drain", node.id, "--watch")
+    operator.deployment.must("kill", node.id)
+    operator.deployment.must("node", "remove", node.id, "--yes")
+    operator.deployment.home.save(before)
     processes.start(node)
-    own = operator.site.paste(f"gitquorum -C {node.folder} doctor --json")
+    own = operator.deployment.paste(f"gitquorum -C {node.folder} doctor --json")
     assert [each["check"] for each in own.json if each["state"] == "problem"] == ["removed"]
     operator.follow("node-1 was removed", "node remove node-1")
-    assert operator.is_healthy()
+    operator.assert_healthy()
 
 
-def test_a_full_disk_ends_a_drain_and_can_be_left(operator):
+def test_a_full_disk_ends_a_drain_and_its_node_can_be_removed(operator):
     voters = operator.up("--nodes", 4)
-    (spare,) = set(operator.site.nodes) - set(voters)
+    (spare,) = set(operator.deployment.nodes) - set(voters)
     operator.accidents.configure(spare, FULL + spare.config.read_text())
-    drained = operator.site.run("node", "drain", voters[0].id, "--watch")
+    drained = operator.deployment.run("node", "drain", voters[0].id, "--watch")
     assert (drained.code, "its disk has no room" in drained.err) == (Exit.UNAVAILABLE, True)
-    operator.site.must("node", "drain", voters[0].id, "--stop")
+    operator.deployment.must("node", "drain", voters[0].id, "--stop")
     time.sleep(5)
     operator.follow(f"{spare.id} cannot write: Disk full", f"drain {spare.id}", f"remove {spare.id}")
-    assert operator.is_healthy()
+    operator.assert_healthy()
 
 
 def test_a_growth_that_was_interrupted_is_finished(operator):
     operator.up()
     with patch.object(grow, "admit", side_effect=KeyboardInterrupt):
-        assert operator.site.run("up", "--nodes", 4).code
+        assert operator.deployment.run("up", "--nodes", 4).code
     operator.follow("node-4 runs, but has not been added", " up")
-    assert operator.is_healthy()
+    operator.assert_healthy()
 
 
-def test_a_node_that_has_stopped_for_good_is_restarted(operator):
+def test_a_node_that_has_stopped_itself_is_restarted(operator):
     node, *_ = operator.up()
     operator.simulation.loop.call_soon(processes.running(node).runtime.membership._stop, "node-2", "it is outdated")
     operator.follow("This node is stopped", "kill node-1", "start node-1")
-    assert operator.is_healthy()
+    operator.assert_healthy()
 
 
-def test_a_history_that_no_node_has_is_begun_again(operator):
+def test_a_history_that_no_node_has_is_restarted(operator):
     first, second, survivor = operator.up()
     processes.kill(survivor)
     for _ in range(6):
@@ -188,4 +190,4 @@ def test_a_history_that_no_node_has_is_begun_again(operator):
     time.sleep(20)
     operator.follow("no node has the complete record of past pushes to acme/web", "--archived", "repo recover", "--no-archived")
     time.sleep(backfill.PAUSE_S_MAX)
-    assert operator.is_healthy()
+    operator.assert_healthy()

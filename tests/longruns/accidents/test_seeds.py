@@ -5,25 +5,25 @@ import pytest
 from tests.longruns.accidents.fixes import FIXES
 from tests.longruns.accidents.seed import run
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.mark.parametrize("seed", [0, 2, 70, 74])
 def test_doctors_advice_repairs_what_operators_have_done(seed):
     report = run(seed)
-    assert not report.violation, "\n".join(report.story)
+    assert not report.violation, "\n".join(report.trace)
     assert any(name.startswith("advice") for name in report.counts)
 
 
-@pytest.mark.slow
 @pytest.mark.long
 @pytest.mark.parametrize("fix", FIXES)
 def test_a_seed_fails_without_each_fix(fix):
     assert not run(FIXES[fix].seed).violation
-    with FIXES[fix].taken_out():
+    with FIXES[fix].removed():
         assert run(FIXES[fix].seed).violation
 
 
-@pytest.mark.slow
 @pytest.mark.long
 def test_the_advice_works_on_real_processes():
     report = run(1, real=True)
-    assert not report.violation, "\n".join(report.story)
+    assert not report.violation, "\n".join(report.trace)

@@ -10,7 +10,8 @@ from tests.simulation.compiled.rewrite import SUPPORT, rewritten
 from tests.simulation.schedule import HANDOVER_SEEDS, REGION_SEEDS
 
 ROOT = Path(__file__).parents[3]
-PACKAGES = ("node", "node/protocol", "tests", "tests/scenarios", "tests/simulation")
+FOLDERS = ("node/protocol", "tests/scenarios", "tests/simulation")
+"""They are copied whole. The modules in them that a schedule imports are compiled."""
 INTERPRETED = ("__init__.py", "unset.py")
 
 LIST = (
@@ -27,12 +28,12 @@ setup(name="simulation", packages=[], ext_modules=modules)
 
 def write_copy(folder: Path) -> list[str]:
     """Returns the rewritten files. The copy also runs without being compiled."""
-    for package in PACKAGES:
-        (folder / package).mkdir(parents=True)
-        for file in (ROOT / package).glob("*.py" if "/" in package else "__init__.py"):
-            shutil.copy(file, folder / package)
-    loaded = map(Path, _python(ROOT, "-c", LIST))
-    ours = [file for file in loaded if any(file.parent == ROOT / each for each in PACKAGES) and file.name not in INTERPRETED]
+    for each in FOLDERS:
+        shutil.copytree(ROOT / each, folder / each, ignore=shutil.ignore_patterns("__pycache__"))
+    for package in ("node", "tests"):
+        shutil.copy(ROOT / package / "__init__.py", folder / package)
+    loaded = [file for file in map(Path, _python(ROOT, "-c", LIST)) if file.name not in INTERPRETED]
+    ours = [file for file in loaded if any(file.is_relative_to(ROOT / each) for each in FOLDERS)]
     for file in ours:
         (folder / file.relative_to(ROOT)).write_text(rewritten(file.read_text()))
     (folder / "native_fields.py").write_text(SUPPORT)

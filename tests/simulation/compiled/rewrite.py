@@ -1,4 +1,4 @@
-"""Rewrites a module so that mypyc can compile all of it. No statement of a rule or a law changes.
+"""Rewrites a module so that mypyc can compile all of it. No statement of a rule or an invariant changes.
 
 mypyc leaves dataclasses, ``NewType`` and module constants to the interpreter, and the simulation spends much of its time in
 them. They become plain classes, aliases and ``Final`` names.

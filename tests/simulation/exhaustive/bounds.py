@@ -2,7 +2,7 @@
 
 from dataclasses import dataclass, fields
 
-from tests.simulation.exhaustive.happenings import Cost
+from tests.simulation.exhaustive.actions import Cost
 
 
 @dataclass(frozen=True, slots=True)

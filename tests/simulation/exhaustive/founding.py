@@ -69,7 +69,8 @@ class Disk(NamedTuple):
     pushes: tuple = ()
     files: Files = Files()
     outdated: bool = False
-    """Whether this node has since reached a later state in the same cluster, from another directory. Only the laws read it."""
+    """Whether this node has since reached a later state in the same cluster, from another directory. Only the invariants read
+    it."""
 
 
 class Node(NamedTuple):
@@ -91,7 +92,7 @@ class State(NamedTuple):
 
 
 class Broken(Exception):
-    """A law does not hold."""
+    """An invariant does not hold."""
 
 
 # ---------------------------------------------------------------- the product's code, on values
@@ -157,7 +158,7 @@ class Explorer:
     def run(self):
         """Returns the number of states. Raises ``Broken`` with the shortest path to a violation."""
         first = self._first()
-        ways, queue = {first: None}, deque([first])
+        parents, queue = {first: None}, deque([first])
         with capture_logs():
             while queue:
                 state = queue.popleft()
@@ -165,11 +166,11 @@ class Explorer:
                     try:
                         after = step()
                     except Broken as error:
-                        raise Broken("\n".join((*_way_to(state, ways), label, str(error)))) from None
-                    if after not in ways:
-                        ways[after] = state, label
+                        raise Broken("\n".join((*_path_to(state, parents), label, str(error)))) from None
+                    if after not in parents:
+                        parents[after] = state, label
                         queue.append(after)
-        return len(ways)
+        return len(parents)
 
     def _first(self):
         nodes = [Node(Disk(JournalEpoch(1, name, 1, "", 0))) for name in NODES]
@@ -189,7 +190,7 @@ class Explorer:
             name, others, standing = NODES[at], self._others(state, at), node.disk.record.state
             for peer in others:
                 if at in self._others(state, peer):
-                    yield f"{name} hears {NODES[peer]}", lambda at=at, peer=peer: self._hear(state, at, peer)
+                    yield f"{name} hears {NODES[peer]}", lambda at=at, peer=peer: self._receive(state, at, peer)
             if standing is NEW and at < self.bound.founders and not node.disk.files.grown:
                 yield f"{name} considers founding", lambda at=at: self._consider(state, at)
             if standing is REJOINING and others:
@@ -242,7 +243,7 @@ class Explorer:
         same = _run(identity.compare("a peer", founders, 0.0))
         return same, _with_disk(node, record=journal.member_record, files=data.files)._replace(key=key.files)
 
-    def _hear(self, state, at, peer):
+    def _receive(self, state, at, peer):
         theirs = state.nodes[peer].disk
         same, node = True, state.nodes[at]
         if theirs.record.founders != node.disk.record.founders:
@@ -357,10 +358,10 @@ def _with_node(state, at, node):
     return state._replace(nodes=_with(state.nodes, at, node))
 
 
-def _way_to(state, ways):
+def _path_to(state, parents):
     labels = []
-    while ways[state] is not None:
-        state, label = ways[state]
+    while parents[state] is not None:
+        state, label = parents[state]
         labels.append(label)
     return reversed(labels)
 

@@ -1,7 +1,7 @@
 """One node's part of a state: its disk and, while it is up, two machines and its running work.
 
 ``Step`` feeds one event at a time to the machine of ``protocol/replica.py``, and collects what leaves the node: messages,
-answers to clients, and facts for the laws. It works on a copy and leaves the original unchanged. A half of the machine is
+answers to clients, and facts for the invariants. It works on a copy and leaves the original unchanged. A half of the machine is
 copied only when it gets an event.
 
 **The journal.** A write is *under way* from its request until the machines are told of its result. Anything may happen in
@@ -97,9 +97,9 @@ from node.protocol.recovery.rejoin import Answered, Ask, Begin, Clear, Keep, Kep
 from node.protocol.recovery.snapshot import proved
 from node.protocol.replica import Replica, machines
 from node.protocol.timing import Timing
-from tests.scenarios.laws import Broken
+from tests.scenarios.invariants import Broken
 from tests.scenarios.values import REPOSITORY, file, genuine, pack, sign, update
-from tests.simulation.exhaustive import happenings as hp
+from tests.simulation.exhaustive import actions
 from tests.simulation.exhaustive.copying import FAR, NOW, Keys, copied
 from tests.simulation.exhaustive.timers import fire, fire_at
 
@@ -111,7 +111,7 @@ DEADLINE_S = TIMING.prepare_s
 
 
 @dataclass(frozen=True, slots=True)
-class Under:
+class RunningWrite:
     """A running write."""
 
     op: Op
@@ -156,12 +156,12 @@ class Local:
         self.rejoin: Rejoin | None = None
         self.rejoin_key: Hashable = ()
         self.restoring: tuple[Restore, ...] = ()
-        self.pages: tuple[hp.Page, ...] = ()
+        self.pages: tuple[actions.Page, ...] = ()
         self.voter_key: Hashable = ()
         self.coordinator_key: Hashable = ()
         self.register = self.durable_register
         self.history = self.history[: self.register.position.version]
-        self.writes: tuple[Under, ...] = ()
+        self.writes: tuple[RunningWrite, ...] = ()
         self.staging: tuple[Change, ...] = ()
         self.catch_to = 0
         self.known_committed: tuple[Position, ...] = ()
@@ -171,7 +171,7 @@ class Local:
         return merged(tuple((node, number) for node, number, _ in self.enrolled))
 
     @property
-    def awaited(self) -> tuple[Under, ...]:
+    def awaited(self) -> tuple[RunningWrite, ...]:
         """The writes whose results the machines wait for."""
         return tuple([under for under in self.writes if not under.queued])
 
@@ -198,14 +198,14 @@ class Local:
             held = HeldRecord(REPOSITORY, self.departure.voters, NO_BALLOT, None, self.departure.committed)
         return AcceptorPage(True, (held,), False, self.incarnation, self.incarnations)
 
-    def ignores(self, parcel: hp.Parcel) -> bool:
+    def ignores(self, packet: actions.Packet) -> bool:
         """Whether the message is ignored. A rejoining node handles only answers to its own questions, and only such a node
         handles those. A copy of a request that already waits here is also ignored."""
-        for_rejoining = isinstance(parcel.message, Enrolment | AcceptorPage)
+        for_rejoining = isinstance(packet.message, Enrolment | AcceptorPage)
         if self.rejoining != for_rejoining:
             return True
         waiting = self.voter._sessions.values() if self.voter is not None else ()
-        return any(one.sender == parcel.sender and one.message == parcel.message for one in waiting)
+        return any(one.sender == packet.sender and one.message == packet.message for one in waiting)
 
     def twin(self) -> "Local":
         """A copy that shares everything, including the machines. They must be copied before they get an event."""
@@ -259,12 +259,12 @@ class Step:
     local: Local
     prompt: bool
     """Whether the machines are told of every write before anything else happens at this node (``Bound.prompt``)."""
-    out: list[hp.Parcel | hp.Fact]
-    facts: list[hp.Fact]
+    out: list[actions.Packet | actions.Fact]
+    facts: list[actions.Fact]
     """Facts without a message: what a journal contains, what was counted."""
     moments: list["Moment"]
     """The points at which a crash may fall."""
-    costs: list[hp.Cost]
+    costs: list[actions.Cost]
     senders: dict[int, NodeId]
     owns_voter: bool = False
     owns_coordinator: bool = False
@@ -298,59 +298,59 @@ class Step:
 
     # ------------------------------------------------------------ events
 
-    def take(self, happening: hp.Happening) -> None:
-        self._take(happening)
+    def execute(self, action: actions.Action) -> None:
+        self._execute(action)
         while self.prompt and self.local.up and self.local.awaited:
-            self._hear(refused=False)
+            self._finish_write(refused=False)
 
-    def _take(self, happening: hp.Happening) -> None:
+    def _execute(self, action: actions.Action) -> None:
         local = self.local
-        match happening:
-            case hp.Parcel(sender, _, message, known):
+        match action:
+            case actions.Packet(sender, _, message, known):
                 self._arrive(sender, message, known)
-            case hp.Submit(txn):
+            case actions.Submit(txn):
                 local.inputs = tuple(name for name in local.inputs if name != txn)
                 self._submit(txn)
-            case hp.Hear(refused):
-                self._hear(refused=refused)
-            case hp.Staged(problem):
+            case actions.WriteDone(refused):
+                self._finish_write(refused=refused)
+            case actions.Staged(problem):
                 change, *rest = local.staging
                 local.staging = tuple(rest)
                 self._feed(ObjectsStaged(change.position.digest, problem))
-            case hp.Timer() if local.rejoin is not None:
+            case actions.Timer() if local.rejoin is not None:
                 self._own_rejoin()
-                fire_at(happening, local.rejoin)
+                fire_at(action, local.rejoin)
                 self._feed_rejoin(Tick())
-            case hp.Timer() if local.unrestored:
+            case actions.Timer() if local.unrestored:
                 self._announce()
-            case hp.Timer():
+            case actions.Timer():
                 self._senders_of_sessions()
-                self.now_due = "voter" if fire(happening, self.voter, self.coordinator) is self.voter else "coordinator"
+                self.now_due = "voter" if fire(action, self.voter, self.coordinator) is self.voter else "coordinator"
                 self._feed(Tick())
-            case hp.Learn(entries, deleted_at_version, known_committed):
+            case actions.Learn(entries, deleted_at_version, known_committed):
                 self._learn(entries, deleted_at_version, known_committed)
-            case hp.Skip():
-                self._skip(happening)
-            case hp.Crash(durable):
+            case actions.Skip():
+                self._skip(action)
+            case actions.Crash(durable):
                 self._crash(durable)
-            case hp.Start():
+            case actions.Start():
                 self._start()
-            case hp.Wipe(by_repository):
+            case actions.Wipe(by_repository):
                 local.wiped(by_repository)
                 self._start()
-            case hp.Page():
-                self._on_page(happening)
-            case hp.Confirm(nodes, base):
+            case actions.Page():
+                self._on_page(action)
+            case actions.Confirm(nodes, base):
                 for node in nodes:
                     self._feed(Ready(node, base))
-            case hp.Leave():
+            case actions.Leave():
                 local.departure = Moved(local.register.position, local.register.voters)
                 local.emptied()
                 self._start()
-            case hp.Restored(entries, deleted_at_version):
+            case actions.Restored(entries, deleted_at_version):
                 self._restore(entries, deleted_at_version)
 
-    def _arrive(self, sender: NodeId, message: hp.TaggedMessage, known: Incarnations) -> None:
+    def _arrive(self, sender: NodeId, message: actions.TaggedMessage, known: Incarnations) -> None:
         if isinstance(message, Enrol | AcceptorRecords):
             self._answer_rejoining(sender, message)
             return
@@ -411,7 +411,7 @@ class Step:
             self._make_durable(under)
         self.local.lost()
 
-    def _make_durable(self, under: Under) -> tuple[AcceptorRecord, WriteVerdict]:
+    def _make_durable(self, under: RunningWrite) -> tuple[AcceptorRecord, WriteVerdict]:
         local, before = self.local, self.local.record
         local.record, verdict = under.op.on(before)
         back = local.record.promised < before.promised or local.record.accepted_ballot < before.accepted_ballot
@@ -439,9 +439,9 @@ class Step:
         local = self.local
         if change.position.version > len(local.history):
             local.history = (*local.history, HistoryEntry(change, certificate, 0))
-            self.facts.append(hp.Committed(change.position, change.txns))
+            self.facts.append(actions.Committed(change.position, change.txns))
 
-    def _hear(self, *, refused: bool) -> None:
+    def _finish_write(self, *, refused: bool) -> None:
         local = self.local
         under = local.awaited[0]
         at = local.writes.index(under)
@@ -469,10 +469,10 @@ class Step:
         for step in learned:
             self._write(CommitOp(REPOSITORY, step.change), step.certificate)
 
-    def _skip(self, skip: hp.Skip) -> None:
+    def _skip(self, skip: actions.Skip) -> None:
         snapshot = proved(REPOSITORY, (skip.page,), lambda voters, c: c.flaw(voters, genuine), {skip.position})
         op = SnapshotOp(REPOSITORY, snapshot.entry.change, snapshot.register)
-        self.local.writes = (*self.local.writes, Under(op, snapshot.entry.certificate, skipped=skip.skipped))
+        self.local.writes = (*self.local.writes, RunningWrite(op, snapshot.entry.certificate, skipped=skip.skipped))
 
     # ------------------------------------------------------------ rejoining (R4)
 
@@ -482,12 +482,12 @@ class Step:
         question = AcceptorRecords(local.incarnation, "attempt", repositories=(REPOSITORY,))
         for node in local.members:
             if node != local.me:
-                self._leave(hp.Parcel(local.me, node, question))
+                self._leave(actions.Packet(local.me, node, question))
 
-    def _on_page(self, page: hp.Page) -> None:
+    def _on_page(self, page: actions.Page) -> None:
         local = self.local
         pages = dict(sorted({each.sender: each.page for each in (*local.pages, page)}.items()))
-        local.pages = tuple(hp.Page(*each) for each in pages.items())
+        local.pages = tuple(actions.Page(*each) for each in pages.items())
         wanted = rejoin_repository.decide(local.me, REPOSITORY, local.first_voters, pages)
         if not isinstance(wanted, Restore):
             return
@@ -519,7 +519,7 @@ class Step:
         for effect in local.rejoin.handle(event, NOW):
             match effect:
                 case Ask(to, message):
-                    self._leave(hp.Parcel(local.me, to, message))
+                    self._leave(actions.Packet(local.me, to, message))
                 case Keep(incarnation):
                     local.tried = max(local.tried, incarnation)
                     self._note()
@@ -542,14 +542,14 @@ class Step:
             self._feed(Enrolled(sender, message.incarnation))
         granted = message.incarnation > FIRST and known == (message.incarnation, message.life)
         if isinstance(message, Enrol):
-            self._leave(hp.Parcel(local.me, sender, Enrolment(granted, known[0])))
+            self._leave(actions.Packet(local.me, sender, Enrolment(granted, known[0])))
             return
         if message.repositories:
             return
         record = local.record
         held = HeldRecord(REPOSITORY, local.register.voters, record.promised, record.accepted, record.committed)
         page = AcceptorPage(granted, (held,) if granted else (), False, local.incarnation, local.incarnations)
-        self._leave(hp.Parcel(local.me, sender, page))
+        self._leave(actions.Packet(local.me, sender, page))
 
     def _restore(self, entries: tuple[HistoryEntry, ...], deleted_at_version: int) -> None:
         """Adopts the history first, then ``promised`` and ``accepted`` with their ballots (R4.3)."""
@@ -560,7 +560,7 @@ class Step:
             page = HistoryPage(REPOSITORY, entries, entries[-1].change.position, deleted_at_version)
             voters, known = deciders(local.register, entries), {wanted.committed}
             for step in steps(local.register.position, page, lambda change, c: c.flaw(voters[change.base], genuine), known):
-                self._make_durable(Under(CommitOp(REPOSITORY, step.change), step.certificate))
+                self._make_durable(RunningWrite(CommitOp(REPOSITORY, step.change), step.certificate))
         local.register = local.durable_register
         self._note()
         record, verdict = RejoinOp(REPOSITORY, wanted.promised, wanted.accepted).on(local.record)
@@ -610,15 +610,15 @@ class Step:
             case Write(op, certificate):
                 self._write(op, certificate)
                 if isinstance(op, PromiseOp) and op.ballot.node == local.me:
-                    self.costs.append(hp.Cost.CLAIM)
+                    self.costs.append(actions.Cost.CLAIM)
             case WriteLater(op, certificate):
-                local.writes = (*local.writes, Under(op, certificate, queued=True))
+                local.writes = (*local.writes, RunningWrite(op, certificate, queued=True))
             case Decide():
                 later.append(("decided", self._decide(effect)))
             case Send(to, message):
-                self._leave(hp.Parcel(local.me, to, _settled(message), local.incarnations))
+                self._leave(actions.Packet(local.me, to, _settled(message), local.incarnations))
             case Reply(number, reply):
-                self._leave(hp.Parcel(local.me, self.senders.pop(number), self._finished(reply), local.incarnations))
+                self._leave(actions.Packet(local.me, self.senders.pop(number), self._finished(reply), local.incarnations))
             case StageObjects(change, _):
                 if change.packs or change.files:
                     local.staging = (*local.staging, change)
@@ -632,11 +632,11 @@ class Step:
             case CatchUp(version, _, known_committed):
                 local.catch_to = max(local.catch_to, version)
                 if known_committed is not None and known_committed not in local.known_committed:
-                    local.known_committed = tuple(sorted((*local.known_committed, known_committed), key=hp.version_digest))
+                    local.known_committed = tuple(sorted((*local.known_committed, known_committed), key=actions.version_digest))
             case Aborted(change, _):
-                self.facts.append(hp.Aborted(change.position))
+                self.facts.append(actions.Aborted(change.position))
             case Answer(submitted, outcome):
-                self._leave(hp.Told(submitted, outcome.kind, outcome.position, outcome.txn, outcome.quorum))
+                self._leave(actions.Answered(submitted, outcome.kind, outcome.position, outcome.txn, outcome.quorum))
             case Settle():
                 later.append(("settle", None))
             case Alarm() | KeepAside():
@@ -646,7 +646,7 @@ class Step:
             case Wake() | Note() | Discard() | CheckReadiness():
                 pass
 
-    def _leave(self, what: hp.Parcel | hp.Fact) -> None:
+    def _leave(self, what: actions.Packet | actions.Fact) -> None:
         self.out.append(what)
         self._note()
 
@@ -654,7 +654,7 @@ class Step:
         self.moments.append(Moment(self.local.twin(), len(self.out), len(self.facts)))
 
     def _write(self, op: Op, certificate: Certificate | None) -> None:
-        self.local.writes = (*self.local.writes, Under(op, certificate))
+        self.local.writes = (*self.local.writes, RunningWrite(op, certificate))
 
     def _decide(self, effect: Decide) -> Decided:
         local = self.local
@@ -665,7 +665,9 @@ class Step:
         certificate = Certificate(REPOSITORY, digest, effect.quorum, position, effect.ballot, votes, decision)
         if flaw := certificate.flaw(local.register.voters, genuine):
             raise Broken(f"{local.me} makes an invalid certificate: {flaw}")
-        self.facts.append(hp.Decided(position, effect.quorum, handover.new if (handover := effect.change.handover) else None))
+        self.facts.append(
+            actions.Decided(position, effect.quorum, handover.new if (handover := effect.change.handover) else None)
+        )
         return Decided(effect.change, certificate)
 
     def _signed(self, kind: StatementKind, effect: Decide) -> SignedVote:
@@ -694,7 +696,7 @@ class Step:
 
     # ------------------------------------------------------------ results
 
-    def cuts(self) -> Iterable[tuple[Local, list[hp.Parcel | hp.Fact], str]]:
+    def cuts(self) -> Iterable[tuple[Local, list[actions.Packet | actions.Fact], str]]:
         """Yields every crash inside the step, with every number of durable writes. A crash after the step is left out."""
         for moment in self.moments:
             then, last = moment.local, self.local

@@ -14,9 +14,9 @@ from node.protocol.model.ids import NodeId, TxnId
 from node.protocol.model.quorum import VoterSet
 from node.protocol.model.register import Register
 from node.protocol.recovery.snapshot import Snapshot
-from tests.scenarios.laws import Broken
+from tests.scenarios.invariants import Broken
 from tests.scenarios.values import REPOSITORY, creation, founding_certificate
-from tests.simulation.exhaustive import happenings as hp
+from tests.simulation.exhaustive import actions
 from tests.simulation.exhaustive.bounds import Bound
 from tests.simulation.exhaustive.copying import Keys
 from tests.simulation.exhaustive.local import Local, Step
@@ -25,12 +25,12 @@ from tests.simulation.exhaustive.views import View, view_of
 
 
 @dataclass(slots=True)
-class Way:
+class Transition:
     """An event that may happen to one part by itself, and its results once they are computed."""
 
-    happening: hp.Happening
-    cost: hp.Cost | None
-    results: tuple[hp.Result, ...] | None = None
+    action: actions.Action
+    cost: actions.Cost | None
+    results: tuple[actions.Result, ...] | None = None
 
 
 class Parts:
@@ -50,7 +50,7 @@ class Parts:
         """Whether it is rejoining, and may take over the records of its sources."""
         self.view_of: list[int] = []
         self.views: list[View] = []
-        self.parcels: list[hp.Parcel] = []
+        self.packets: list[actions.Packet] = []
         self.receiver: list[int] = []
         self.sender: list[int] = []
         self.steps = 0
@@ -59,15 +59,15 @@ class Parts:
         self._number = {name: n for n, name in enumerate(self.names)}
         self._local_of: dict[object, int] = {}
         self._view_number: dict[View, int] = {}
-        self._ways_of: list[list[Way] | None] = []
-        self._restores: dict[tuple[int, int], Way] = {}
-        self._learning: dict[tuple[int, int, bool], Way] = {}
-        self._skipping: dict[tuple[int, int], Way] = {}
-        self._answers: dict[tuple[int, hp.Happening], Way] = {}
-        self._pages: dict[tuple[int, int], Way | None] = {}
-        self._parcel_of: dict[hp.Parcel, int] = {}
-        self._deliveries: dict[tuple[int, int], tuple[hp.Result, ...]] = {}
-        self._beyond: dict[tuple[int, hp.Happening], tuple[hp.Result, ...]] = {}
+        self._transitions_of: list[list[Transition] | None] = []
+        self._restores: dict[tuple[int, int], Transition] = {}
+        self._learning: dict[tuple[int, int, bool], Transition] = {}
+        self._skipping: dict[tuple[int, int], Transition] = {}
+        self._answers: dict[tuple[int, actions.Action], Transition] = {}
+        self._pages: dict[tuple[int, int], Transition | None] = {}
+        self._packet_of: dict[actions.Packet, int] = {}
+        self._deliveries: dict[tuple[int, int], tuple[actions.Result, ...]] = {}
+        self._beyond: dict[tuple[int, actions.Action], tuple[actions.Result, ...]] = {}
         self._timed = {n - 1 for n in bound.settlers} or set(range(bound.voters))
         self._wipers = {n - 1 for n in bound.wipers}
         self._crashers = {n - 1 for n in bound.crashers} if bound.budget.crashes else set()
@@ -86,7 +86,7 @@ class Parts:
             local.members = self.names
             local.inputs = tuple(TxnId(txn) for at, txn in self.bound.pushes if at == n)
             step = Step.on(local, prompt=self.bound.prompt)
-            step.take(hp.Start())
+            step.execute(actions.Start())
             row.append(self._keep(step.local))
         return row
 
@@ -106,107 +106,111 @@ class Parts:
             self.views.append(view)
         self.view_of.append(seen)
         self.restoring.append(bool(local.restoring))
-        self._ways_of.append(None)
+        self._transitions_of.append(None)
         return number
 
-    def _keep_parcel(self, parcel: hp.Parcel) -> int:
-        number = self._parcel_of.get(parcel)
+    def _keep_packet(self, packet: actions.Packet) -> int:
+        number = self._packet_of.get(packet)
         if number is None:
-            self._parcel_of[parcel] = number = len(self.parcels)
-            self.parcels.append(parcel)
-            self.receiver.append(self._number[parcel.to])
-            self.sender.append(self._number[parcel.sender])
+            self._packet_of[packet] = number = len(self.packets)
+            self.packets.append(packet)
+            self.receiver.append(self._number[packet.to])
+            self.sender.append(self._number[packet.sender])
         return number
 
     # ------------------------------------------------------------ results
 
-    def deliver(self, local: int, parcel: int) -> tuple[hp.Result, ...]:
-        found = self._deliveries.get((local, parcel))
+    def deliver(self, local: int, packet: int) -> tuple[actions.Result, ...]:
+        found = self._deliveries.get((local, packet))
         if found is None:
-            ignores = self.locals[local].ignores(self.parcels[parcel])
-            found = () if ignores else self._step(local, self.parcels[parcel], None)
-            self._deliveries[local, parcel] = found
+            ignores = self.locals[local].ignores(self.packets[packet])
+            found = () if ignores else self._step(local, self.packets[packet], None)
+            self._deliveries[local, packet] = found
         return found
 
-    def results(self, local: int, way: Way) -> tuple[hp.Result, ...]:
-        if way.results is None:
-            way.results = self._step(local, way.happening, way.cost)
-        return way.results
+    def results(self, local: int, transition: Transition) -> tuple[actions.Result, ...]:
+        if transition.results is None:
+            transition.results = self._step(local, transition.action, transition.cost)
+        return transition.results
 
-    def beyond(self, local: int, happening: hp.Happening) -> tuple[hp.Result, ...]:
+    def beyond(self, local: int, action: actions.Action) -> tuple[actions.Result, ...]:
         """The results of any event, whether the bound includes it or not."""
-        found = self._beyond.get((local, happening))
+        found = self._beyond.get((local, action))
         if found is None:
-            found = self._beyond[local, happening] = self._step(local, happening, None)
+            found = self._beyond[local, action] = self._step(local, action, None)
         return found
 
-    def _step(self, number: int, happening: hp.Happening, cost: hp.Cost | None) -> tuple[hp.Result, ...]:
+    def _step(self, number: int, action: actions.Action, cost: actions.Cost | None) -> tuple[actions.Result, ...]:
         """Runs an event at a part, and returns its possible results. The first is the one without a crash."""
         self.steps += 1
         local = self.locals[number]
         step = Step.on(local, prompt=self.bound.prompt)
         try:
-            step.take(happening)
+            step.execute(action)
         except Exception as error:
             text = str(error) if isinstance(error, Broken) else f"a machine failed: {error!r}"
-            return (hp.Result(number, (), (), (), broken=f"{local.me}: {text}"),)
+            return (actions.Result(number, (), (), (), broken=f"{local.me}: {text}"),)
         costs = (*step.costs, cost) if cost else tuple(step.costs)
         found = {self._result(step.local, [*step.facts, *step.out], "", costs): None}
         if self._number[local.me] in self._crashers:
-            found |= {self._result(*cut, (*costs, hp.Cost.CRASH)): None for cut in step.cuts()}
+            found |= {self._result(*cut, (*costs, actions.Cost.CRASH)): None for cut in step.cuts()}
         return tuple(found)
 
-    def _result(self, local: Local, out: Sequence[hp.Parcel | hp.Fact], cut: str, costs: tuple[hp.Cost, ...]) -> hp.Result:
-        parcels = [self._keep_parcel(one) for one in out if isinstance(one, hp.Parcel)]
-        facts = tuple(one for one in out if not isinstance(one, hp.Parcel))
-        return hp.Result(self._keep(local), tuple(parcels), facts, costs, cut)
+    def _result(
+        self, local: Local, out: Sequence[actions.Packet | actions.Fact], cut: str, costs: tuple[actions.Cost, ...]
+    ) -> actions.Result:
+        packets = [self._keep_packet(one) for one in out if isinstance(one, actions.Packet)]
+        facts = tuple(one for one in out if not isinstance(one, actions.Packet))
+        return actions.Result(self._keep(local), tuple(packets), facts, costs, cut)
 
     # ------------------------------------------------------------ events
 
-    def ways(self, number: int) -> list[Way]:
+    def transitions(self, number: int) -> list[Transition]:
         """The events that may happen to a node by itself."""
-        found = self._ways_of[number]
+        found = self._transitions_of[number]
         if found is None:
-            found = self._ways_of[number] = list(self._find_ways(self.locals[number]))
+            found = self._transitions_of[number] = list(self._find_transitions(self.locals[number]))
         return found
 
-    def _find_ways(self, local: Local) -> Iterator[Way]:
+    def _find_transitions(self, local: Local) -> Iterator[Transition]:
         n, budget = self._number[local.me], self.bound.budget
         if not local.up:
             if self.bound.restarts:
-                yield Way(hp.Start(), None)
+                yield Transition(actions.Start(), None)
             return
         if local.awaited:
-            yield Way(hp.Hear(), None)
+            yield Transition(actions.WriteDone(), None)
             if budget.refusals:
-                yield Way(hp.Hear(refused=True), hp.Cost.REFUSAL)
+                yield Transition(actions.WriteDone(refused=True), actions.Cost.REFUSAL)
         if local.staging:
-            yield Way(hp.Staged(), None)
+            yield Transition(actions.Staged(), None)
             if budget.refusals:
-                yield Way(hp.Staged("nobody in reach has the objects"), hp.Cost.REFUSAL)
+                yield Transition(actions.Staged("nobody in reach has the objects"), actions.Cost.REFUSAL)
         inputs = local.inputs
         if self.bound.first:  # in their order, and only at a voter: any other node refuses at once
             inputs = inputs[:1] if local.voter and not local.voter.abstains else ()
         for txn in inputs if not local.rejoining else ():
-            yield Way(hp.Submit(txn), None)
+            yield Transition(actions.Submit(txn), None)
         if n in self._timed and budget.timers:
-            yield from (Way(timer, hp.Cost.TIMER) for timer in self.timers(local) if timer.name not in self.bound.unsettled)
+            yield from (
+                Transition(timer, actions.Cost.TIMER) for timer in self.timers(local) if timer.name not in self.bound.unsettled
+            )
         if n in self._wipers:
-            yield Way(hp.Wipe(self.bound.first > 0), hp.Cost.WIPE)
+            yield Transition(actions.Wipe(self.bound.first > 0), actions.Cost.WIPE)
         if n in self._crashers:
-            yield from (Way(hp.Crash(durable), hp.Cost.CRASH) for durable in range(len(local.writes) + 1))
+            yield from (Transition(actions.Crash(durable), actions.Cost.CRASH) for durable in range(len(local.writes) + 1))
 
     @staticmethod
-    def timers(local: Local) -> list[hp.Timer]:
+    def timers(local: Local) -> list[actions.Timer]:
         if local.rejoin is not None:
             return list(pending_at(local.rejoin))
         if local.unrestored:
-            return [hp.Timer("rejoin ask again")]
+            return [actions.Timer("rejoin ask again")]
         assert local.voter is not None
         assert local.coordinator is not None
         return list(pending(local.voter, local.coordinator))
 
-    def learns(self, number: int, row: Iterable[int], *, gossip: bool) -> Iterator[Way]:
+    def learns(self, number: int, row: Iterable[int], *, gossip: bool) -> Iterator[Transition]:
         """Yields a catch-up from every peer that is up and ahead (R2)."""
         local = self.locals[number]
         wants = self.wants[number]
@@ -217,11 +221,11 @@ class Parts:
             peer = self.locals[other]
             if other != number and peer.up and not peer.rejoining and peer.register.position.version > here:
                 if wants:
-                    yield self._learn(number, other, told=False)
+                    yield self._learn(number, other, gossip=False)
                 if gossip:
-                    yield self._learn(number, other, told=True)
+                    yield self._learn(number, other, gossip=True)
 
-    def skips(self, number: int, row: Iterable[int]) -> Iterator[Way]:
+    def skips(self, number: int, row: Iterable[int]) -> Iterator[Transition]:
         """Yields a snapshot from every peer that is up and at least two versions ahead (K9)."""
         local = self.locals[number]
         here = local.register.position.version
@@ -230,14 +234,14 @@ class Parts:
             there = peer.register.position
             if there.version < here + 2 or not (local.up and peer.up) or local.rejoining or peer.rejoining or local.learning:
                 continue
-            way = self._skipping.get((number, other))
-            if way is None:
+            transition = self._skipping.get((number, other))
+            if transition is None:
                 *skipped, last = peer.history[here : there.version]
-                skip = hp.Skip(Snapshot(peer.register, last).page(0), there, tuple(skipped))
-                way = self._skipping[number, other] = Way(skip, hp.Cost.SNAPSHOT)
-            yield way
+                skip = actions.Skip(Snapshot(peer.register, last).page(0), there, tuple(skipped))
+                transition = self._skipping[number, other] = Transition(skip, actions.Cost.SNAPSHOT)
+            yield transition
 
-    def restores(self, number: int, row: Iterable[int]) -> Iterator[Way]:
+    def restores(self, number: int, row: Iterable[int]) -> Iterator[Transition]:
         """Yields a restore from every peer that is a member, is up and has enough history (R4.3)."""
         local = self.locals[number]
         if not local.restoring:
@@ -247,13 +251,15 @@ class Parts:
             peer = self.locals[other]
             if other == number or not peer.up or peer.rejoining or peer.register.position.version < wanted:
                 continue
-            way = self._restores.get((number, other))
-            if way is None:
+            transition = self._restores.get((number, other))
+            if transition is None:
                 entries = peer.history[here : peer.register.position.version]
-                way = self._restores[number, other] = Way(hp.Restored(entries, peer.register.deleted_at_version), None)
-            yield way
+                transition = self._restores[number, other] = Transition(
+                    actions.Restored(entries, peer.register.deleted_at_version), None
+                )
+            yield transition
 
-    def asks(self, number: int, row: Sequence[int]) -> Iterator[Way]:
+    def confirmations(self, number: int, row: Sequence[int]) -> Iterator[Transition]:
         """Answers over direct HTTP: the records of sources (P14), and that a majority of the new voters is ready (P3)."""
         local = self.locals[number]
         if local.up and local.unrestored and not local.restoring:
@@ -262,10 +268,10 @@ class Parts:
         if readiness and not readiness.ready:
             ready = self._having(readiness.voters, readiness.base.version, row)
             if len(ready) >= readiness.voters.majority:
-                confirm = hp.Confirm(ready[: readiness.voters.majority], readiness.base)
-                yield self._answers.setdefault((number, confirm), Way(confirm, None))
+                confirm = actions.Confirm(ready[: readiness.voters.majority], readiness.base)
+                yield self._answers.setdefault((number, confirm), Transition(confirm, None))
 
-    def leaves(self, number: int, row: Sequence[int]) -> Iterator[Way]:
+    def leaves(self, number: int, row: Sequence[int]) -> Iterator[Transition]:
         """Yields the event that drops a replaced voter's copy, whenever that is allowed (P13)."""
         local = self.locals[number]
         voters, version = local.register.voters, local.register.position.version
@@ -275,26 +281,26 @@ class Parts:
             and local.me not in voters.nodes
             and self._having(voters, version, row) == voters.nodes
         ):
-            yield self._answers.setdefault((number, hp.Leave()), Way(hp.Leave(), hp.Cost.LEAVE))
+            yield self._answers.setdefault((number, actions.Leave()), Transition(actions.Leave(), actions.Cost.LEAVE))
 
     def _having(self, voters: VoterSet, version: int, row: Sequence[int]) -> tuple[NodeId, ...]:
         peers = (self.locals[other] for other in row)
         return tuple(peer.me for peer in peers if peer.me in voters.nodes and peer.voter and len(peer.history) >= version)
 
-    def _page(self, number: int, other: int) -> Way | None:
+    def _page(self, number: int, other: int) -> Transition | None:
         if (number, other) not in self._pages:
-            local, peer, way = self.locals[number], self.locals[other], None
+            local, peer, transition = self.locals[number], self.locals[other], None
             if peer.up and (local.me, local.incarnation) in peer.incarnations:
-                page = hp.Page(peer.me, peer.page())
-                way = None if page in local.pages else self._answers.setdefault((number, page), Way(page, None))
-            self._pages[number, other] = way
+                page = actions.Page(peer.me, peer.page())
+                transition = None if page in local.pages else self._answers.setdefault((number, page), Transition(page, None))
+            self._pages[number, other] = transition
         return self._pages[number, other]
 
-    def _learn(self, number: int, other: int, *, told: bool) -> Way:
-        way = self._learning.get((number, other, told))
-        if way is None:
+    def _learn(self, number: int, other: int, *, gossip: bool) -> Transition:
+        transition = self._learning.get((number, other, gossip))
+        if transition is None:
             here, register = self.locals[number].register.position.version, self.locals[other].register
             entries = self.locals[other].history[here : register.position.version]
-            learn = hp.Learn(entries, register.deleted_at_version, register.position if told else None)
-            way = self._learning[number, other, told] = Way(learn, hp.Cost.GOSSIP if told else None)
-        return way
+            learn = actions.Learn(entries, register.deleted_at_version, register.position if gossip else None)
+            transition = self._learning[number, other, gossip] = Transition(learn, actions.Cost.GOSSIP if gossip else None)
+        return transition

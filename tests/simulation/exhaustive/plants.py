@@ -25,7 +25,7 @@ from node.protocol.reads import barrier as reads
 from node.protocol.reads.barrier import Barrier
 from node.protocol.recovery import rejoin_repository
 from node.protocol.recovery.rejoin import Rejoin, Restore
-from tests.simulation.planted.hunt import named
+from tests.simulation.planted.search import named
 
 
 @dataclass(frozen=True, slots=True)
@@ -110,16 +110,16 @@ def _lower_ballot() -> Iterator[None]:
         after, verdict = right(self, replace(record, promised=record.accepted_ballot))
         return replace(after, promised=max(record.promised, after.promised)), verdict
 
-    def look(self: Voter, session: Any, message: Any) -> None:
+    def check_prepare(self: Voter, session: Any, message: Any) -> None:
         record = self.record
         self.record = replace(record, promised=record.accepted_ballot)
         try:
-            right_look(self, session, message)
+            original(self, session, message)
         finally:
             self.record = record
 
-    right_look = Voter._check_prepare
-    with patch.object(AcceptOp, "on", on), patch.object(Voter, "_check_prepare", look):
+    original = Voter._check_prepare
+    with patch.object(AcceptOp, "on", on), patch.object(Voter, "_check_prepare", check_prepare):
         yield
 
 
@@ -137,7 +137,7 @@ def _abort_alone() -> Iterator[None]:
 def _vote_before_persist() -> Iterator[None]:
     right = Voter._check_prepare
 
-    def look(self: Voter, session: Any, message: Any) -> None:
+    def check_prepare(self: Voter, session: Any, message: Any) -> None:
         count = len(self._out)
         right(self, session, message)
         writes = [effect for effect in self._out[count:] if isinstance(getattr(effect, "op", None), AcceptOp)]
@@ -146,7 +146,7 @@ def _vote_before_persist() -> Iterator[None]:
             self._out.remove(writes[0])
             self._out.append(writes[0])
 
-    with patch.object(Voter, "_check_prepare", look):
+    with patch.object(Voter, "_check_prepare", check_prepare):
         yield
 
 

@@ -1,7 +1,7 @@
 """Searches a space of states breadth first: to the end, or as far as time and memory allow. Then it reports how far it got.
 
-Because the search is breadth first, it reaches the first state that breaks a law by a shortest sequence of events. It prints
-that sequence step by step.
+Because the search is breadth first, it reaches the first state that breaks an invariant by a shortest sequence of events. It
+prints that sequence step by step.
 """
 
 import resource
@@ -13,10 +13,10 @@ from itertools import pairwise
 from tests.simulation.exhaustive.bounds import Bound
 from tests.simulation.exhaustive.settling import Settling
 from tests.simulation.exhaustive.space import Move, Space
-from tests.simulation.exhaustive.story import in_order, told
+from tests.simulation.exhaustive.trace import format_trace, in_order
 
 PROGRESS_S = 5.0
-LOOK_EVERY = 512
+CHECK_EVERY = 512
 """The number of states between two checks of the clock."""
 
 
@@ -45,14 +45,14 @@ class Found:
     beyond: int = 0
     """Events that were not explored because the bound does not allow more of them."""
     surprises: int = 0
-    """The number of messages that were wrongly assumed to be dead; see ``dead.Dead``."""
+    """The number of messages that were wrongly assumed to be obsolete; see ``pruning.Pruner``."""
     seconds: float = 0.0
     cpu_seconds: float = 0.0
     memory_mib: int = 0
     broken: str = ""
     path: list[int] = field(default_factory=list)
     """The number of the event taken from each state, beginning with the first; the argument of ``--replay``."""
-    story: list[str] = field(default_factory=list)
+    trace: list[str] = field(default_factory=list)
 
     def as_dict(self) -> dict[str, object]:
         return asdict(self)
@@ -72,11 +72,11 @@ class Search:
         self,
         seconds: float,
         memory_mib: int = 100_000,
-        tell: Callable[[Found], None] | None = None,
+        progress: Callable[[Found], None] | None = None,
         clock: Callable[[], float] = time.monotonic,
     ) -> Found:
         """``clock`` measures ``seconds``. Tests pass the processor's clock, so that a busy machine only makes them slower."""
-        began = told_at = clock()
+        began = reported_at = clock()
         cpu_began = time.process_time()
         space, found, parent = self.space, self.found, self._parent
         first = space.first()
@@ -86,16 +86,16 @@ class Search:
         while level and not found.broken and not out_of_time:
             following: list[bytes] = []
             for count, state in enumerate(level):
-                if count % LOOK_EVERY == 0:
+                if count % CHECK_EVERY == 0:
                     now = clock()
                     found.seconds, found.states = now - began, len(parent)
                     found.memory_mib = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss // 1024
                     if now - began > seconds or found.memory_mib > memory_mib:
                         out_of_time = True
                         break
-                    if tell is not None and now - told_at > PROGRESS_S:
-                        told_at = now
-                        tell(found)
+                    if progress is not None and now - reported_at > PROGRESS_S:
+                        reported_at = now
+                        progress(found)
                 if problem := self._problem(state):
                     self._fail(problem, state, None)
                     break
@@ -106,7 +106,7 @@ class Search:
                         parent[after] = state
                         following.append(after)
                         *nodes, _, then = space.unpacked(after)
-                        broken = space.law(nodes, then)
+                        broken = space.invariant(nodes, then)
                     if broken:
                         self._fail(broken, state, move)
                         break
@@ -119,24 +119,24 @@ class Search:
         found.complete = not (level or found.broken or out_of_time)
         found.depth += bool(out_of_time)
         found.states, found.seconds = len(parent), clock() - began
-        found.cpu_seconds, found.surprises = time.process_time() - cpu_began, space.dead.surprises
+        found.cpu_seconds, found.surprises = time.process_time() - cpu_began, space.pruner.surprises
         reached = {space.unpacked(state)[-1] for state in parent}
-        found.decided_most = max(len(space.said[said][0].decided) for said in reached)
+        found.decided_most = max(len(space.aux[aux][0].decided) for aux in reached)
         found.settlings, found.rounds_most = self._settling.runs, self._settling.rounds_most
         found.parts, found.steps, found.beyond = len(space.parts.locals), space.parts.steps, space.beyond
         found.memory_mib = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss // 1024
         if found.broken:
-            found.story = list(told(Space(self.space.bound), found.path))
+            found.trace = list(format_trace(Space(self.space.bound), found.path))
         return found
 
     def _problem(self, state: bytes) -> str:
         """For a state at rest, returns what a majority cannot settle. The result is cached, ignoring messages."""
-        *row, _, said = self.space.unpacked(state)
-        key = (state[:-8], self.space.ghost_of[said])
+        *row, _, aux = self.space.unpacked(state)
+        key = (state[:-8], self.space.history_vars_of[aux])
         known = self._rest.get(key)
         if known is None:
             at_rest = self.space.at_rest(row)
-            known = self._rest[key] = (at_rest, self._settling.problem(row, said) if at_rest else "")
+            known = self._rest[key] = (at_rest, self._settling.problem(row, aux) if at_rest else "")
         self.found.at_rest += known[0]
         return known[1]
 

@@ -10,8 +10,8 @@ from collections import deque
 from collections.abc import Iterator, Sequence
 from itertools import combinations
 
-from tests.simulation.exhaustive import happenings as hp
-from tests.simulation.exhaustive.parts import Way
+from tests.simulation.exhaustive import actions
+from tests.simulation.exhaustive.parts import Transition
 from tests.simulation.exhaustive.space import Space
 
 ROUNDS_MAX = 120
@@ -29,8 +29,9 @@ class Settling:
         self.runs = 0
         self.rounds_most = 0
 
-    def problem(self, row: Sequence[int], said: int) -> str:
-        """What stays unsettled from here, or the law that is broken on the way; empty if every majority settles everything."""
+    def problem(self, row: Sequence[int], aux: int) -> str:
+        """What stays unsettled from here, or the invariant that is broken on the way; empty if every majority settles
+        everything."""
         members = range(len(row))
         bound = self._space.bound
         least = len(row) - bound.spare if bound.first else len(row) // 2 + 1
@@ -38,28 +39,28 @@ class Settling:
             for live in combinations(members, size):
                 if sum(not self._space.parts.locals[row[n]].rejoining for n in live) < least:
                     continue  # a rejoining voter counts as failed until a majority of the others is up (R4)
-                if problem := self._of(row, said, live):
+                if problem := self._of(row, aux, live):
                     return f"with only {', '.join(self._space.parts.names[n] for n in live)} left: {problem}"
         return ""
 
-    def _of(self, row: Sequence[int], said: int, live: tuple[int, ...]) -> str:
-        ghost = self._space.ghost_of[said]
+    def _of(self, row: Sequence[int], aux: int, live: tuple[int, ...]) -> str:
+        history_vars = self._space.history_vars_of[aux]
         view_of = self._space.parts.view_of  # of the other nodes only the disks matter
-        key = (live, tuple(number if n in live else view_of[number] for n, number in enumerate(row)), ghost)
+        key = (live, tuple(number if n in live else view_of[number] for n, number in enumerate(row)), history_vars)
         known = self._known.get(key)
         if known is None:
             self.runs += 1
-            known = self._known[key] = _Run(self._space, row, said, live, self).problem()
+            known = self._known[key] = _Run(self._space, row, aux, live, self).problem()
         return known
 
 
 class _Run:
     """One run to the end."""
 
-    def __init__(self, space: Space, row: Sequence[int], said: int, live: tuple[int, ...], known: Settling) -> None:
+    def __init__(self, space: Space, row: Sequence[int], aux: int, live: tuple[int, ...], known: Settling) -> None:
         self._space = space
         self._row = list(row)
-        self._said = said
+        self._aux = aux
         self._live = live
         self._flying: deque[int] = deque()
         self._known = known
@@ -68,79 +69,79 @@ class _Run:
         space = self._space
         for n in self._live:
             number = self._row[n]
-            if not space.parts.up[number] and (broken := self._take(n, space.parts.beyond(number, hp.Start()))):
+            if not space.parts.up[number] and (broken := self._apply(n, space.parts.beyond(number, actions.Start()))):
                 return broken
         passed: list[tuple[object, ...]] = []
         for turn in range(ROUNDS_MAX):
             if broken := self._drain():
                 return broken
             self._known.rounds_most = max(self._known.rounds_most, turn)
-            place = (turn, self._live, *self._row, self._space.ghost_of[self._said])
-            if place in self._known.good or not self._unsettled():
+            key = (turn, self._live, *self._row, self._space.history_vars_of[self._aux])
+            if key in self._known.good or not self._unsettled():
                 self._known.good.update(passed)  # no work is running here, so every later run from here is the same
                 return ""
-            passed.append(place)
+            passed.append(key)
             if broken := self._nudge(turn):
                 return broken
         return self._unsettled()
 
-    def _take(self, n: int, results: tuple[hp.Result, ...]) -> str:
-        """Applies the first result, which is the one without a crash. Returns the law that it breaks, if any."""
+    def _apply(self, n: int, results: tuple[actions.Result, ...]) -> str:
+        """Applies the first result, which is the one without a crash. Returns the invariant that it breaks, if any."""
         result = results[0]
         if result.broken:
             return result.broken
         self._row[n] = result.node
-        after = self._space.told(self._said, result.facts, ())
+        after = self._space.apply_facts(self._aux, result.facts, ())
         if not isinstance(after, int):
             return str(after)
-        self._said = after
-        self._flying += (p for p in result.parcels if self._space.parts.receiver[p] in self._live)
-        return self._space.law(self._row, self._said)
+        self._aux = after
+        self._flying += (p for p in result.packets if self._space.parts.receiver[p] in self._live)
+        return self._space.invariant(self._row, self._aux)
 
     def _drain(self) -> str:
         space = self._space
         while True:
             broken = ""
             if self._flying:
-                parcel = self._flying.popleft()
-                n = space.parts.receiver[parcel]
-                results = space.parts.deliver(self._row[n], parcel)
-                broken = self._take(n, results) if results else ""
+                packet = self._flying.popleft()
+                n = space.parts.receiver[packet]
+                results = space.parts.deliver(self._row[n], packet)
+                broken = self._apply(n, results) if results else ""
             else:
                 own = next(self._under_way(), None)
                 if own is None:
                     return ""
-                n, way = own
-                broken = self._take(n, space.parts.results(self._row[n], way))
+                n, transition = own
+                broken = self._apply(n, space.parts.results(self._row[n], transition))
             if broken:
                 return broken
 
-    def _under_way(self) -> Iterator[tuple[int, Way]]:
+    def _under_way(self) -> Iterator[tuple[int, Transition]]:
         space = self._space
         for n in self._live:
-            for way in space.parts.ways(self._row[n]):
-                if way.happening in (hp.Hear(), hp.Staged()):
-                    yield n, way
-            for way in space.parts.learns(self._row[n], [self._row[m] for m in self._live], gossip=False):
-                yield n, way
-            for way in space.parts.asks(self._row[n], [self._row[m] for m in self._live]):
-                yield n, way
-            for way in space.parts.restores(self._row[n], [self._row[m] for m in self._live]):
-                yield n, way
+            for transition in space.parts.transitions(self._row[n]):
+                if transition.action in (actions.WriteDone(), actions.Staged()):
+                    yield n, transition
+            for transition in space.parts.learns(self._row[n], [self._row[m] for m in self._live], gossip=False):
+                yield n, transition
+            for transition in space.parts.confirmations(self._row[n], [self._row[m] for m in self._live]):
+                yield n, transition
+            for transition in space.parts.restores(self._row[n], [self._row[m] for m in self._live]):
+                yield n, transition
 
     def _nudge(self, turn: int) -> str:
         """Advances an idle cluster: a node learns of a higher version from summaries, or else one timer fires."""
         space = self._space
         for n in self._live:
-            for way in space.parts.learns(self._row[n], [self._row[m] for m in self._live], gossip=True):
-                return self._take(n, space.parts.results(self._row[n], way))
+            for transition in space.parts.learns(self._row[n], [self._row[m] for m in self._live], gossip=True):
+                return self._apply(n, space.parts.results(self._row[n], transition))
         for ahead in range(len(self._live)):
             n = self._live[(turn + ahead) % len(self._live)]
             local = space.parts.locals[self._row[n]]
             timers = space.parts.timers(local)
             if timers:
                 timer = timers[turn // len(self._live) % len(timers)]
-                return self._take(n, space.parts.beyond(self._row[n], timer))
+                return self._apply(n, space.parts.beyond(self._row[n], timer))
         return ""
 
     def _unsettled(self) -> str:

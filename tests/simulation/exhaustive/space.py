@@ -1,8 +1,9 @@
-"""The space of states: the successors of each state, and the laws that they break.
+"""The space of states: the successors of each state, and the invariants that they break.
 
-**A state** consists of every node's part (``parts.py``), the messages on their way, and what was said so far with the remaining
-budget (``ghost.py``, ``bounds.py``). Each is identified by its number in a table, so a state is a short packed row of numbers.
-Equal states are equal bytes, and two different ones are never taken for one.
+**A state** consists of every node's part (``parts.py``), the messages on their way, and the auxiliary variables (``aux``): the
+history variables and the remaining budget (``history_variables.py``, ``bounds.py``). Each is identified by its number in a
+table, so a state is a short packed row of numbers. Equal states are equal bytes, and two different ones are never taken for
+one.
 
 **Reductions.** Each is checked by running small bounds with and without it (``test_reductions.py``):
 
@@ -11,7 +12,7 @@ Equal states are equal bytes, and two different ones are never taken for one.
    arrived: their effect on the receivers shows it. What must be possible without these messages is checked in every state
    in which no node has running work: if all messages were lost now, could every majority settle it? (Without ``copies`` a
    message is delivered once, and ``losses`` and ``duplicates`` are events that a budget counts. That is for the check.)
-2. *A message that can have no effect any more is removed*: ``dead.py``.
+2. *A message that can have no effect any more is removed*: ``pruning.py``.
 3. *A message to a node that is down* is not delivered; it arrives after the start, or never.
 4. *A copy of a request that still waits at its voter* is not delivered beside it: both would get one answer at one moment.
 """
@@ -20,22 +21,22 @@ from bisect import insort
 from itertools import chain
 from struct import Struct
 
-from tests.scenarios.laws import Broken
-from tests.simulation.exhaustive import happenings as hp
+from tests.scenarios.invariants import Broken
+from tests.simulation.exhaustive import actions
 from tests.simulation.exhaustive.bounds import Bound, Budget
-from tests.simulation.exhaustive.dead import Dead
-from tests.simulation.exhaustive.ghost import Ghost
+from tests.simulation.exhaustive.history_variables import HistoryVariables
 from tests.simulation.exhaustive.parts import Parts
+from tests.simulation.exhaustive.pruning import Pruner
 from tests.simulation.exhaustive.views import check
 
 Net = tuple[int, ...]
 """The messages on their way, by number, sorted. Without ``Bound.copies`` a message may be in it twice."""
 
-Move = tuple[int, "hp.Happening | int", hp.Result, int, bool]
+Move = tuple[int, "actions.Action | int", actions.Result, int, bool]
 """(node, event or number of the message, its result, which of its messages is lost, whether it is doubled)"""
 
 Next = tuple[bytes, str, Move]
-"""(the next state, the law that is broken on the way, the event)"""
+"""(the next state, the invariant that is broken on the way, the event)"""
 
 _OVER = -1
 
@@ -47,22 +48,22 @@ class Space:
         self.bound = bound
         self.parts = Parts(bound)
         self.nets: list[Net] = []
-        self.said: list[tuple[Ghost, Budget]] = []
+        self.aux: list[tuple[HistoryVariables, Budget]] = []
         self.beyond = 0
         """Events that were not explored because the bound allows no more claims."""
-        self.dead = Dead(self.parts, restarts=bound.restarts, prompt=bound.prompt)
+        self.pruner = Pruner(self.parts, restarts=bound.restarts, prompt=bound.prompt)
         self._net_of: dict[Net, int] = {}
-        self._said_of: dict[tuple[Ghost, Budget], int] = {}
-        self.ghost_of: list[int] = []
-        """The number of the ghost alone, by the number of the ghost with its budget."""
-        self._ghosts: dict[Ghost, int] = {}
-        self._law_of: list[int] = []
-        self._laws: dict[object, int] = {}
-        self._after_saying: dict[tuple[int, int], int | str] = {}
-        self._effects: list[tuple[tuple[hp.Fact, ...], tuple[hp.Cost, ...]]] = []
-        self._effect_of: dict[tuple[tuple[hp.Fact, ...], tuple[hp.Cost, ...]], int] = {}
+        self._aux_of: dict[tuple[HistoryVariables, Budget], int] = {}
+        self.history_vars_of: list[int] = []
+        """For each entry of ``aux``, the number of its history variables without the budget."""
+        self._history_vars: dict[HistoryVariables, int] = {}
+        self._invariant_of: list[int] = []
+        self._invariants: dict[object, int] = {}
+        self._aux_after: dict[tuple[int, int], int | str] = {}
+        self._effects: list[tuple[tuple[actions.Fact, ...], tuple[actions.Cost, ...]]] = []
+        self._effect_of: dict[tuple[tuple[actions.Fact, ...], tuple[actions.Cost, ...]], int] = {}
         self._effects_of: dict[int, tuple[int, int, int, int]] = {}
-        self._kept: list[hp.Result] = []
+        self._kept: list[actions.Result] = []
         self._merged: dict[tuple[int, tuple[int, ...]], int] = {}
         self._checked: dict[tuple[int, ...], str] = {}
         row = Struct(f">{bound.voters + 2}I")
@@ -71,8 +72,10 @@ class Space:
     def first(self) -> bytes:
         local = self.parts.first()
         position = self.parts.locals[0].record.committed
-        ghost = Ghost(history=((position.version, position.digest),), placed=(("t0", 1),), sets=((0, self.parts.voters),))
-        return self._pack(*local, self._keep_net(()), self._keep_said(ghost, self.bound.budget))
+        history_vars = HistoryVariables(
+            history=((position.version, position.digest),), versions=(("t0", 1),), sets=((0, self.parts.voters),)
+        )
+        return self._pack(*local, self._keep_net(()), self._keep_aux(history_vars, self.bound.budget))
 
     def _keep_net(self, net: Net) -> int:
         number = self._net_of.get(net)
@@ -81,112 +84,114 @@ class Space:
             self.nets.append(net)
         return number
 
-    def _keep_said(self, ghost: Ghost, budget: Budget) -> int:
-        number = self._said_of.get((ghost, budget))
+    def _keep_aux(self, history_vars: HistoryVariables, budget: Budget) -> int:
+        number = self._aux_of.get((history_vars, budget))
         if number is None:
-            self._said_of[ghost, budget] = number = len(self.said)
-            self.said.append((ghost, budget))
-            self.ghost_of.append(self._ghosts.setdefault(ghost, len(self._ghosts)))
-            self._law_of.append(self._laws.setdefault((ghost.decided, ghost.seen), len(self._laws)))
+            self._aux_of[history_vars, budget] = number = len(self.aux)
+            self.aux.append((history_vars, budget))
+            self.history_vars_of.append(self._history_vars.setdefault(history_vars, len(self._history_vars)))
+            self._invariant_of.append(
+                self._invariants.setdefault((history_vars.decided, history_vars.seen), len(self._invariants))
+            )
         return number
 
     # ------------------------------------------------------------ successors
 
     def successors(self, state: bytes) -> list[Next]:
-        """Returns the successors in the order in which their parts were first seen. ``story.in_order`` gives a stable order."""
-        *row, net, said = self.unpacked(state)
+        """Returns the successors in the order in which their parts were first seen. ``trace.in_order`` gives a stable order."""
+        *row, net, aux = self.unpacked(state)
         parts, copies = self.parts, self.bound.copies
-        _, budget = self.said[said]
+        _, budget = self.aux[aux]
         up, receiver = parts.up, parts.receiver
         out: list[Next] = []
         previous = -1
         flying = self.nets[net]
         there = set(flying)
-        for parcel in flying:
-            if parcel == previous:
+        for packet in flying:
+            if packet == previous:
                 continue
-            previous = parcel
-            n = receiver[parcel]
+            previous = packet
+            n = receiver[packet]
             if not up[row[n]]:
                 continue
-            rest = net if copies else self._without(net, parcel)
-            for result in parts.deliver(row[n], parcel):
-                if copies and result.node == row[n] and not result.facts and there.issuperset(result.parcels):
+            rest = net if copies else self._without(net, packet)
+            for result in parts.deliver(row[n], packet):
+                if copies and result.node == row[n] and not result.facts and there.issuperset(result.packets):
                     continue  # nothing has changed
-                self._take(out, row, n, rest, said, result, parcel, doubled=False)
+                self._add_successor(out, row, n, rest, aux, result, packet, doubled=False)
                 if not copies and budget.duplicates:
-                    self._take(out, row, n, net, said, result, parcel, doubled=True)
+                    self._add_successor(out, row, n, net, aux, result, packet, doubled=True)
         gossip = budget.gossips > 0
         for n, number in enumerate(row):
-            for way in parts.ways(number):
-                if way.cost is not None and not getattr(budget, way.cost.value):
+            for transition in parts.transitions(number):
+                if transition.cost is not None and not getattr(budget, transition.cost.value):
                     continue
-                for result in parts.results(number, way):
-                    self._take(out, row, n, net, said, result, way.happening, doubled=False)
+                for result in parts.results(number, transition):
+                    self._add_successor(out, row, n, net, aux, result, transition.action, doubled=False)
             if parts.restoring[number]:
-                for way in parts.restores(number, row):
-                    for result in parts.results(number, way):
-                        self._take(out, row, n, net, said, result, way.happening, doubled=False)
+                for transition in parts.restores(number, row):
+                    for result in parts.results(number, transition):
+                        self._add_successor(out, row, n, net, aux, result, transition.action, doubled=False)
             if self.bound.first:
-                for way in chain(parts.asks(number, row), parts.leaves(number, row) if budget.leaves else ()):
-                    for result in parts.results(number, way):
-                        self._take(out, row, n, net, said, result, way.happening, doubled=False)
+                for transition in chain(parts.confirmations(number, row), parts.leaves(number, row) if budget.leaves else ()):
+                    for result in parts.results(number, transition):
+                        self._add_successor(out, row, n, net, aux, result, transition.action, doubled=False)
             if budget.snapshots:
-                for way in parts.skips(number, row):
-                    for result in parts.results(number, way):
-                        self._take(out, row, n, net, said, result, way.happening, doubled=False)
+                for transition in parts.skips(number, row):
+                    for result in parts.results(number, transition):
+                        self._add_successor(out, row, n, net, aux, result, transition.action, doubled=False)
             if gossip or parts.wants[number]:
-                for way in parts.learns(number, row, gossip=gossip):
-                    for result in parts.results(number, way):
-                        self._take(out, row, n, net, said, result, way.happening, doubled=False)
+                for transition in parts.learns(number, row, gossip=gossip):
+                    for result in parts.results(number, transition):
+                        self._add_successor(out, row, n, net, aux, result, transition.action, doubled=False)
         return out
 
-    def _take(
+    def _add_successor(
         self,
         out: list[Next],
         row: list[int],
         n: int,
         net: int,
-        said: int,
-        result: hp.Result,
-        what: hp.Happening | int,
+        aux: int,
+        result: actions.Result,
+        what: actions.Action | int,
         *,
         doubled: bool,
     ) -> None:
         if result.broken:
             out.append((b"", result.broken, (n, what, result, -1, doubled)))
             return
-        effects = self._effects_of.get(id(result)) or self._reckon(result)
+        effects = self._effects_of.get(id(result)) or self._effect_ids(result)
         effect = effects[doubled]
-        after: int | str = said
+        after: int | str = aux
         if effect:
-            known = self._after_saying.get((said, effect))
-            after = self._say(said, effect) if known is None else known
+            known = self._aux_after.get((aux, effect))
+            after = self._apply_effect(aux, effect) if known is None else known
             if after.__class__ is str:
                 out.append((b"", str(after), (n, what, result, -1, doubled)))
                 return
             if after == _OVER:
-                self.beyond += hp.Cost.CLAIM in result.costs
+                self.beyond += actions.Cost.CLAIM in result.costs
                 return
         nodes = row.copy()
         nodes[n] = result.node
-        parcels = result.parcels
-        flying = self._fly(nodes, n, net, parcels)
+        packets = result.packets
+        flying = self._in_flight(nodes, n, net, packets)
         out.append((self._pack(*nodes, flying, after), "", (n, what, result, -1, doubled)))
-        if parcels and self.said[int(after)][1].losses:
-            lost = self._say(said, effects[2 + doubled])
-            for at in range(len(parcels)):
-                flying = self._fly(nodes, n, net, parcels[:at] + parcels[at + 1 :])
+        if packets and self.aux[int(after)][1].losses:
+            lost = self._apply_effect(aux, effects[2 + doubled])
+            for at in range(len(packets)):
+                flying = self._in_flight(nodes, n, net, packets[:at] + packets[at + 1 :])
                 out.append((self._pack(*nodes, flying, lost), "", (n, what, result, at, doubled)))
 
-    def _fly(self, nodes: list[int], n: int, net: int, parcels: tuple[int, ...]) -> int:
+    def _in_flight(self, nodes: list[int], n: int, net: int, packets: tuple[int, ...]) -> int:
         """The messages on their way after a change of node ``n``, without those that can have no effect any more."""
-        if parcels:
-            merged = self._merged.get((net, parcels))
-            net = self._merge(net, parcels) if merged is None else merged
+        if packets:
+            merged = self._merged.get((net, packets))
+            net = self._merge(net, packets) if merged is None else merged
         if not self.bound.reduced:
             return net
-        dead, receiver, sender, known = self.dead, self.parts.receiver, self.parts.sender, self.dead.known
+        pruner, receiver, sender, known = self.pruner, self.parts.receiver, self.parts.sender, self.pruner.known
         flying = self.nets[net]
         alive = []
         for p in flying:
@@ -194,37 +199,38 @@ class Space:
             if to == n or of == n:
                 key = (p, nodes[to], nodes[of])
                 over = known.get(key)
-                if dead.tried(key) if over is None else over:
+                if pruner.tried(key) if over is None else over:
                     continue
             alive.append(p)
         return net if len(alive) == len(flying) else self._keep_net(tuple(alive))
 
-    def _merge(self, net: int, parcels: tuple[int, ...]) -> int:
+    def _merge(self, net: int, packets: tuple[int, ...]) -> int:
         flying = list(self.nets[net])
-        for parcel in parcels:
-            if self.parts.sender[parcel] + 1 in self.bound.apart and self.parts.receiver[parcel] + 1 in self.bound.apart:
+        for packet in packets:
+            if self.parts.sender[packet] + 1 in self.bound.apart and self.parts.receiver[packet] + 1 in self.bound.apart:
                 continue
-            if not self.bound.copies or parcel not in flying:
-                insort(flying, parcel)
-        merged = self._merged[net, parcels] = self._keep_net(tuple(flying))
+            if not self.bound.copies or packet not in flying:
+                insort(flying, packet)
+        merged = self._merged[net, packets] = self._keep_net(tuple(flying))
         return merged
 
-    def _without(self, net: int, parcel: int) -> int:
+    def _without(self, net: int, packet: int) -> int:
         flying = list(self.nets[net])
-        flying.remove(parcel)
+        flying.remove(packet)
         return self._keep_net(tuple(flying))
 
-    # ------------------------------------------------------------ ghost state and budget
+    # ------------------------------------------------------------ history variables and budget
 
-    def _reckon(self, result: hp.Result) -> tuple[int, int, int, int]:
-        """Returns the IDs of a result's effect on ghost and budget: plain, duplicated, with a loss, both. 0 means none."""
-        costs = ((), (hp.Cost.DUPLICATE,), (hp.Cost.LOSS,), (hp.Cost.DUPLICATE, hp.Cost.LOSS))
+    def _effect_ids(self, result: actions.Result) -> tuple[int, int, int, int]:
+        """Returns the IDs of a result's effect on history variables and budget: plain, duplicated, with a loss, both. 0 means
+        none."""
+        costs = ((), (actions.Cost.DUPLICATE,), (actions.Cost.LOSS,), (actions.Cost.DUPLICATE, actions.Cost.LOSS))
         first, second, third, fourth = (self._effect(result.facts, (*result.costs, *more)) for more in costs)
         self._kept.append(result)
         self._effects_of[id(result)] = first, second, third, fourth
         return first, second, third, fourth
 
-    def _effect(self, facts: tuple[hp.Fact, ...], costs: tuple[hp.Cost, ...]) -> int:
+    def _effect(self, facts: tuple[actions.Fact, ...], costs: tuple[actions.Cost, ...]) -> int:
         if not facts and not costs:
             return 0
         effect = (facts, tuple(sorted(costs, key=lambda cost: cost.value)))
@@ -234,36 +240,37 @@ class Space:
             self._effect_of[effect] = number = len(self._effects)
         return number
 
-    def _say(self, said: int, effect: int) -> int | str:
-        """Returns the ghost and budget after an effect, the text of a broken law, or ``_OVER`` if the bound is exceeded."""
-        after = self._after_saying.get((said, effect))
+    def _apply_effect(self, aux: int, effect: int) -> int | str:
+        """Returns the history variables and budget after an effect, the text of a broken invariant, or ``_OVER`` if the bound
+        is exceeded."""
+        after = self._aux_after.get((aux, effect))
         if after is None:
             facts, costs = self._effects[effect - 1]
-            after = self._after_saying[said, effect] = self.told(said, facts, costs)
+            after = self._aux_after[aux, effect] = self.apply_facts(aux, facts, costs)
         return after
 
-    def told(self, said: int, facts: tuple[hp.Fact, ...], costs: tuple[hp.Cost, ...]) -> int | str:
-        """Like ``_say``, but takes the facts and costs themselves instead of an effect's ID."""
-        ghost, budget = self.said[said]
+    def apply_facts(self, aux: int, facts: tuple[actions.Fact, ...], costs: tuple[actions.Cost, ...]) -> int | str:
+        """Like ``_apply_effect``, but takes the facts and costs themselves instead of an effect's ID."""
+        history_vars, budget = self.aux[aux]
         left = budget.less(costs)
         if left is None:
             return _OVER
         try:
-            return self._keep_said(ghost.after(facts), left)
+            return self._keep_aux(history_vars.after(facts), left)
         except Broken as error:
             return str(error)
 
-    # ------------------------------------------------------------ laws
+    # ------------------------------------------------------------ invariants
 
-    def law(self, row: list[int], said: int) -> str:
-        """The law that the nodes break together, or an empty string."""
+    def invariant(self, row: list[int], aux: int) -> str:
+        """The invariant that the nodes break together, or an empty string."""
         view_of, views = self.parts.view_of, self.parts.views
-        key = (self._law_of[said], *[view_of[n] for n in row])
+        key = (self._invariant_of[aux], *[view_of[n] for n in row])
         known = self._checked.get(key)
         if known is None:
             known = ""
             try:
-                check([views[v] for v in key[1:]], self.said[said][0])
+                check([views[v] for v in key[1:]], self.aux[aux][0])
             except Broken as error:
                 known = str(error)
             self._checked[key] = known

@@ -1,4 +1,4 @@
-"""No interleaving of foundings and accidents breaks a law, and each rule is needed."""
+"""No interleaving of foundings and accidents breaks an invariant, and each rule is needed."""
 
 import pytest
 
@@ -13,12 +13,13 @@ LATE = Bound("", emptied=2, returned=1, pushes=1)
 
 
 @pytest.mark.parametrize("bound", [GROWTH, LATE])
-def test_no_interleaving_within_a_small_bound_breaks_a_law(bound):
+def test_no_interleaving_within_a_small_bound_breaks_an_invariant(bound):
     explorer = Explorer(bound)
     assert explorer.run() > 1000
     assert all(explorer.steps[step] for step in ("fence", "rejoin", "push"))
 
 
+@pytest.mark.slow
 def test_without_the_comparison_of_founders_two_clusters_harm_each_other(monkeypatch):
     for module in ("node.protocol.recovery.founding", "node.peers.identity", "node.membership.recall"):
         monkeypatch.setattr(f"{module}.foreign", lambda own, other: False)

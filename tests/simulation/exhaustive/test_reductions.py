@@ -1,7 +1,8 @@
-"""The reductions lose nothing: with and without them, correct and broken machines reach the same ghost states.
+"""The reductions lose nothing: with and without them, correct and broken machines reach the same values of the history
+variables.
 
-The laws about clients and history use only the ghost state (``ghost.py``). Modeling losses as events, or keeping dead messages,
-must add states but no new ghost states.
+The invariants about clients and history use only the history variables (``history_variables.py``). Modeling losses as events,
+or keeping obsolete messages, must add states but no new values of them.
 """
 
 import time
@@ -10,13 +11,13 @@ from dataclasses import replace
 import pytest
 
 from tests.simulation.exhaustive.bounds import BOUNDS, Bound, Budget
-from tests.simulation.exhaustive.ghost import Ghost
+from tests.simulation.exhaustive.history_variables import HistoryVariables
 from tests.simulation.exhaustive.plants import PLANTS
 from tests.simulation.exhaustive.search import Found, Search
 
 SECONDS_MAX = 100.0
 
-pytestmark = pytest.mark.timeout(900)
+pytestmark = [pytest.mark.slow, pytest.mark.long, pytest.mark.timeout(900)]
 
 PUSH = BOUNDS["push"]
 SMALL = [
@@ -27,33 +28,33 @@ SMALL = [
 each_small = pytest.mark.parametrize("bound", SMALL, ids=lambda bound: bound.name)
 
 
-def _explored(bound: Bound) -> tuple[Found, set[Ghost]]:
+def _explored(bound: Bound) -> tuple[Found, set[HistoryVariables]]:
     search = Search(bound)
     found = search.run(SECONDS_MAX, clock=time.process_time)
-    return found, {ghost for ghost, _ in search.space.said}
+    return found, {history_vars for history_vars, _ in search.space.aux}
 
 
 @each_small
-def test_dead_messages_add_states_and_nothing_else(bound: Bound) -> None:
-    reduced, said = _explored(bound)
-    whole, said_by_all = _explored(replace(bound, reduced=False))
+def test_obsolete_messages_add_states_and_nothing_else(bound: Bound) -> None:
+    reduced, aux = _explored(bound)
+    whole, aux_unreduced = _explored(replace(bound, reduced=False))
     assert reduced.complete
     assert whole.complete
     assert reduced.states < whole.states
-    assert said == said_by_all
+    assert aux == aux_unreduced
 
 
 @each_small
-def test_explicit_losses_and_duplicates_reach_no_new_ghost_states(bound: Bound) -> None:
-    free, said = _explored(bound)
-    once, said_once = _explored(replace(bound, copies=False))
-    counted, said_counted = _explored(replace(bound, copies=False, budget=replace(bound.budget, losses=1, duplicates=1)))
+def test_explicit_losses_and_duplicates_reach_no_new_histories(bound: Bound) -> None:
+    free, aux = _explored(bound)
+    once, aux_once = _explored(replace(bound, copies=False))
+    counted, aux_counted = _explored(replace(bound, copies=False, budget=replace(bound.budget, losses=1, duplicates=1)))
     assert free.complete
     assert once.complete
     assert counted.complete
     assert once.states < counted.states
-    assert said_counted <= said
-    assert said_once <= said
+    assert aux_counted <= aux
+    assert aux_once <= aux
 
 
 @pytest.mark.parametrize("name", ["forget-on-abort", "late-votes", "abort-alone"])

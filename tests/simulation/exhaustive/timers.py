@@ -15,8 +15,8 @@ from node.protocol.consensus.session import Phase
 from node.protocol.consensus.voter import Voter
 from node.protocol.recovery.rejoin import Rejoin
 from node.protocol.recovery.rejoin_states import RejoinStep
+from tests.simulation.exhaustive.actions import Timer
 from tests.simulation.exhaustive.copying import PAST
-from tests.simulation.exhaustive.happenings import Timer
 
 JUST_PAST = -0.1
 """The deadline has passed, but not the time for an abort (``Timing.abort_s``), so the client does not get ``unknown`` yet."""

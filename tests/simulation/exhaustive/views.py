@@ -1,4 +1,4 @@
-"""What the laws about several nodes need from each node's part: the changes on its disk, and its answer to a reader.
+"""What the invariants about several nodes need from each node's part: the changes on its disk, and its answer to a reader.
 
 Reads are checked without modelling readers. In every state, every majority of the running nodes is asked R5's question. The
 barrier must not be below any version that a client may know: any version that was ever decided (J1: a reader may have got it
@@ -15,14 +15,14 @@ from node.protocol.model.ids import Digest, NodeId
 from node.protocol.model.quorum import VoterSet
 from node.protocol.reads import barrier as reads
 from node.protocol.recovery.incarnations import Incarnations, merged
-from tests.scenarios.laws import Broken
-from tests.simulation.exhaustive.ghost import Ghost
+from tests.scenarios.invariants import Broken
+from tests.simulation.exhaustive.history_variables import HistoryVariables
 from tests.simulation.exhaustive.local import Local
 
 
 @dataclass(frozen=True, slots=True)
 class View:
-    """One node, as the laws see it."""
+    """One node, as the invariants see it."""
 
     held: frozenset[Digest]
     """Changes that its disk has accepted last, or committed. Running writes do not count."""
@@ -48,30 +48,32 @@ def view_of(local: Local) -> View:
     return View(frozenset(held), version, local.rejoining, status, local.incarnations, departed_at)
 
 
-def check(views: Sequence[View], ghost: Ghost) -> None:
+def check(views: Sequence[View], history_vars: HistoryVariables) -> None:
     """Raises ``Broken`` if a decided (so every acknowledged) change is not on a quorum of disks, or a read could miss one.
 
     The last change counts among those who decided it, all earlier ones among the voters in force (P3).
     """
     of = {NodeId(f"node-{n}"): view for n, view in enumerate(views, 1)}
-    least = max(ghost.seen, *(view.committed for view in views), *(version for version, _ in ghost.decided))
-    for version, digest in ghost.decided:
-        voters = [of[node] for node in ghost.in_force(version - 1 if version == least else least).nodes]
+    least = max(history_vars.seen, *(view.committed for view in views), *(version for version, _ in history_vars.decided))
+    for version, digest in history_vars.decided:
+        voters = [of[node] for node in history_vars.in_force(version - 1 if version == least else least).nodes]
         holders = sum(digest in view.held or view.rejoining or view.departed_at >= version for view in voters)
         if holders <= len(voters) // 2:  # computed here, independently of the tested code
             raise Broken(f"version {version} was decided, and is on {holders} of {len(voters)} disks")
-    for _, asked in ghost.sets:
-        _check_reads(of, asked, ghost, least)
+    for _, options in history_vars.sets:
+        _check_reads(of, options, history_vars, least)
 
 
-def _check_reads(of: dict[NodeId, View], asked: VoterSet, ghost: Ghost, least: int) -> None:
-    majority = len(asked.nodes) // 2 + 1
-    statuses = ((node, of[node].status) for node in asked.nodes)
-    answers = [(node, status) for node, status in statuses if status and status.voters == asked.digest and not status.set_aside]
+def _check_reads(of: dict[NodeId, View], options: VoterSet, history_vars: HistoryVariables, least: int) -> None:
+    majority = len(options.nodes) // 2 + 1
+    statuses = ((node, of[node].status) for node in options.nodes)
+    answers = [
+        (node, status) for node, status in statuses if status and status.voters == options.digest and not status.set_aside
+    ]
     for some in combinations(answers, majority):
         counted = reads.fresh(dict(some), merged(*(of[node].known for node, _ in some)))
         if len(counted) < majority:
             continue  # an answer from an outdated incarnation does not count (R4)
         wall = reads.barrier(counted.values())
-        if wall.applied < least and wall.holds(asked, ghost.in_force(wall.applied)):
+        if wall.applied < least and wall.holds(options, history_vars.in_force(wall.applied)):
             raise Broken(f"a read would be served at version {wall.applied}, and version {least} is known already")

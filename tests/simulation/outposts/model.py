@@ -131,11 +131,11 @@ class Explorer:
                         parents[after] = state, what
                         queue.append(after)
             except Broken as broken:
-                story = [what]
+                trace = [what]
                 while parents[state]:
                     state, before = parents[state]
-                    story.append(before)
-                raise Broken(f"{broken}: {'; '.join(reversed(story))}") from None
+                    trace.append(before)
+                raise Broken(f"{broken}: {'; '.join(reversed(trace))}") from None
         self.counts["states"] = len(parents)
         return self.counts
 

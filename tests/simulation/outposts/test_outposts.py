@@ -1,4 +1,5 @@
-"""The laws of ``model.py`` hold, and each rule that is a decision is needed. ``tests/unit/outposts`` has H6 and H9 to H11."""
+"""The invariants of ``model.py`` hold, and each rule that is a decision is needed. ``tests/unit/outposts`` has H6 and H9 to
+H11."""
 
 import pytest
 
@@ -86,7 +87,7 @@ BUGS = {
 
 
 @pytest.mark.parametrize("bug", BUGS)
-def test_removing_any_rule_breaks_a_law(bug):
-    law, bound, patch = BUGS[bug]
-    with patch.planted(), pytest.raises(Broken, match=f"^{law}"):
+def test_removing_any_rule_breaks_an_invariant(bug):
+    invariant, bound, patch = BUGS[bug]
+    with patch.planted(), pytest.raises(Broken, match=f"^{invariant}"):
         Explorer(bound).run()

@@ -1,7 +1,7 @@
 """The catalogue: each entry removes one rule of docs/rules.md from the real core, or adds another plausible mistake.
 
-Each is a small change to the text of one method (``planting.py``). ``hunt.py`` measures how many schedules it takes until a law
-is broken. If a mutation names a story, that one breaks first. Some mutations change a test cluster instead of the core. Their
+Each is a small change to the text of one method (``planting.py``). ``search.py`` measures how many schedules it takes until an invariant
+is broken. If a mutation names a scenario, that one breaks first. Some mutations change a test cluster instead of the core. Their
 rule is kept by ``node/replica/host.py``, ``node/replica/reads.py``, ``node/membership/membership.py``,
 ``node/membership/restore.py`` or the journal, whose part ``tests/scenarios`` plays.
 """
@@ -31,7 +31,7 @@ from tests.simulation.planted.handovers import HANDOVERS
 from tests.simulation.planted.packs import PACKS
 from tests.simulation.planted.planting import Mutation, Patch, replaced, rewritten
 from tests.simulation.planted.regions import REGIONS
-from tests.simulation.weather import Weather
+from tests.simulation.random_conditions import RandomConditions
 
 _REFUSES = "if self.ballot < record.promised or self.ballot < record.accepted_ballot:"
 
@@ -90,11 +90,11 @@ DISK = (
                 Node,
                 "_write_now",
                 (
-                    "if synced_at <= world.now != self.paused_until:\n"
+                    "if synced_at <= sim.now != self.paused_until:\n"
                     "        self._synced(op, certificate, verdict, record, pending, then)\n        return",
                     "if True:\n        if pending is not None:\n"
                     "            self.after(0.1, lambda: self._durable(self.disk.fsync(pending)))\n"
-                    "        self._hear(op, certificate, verdict, record, then)\n        return",
+                    "        self._report_written(op, certificate, verdict, record, then)\n        return",
                 ),
             ),
         ),
@@ -185,7 +185,7 @@ DISK = (
             ),
         ),
         profile="late",
-        story="stage in use",
+        scenario="stage in use",
     ),
 )
 
@@ -295,7 +295,7 @@ VOTER = (
             ),
         ),
         profile="late",
-        story="base of another",
+        scenario="base of another",
     ),
     Mutation(
         "old_base_accepted",
@@ -524,7 +524,7 @@ COORDINATOR = (
         ),
         schedule="a change survives on a voter outside the majority",
         profile="takeover",
-        story="nothing found",
+        scenario="nothing found",
     ),
     Mutation(
         "late_votes_counted",
@@ -583,7 +583,7 @@ COORDINATOR = (
                 ("elif vote.kind is VoteKind.YES:", "elif vote.kind in (VoteKind.YES, VoteKind.LAGGING):"),
             ),
         ),
-        story="lagging voter",
+        scenario="lagging voter",
     ),
     Mutation(
         "abort_with_one_vote",
@@ -775,17 +775,17 @@ READS = (
         (
             rewritten(
                 Reader,
-                "ask",
+                "query",
                 (
-                    "node, world = self._node, self._node.world\n",
-                    "node, world = self._node, self._node.world\n"
+                    "node, sim = self._node, self._node.sim\n",
+                    "node, sim = self._node, self._node.sim\n"
                     "    known = getattr(self, '_last', None)\n"
-                    "    if known is not None and world.now < known[0] + 2.0:\n"
+                    "    if known is not None and sim.now < known[0] + 2.0:\n"
                     "        then(known[1])\n"
                     "        return\n"
                     "    told = then\n"
                     "    def then(answers):\n"
-                    "        self._last = (world.now, answers) if answers else None\n"
+                    "        self._last = (sim.now, answers) if answers else None\n"
                     "        told(answers)\n",
                 ),
             ),
@@ -806,7 +806,7 @@ PROOF = (
         "signatures_not_checked",
         "Signatures",
         "forged messages are refused",
-        (replaced(Weather, "believes", lambda self, world, receiver: True),),
+        (replaced(RandomConditions, "believes", lambda self, sim, receiver: True),),
     ),
     Mutation(
         "unproved_history_taken",
@@ -827,7 +827,7 @@ PROOF = (
             ),
             rewritten(Learner, "_page", ("peer.disk.register.position.version > here.version and", "True and")),
         ),
-        story="history unproved",
+        scenario="history unproved",
     ),
 )
 
@@ -877,7 +877,7 @@ REJOINING = (
         ),
         schedule="B votes, is wiped, rejoins empty; A counts B's old vote",
         profile="amnesia",
-        story="old vote",
+        scenario="old vote",
     ),
     Mutation(
         "voters_do_not_tell_incarnations",
@@ -888,7 +888,7 @@ REJOINING = (
             replaced(Membership, "counts", _only_remember),
         ),
         profile="amnesia",
-        story="old vote",
+        scenario="old vote",
     ),
     Mutation(
         "requests_tell_no_life",
@@ -898,11 +898,11 @@ REJOINING = (
             rewritten(
                 Node,
                 "_seal",
-                ("if self.world.amnesia else", "if self.world.amnesia and not isinstance(messages[0], TransportRequest) else"),
+                ("if self.sim.amnesia else", "if self.sim.amnesia and not isinstance(messages[0], TransportRequest) else"),
             ),
         ),
         profile="amnesia",
-        story="coordinator set back",
+        scenario="coordinator set back",
     ),
     Mutation(
         "rejoined_from_one_member",
@@ -937,7 +937,7 @@ REJOINING = (
         "promised becomes the highest reported",
         (rewritten(RejoinOp, "on", ("promised = max(record.promised, self.promised,", "promised = max(record.promised,")),),
         profile="amnesia",
-        story="promise taken over",
+        scenario="promise taken over",
     ),
     Mutation(
         "rejoined_without_accepted",
@@ -951,7 +951,7 @@ REJOINING = (
             ),
         ),
         profile="amnesia",
-        story="accepted taken over",
+        scenario="accepted taken over",
     ),
     Mutation(
         "rejoined_with_the_lowest_accepted",
@@ -965,7 +965,7 @@ REJOINING = (
             ),
         ),
         profile="amnesia",
-        story="highest taken over",
+        scenario="highest taken over",
     ),
     Mutation(
         "rejoined_without_history",
@@ -1026,7 +1026,7 @@ LIVENESS = (
                 ("else self._proposal.resend_at)", "else now + 5.0)"),
             ),
         ),
-        story="found and lost",
+        scenario="found and lost",
     ),
     Mutation(
         "doubt_not_settled",
@@ -1043,14 +1043,14 @@ LIVENESS = (
             rewritten(Coordinator, "_blocked", ("self._pauses = 0", "pass")),
             rewritten(Coordinator, "_decided", ("self._pauses = 0", "pass")),
         ),
-        story="old contention",
+        scenario="old contention",
     ),
     Mutation(
         "certificate_needed_for_every_change",
         "R2",
         "a position that a verified message names proves the chain below it: a certificate may die with its coordinator",
         (rewritten(Learner, "to", ("if known_committed:", "if False:")),),
-        story="proved by a base",
+        scenario="proved by a base",
     ),
 )
 

@@ -1,6 +1,6 @@
 """The part of the catalogue about handovers (P1–P16) and labels (N5).
 
-P5 has no entry: a later set has higher ballots (P11), so the highest ballot overall is safe too, and no law can break.
+P5 has no entry: a later set has higher ballots (P11), so the highest ballot overall is safe too, and no invariant can break.
 """
 
 from node.protocol.consensus import clients, coordinator
@@ -12,10 +12,10 @@ from node.protocol.model.register import Register
 from node.protocol.reads.barrier import Barrier
 from node.protocol.recovery import rejoin_repository, snapshot
 from tests.scenarios.disk import Disk
-from tests.scenarios.laws import Laws
+from tests.scenarios.invariants import Invariants
 from tests.scenarios.membership import Membership
 from tests.scenarios.mover import Mover
-from tests.scenarios.world import World
+from tests.scenarios.simulator import Simulator
 from tests.simulation.planted.planting import Mutation, replaced, rewritten
 
 _WHOLE = "not all(self._answers(voter) and voter.disk.is_whole(register.position.version) for voter in voters)"
@@ -33,14 +33,14 @@ HANDOVERS = (
         "P1",
         "a coordinator that is answered moved catches up",
         (rewritten(Coordinator, "_on_refused", ("(moved := refused.moved)", "(moved := None)")),),
-        story="missed handover",
+        scenario="missed handover",
     ),
     Mutation(
         "claim_of_a_later_set_refused",
         "P1",
         "a voter that has missed a handover catches up",
         (rewritten(Voter, "_check_other_set", ("self._grow(session, committed)", "self._refuse(session)")),),
-        story="missed handover",
+        scenario="missed handover",
     ),
     Mutation(
         "owner_goes_on",
@@ -61,14 +61,14 @@ HANDOVERS = (
         "P4",
         "a read that has waited for a handover asks the new voters",
         (replaced(Barrier, "holds", lambda *_: True),),
-        story="read across a handover",
+        scenario="read across a handover",
     ),
     Mutation(
         "unrestored_voter_answers",
         "P6",
         "a node answers for a repository only after restoring it",
-        (rewritten(Membership, "_clear", ("= node.world.placed", "= False")),),
-        story="sources without a copy",
+        (rewritten(Membership, "_clear", ("= node.sim.placed", "= False")),),
+        scenario="sources without a copy",
     ),
     Mutation(
         "departure_forgotten",
@@ -76,9 +76,9 @@ HANDOVERS = (
         "a node that has dropped its record abstains in all earlier sets",
         (
             rewritten(Disk, "depart", ("max(moved, self.departure or moved, key=lambda each: each.committed.version)", "None")),
-            replaced(Laws, "woken", lambda *_: None),
+            replaced(Invariants, "woken", lambda *_: None),
         ),
-        story="left and asked again",
+        scenario="left and asked again",
     ),
     Mutation(
         "replaced_voter_leaves_at_once",
@@ -86,9 +86,9 @@ HANDOVERS = (
         "a replaced voter stays until the new voters have the handover",
         (
             rewritten(Mover, "leave", (_WHOLE, "False")),
-            replaced(Laws, "left", lambda *_: None),
+            replaced(Invariants, "left", lambda *_: None),
         ),
-        story="only the replaced voter knows",
+        scenario="only the replaced voter knows",
     ),
     Mutation(
         "several_voters_replaced",
@@ -102,7 +102,7 @@ HANDOVERS = (
         "P10",
         "a majority decides a handover",
         (rewritten(Coordinator, "_issue", ("change.kind is ChangeKind.HANDOVER", "False")),),
-        story="dead voter replaced",
+        scenario="dead voter replaced",
     ),
     Mutation(
         "rounds_go_on",
@@ -115,7 +115,7 @@ HANDOVERS = (
         "history_checked_against_one_set",
         "P12",
         "a certificate is checked against the voters at its change's base",
-        (rewritten(World, "steps", ("voters[change.base]", "here.voters")),),
+        (rewritten(Simulator, "steps", ("voters[change.base]", "here.voters")),),
         profile="handovers",
     ),
     Mutation(
@@ -144,21 +144,21 @@ HANDOVERS = (
         "P14",
         "the sources are a majority of the repository's voters",
         (replaced(rejoin_repository, "_missing", lambda me, voters, pages: "" if len(pages) > 3 else "too few"),),
-        story="sources without a copy",
+        scenario="sources without a copy",
     ),
     Mutation(
         "restored_during_a_handover",
         "P14",
         "a restore waits while a handover is in doubt",
         (replaced(rejoin_repository, "_handover_in_doubt", lambda _: False),),
-        story="lost after a handover",
+        scenario="lost after a handover",
     ),
     Mutation(
         "tombstone_restored_too_early",
         "P14",
         "a replaced voter counts as restored only when a majority of the new voters has the handover",
         (replaced(rejoin_repository, "_taken_over", lambda *_: True),),
-        story="replaced and lost",
+        scenario="replaced and lost",
     ),
     Mutation(
         "replaced_voter_claims",

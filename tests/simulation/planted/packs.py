@@ -42,7 +42,7 @@ PACKS = (
             ),
         ),
         schedule="a node joins the packs of a repository that was deleted and created again: the deleted objects are back",
-        story="joined too late",
+        scenario="joined too late",
     ),
     Mutation(
         "push_from_before_the_mark",
@@ -53,7 +53,7 @@ PACKS = (
             rewritten(Register, "refuses", ("request.marked != self.marked", "False")),
         ),
         schedule="a push finds its object on a node that has missed the sweep: the branch has no object anywhere",
-        story="revived too late",
+        scenario="revived too late",
     ),
     Mutation(
         "push_stands_on_marked_packs",
@@ -68,7 +68,7 @@ PACKS = (
         "a sweep replaces exactly the marked packs",
         (rewritten(Register, "_refuses_maintenance", ("request.replaces == self.marked_packs", "True")),),
         schedule="a marked pack is pushed again while the sweep is packing, and goes with the others",
-        story="swept too late",
+        scenario="swept too late",
     ),
     Mutation(
         "change_names_no_value",
@@ -81,20 +81,20 @@ PACKS = (
         "K6",
         "a voter that computes another value votes no",
         (rewritten(Voter, "_check_prepare", ("change.value != self.register.value_after(change)", "False")),),
-        story="spoilt coordinator",
+        scenario="spoilt coordinator",
     ),
     Mutation(
         "other_value_stays_in_service",
         "K6",
         "a node that computes another value for a committed change sets its replica aside",
         (rewritten(Replica, "_commit", ("change.value != self.register.value", "False")),),
-        story="spoilt learner",
+        scenario="spoilt learner",
     ),
     Mutation(
         "no_snapshots",
         "K9",
         "a node whose next changes name packs that are gone takes a snapshot",
-        (rewritten(Learner, "_page", ("self._skip(peers,", "self._skip(peers if node.world.conditions.far < 9 else [],")),),
+        (rewritten(Learner, "_page", ("self._skip(peers,", "self._skip(peers if node.sim.conditions.far < 9 else [],")),),
         profile="packs",
     ),
     Mutation(
@@ -161,7 +161,7 @@ PACKS = (
         "snapshot_packs_dropped_after_eio",
         "K9, O4",
         "the packs of a snapshot stay after a failed fsync: the next start may find it in the journal",
-        (rewritten(Learner, "_taken", ("if not self._node.disk.failed:", "if True:")),),
+        (rewritten(Learner, "_installed", ("if not self._node.disk.failed:", "if True:")),),
         profile="packs",
     ),
     Mutation(

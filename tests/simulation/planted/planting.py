@@ -49,8 +49,8 @@ class Mutation:
     """A schedule that fails without the rule."""
     profile: str = ""
     """The profile of schedules (``faults.py``) in which this rule matters; all of them if empty."""
-    story: str = ""
-    """The directed story (``stories.py``) that breaks without this rule, for bugs that random schedules seldom find."""
+    scenario: str = ""
+    """The directed scenario (``directed.py``) that breaks without this rule, for bugs that random schedules seldom find."""
 
     @contextmanager
     def planted(self) -> Iterator[None]:

@@ -14,7 +14,7 @@ from node.protocol.model.refs import Ref
 from node.protocol.model.register import Register
 from node.protocol.replica import Replica, machines
 from tests.scenarios.values import oid, pack
-from tests.support.machine_harness import prepare, replies, voter_desk
+from tests.support.machine_harness import prepare, replies, voter_harness
 from tests.support.values.machines import RECORD, REGISTER, TIMING, A, B, change, only
 
 WRONG = replace(REGISTER, refs=REGISTER.refs.changed({RefName("refs/heads/ghost"): Ref(oid("g"))}))
@@ -54,7 +54,7 @@ def test_k1_a_push_replaces_no_pack() -> None:
 
 
 def test_k6_a_voter_that_computes_another_value_says_no() -> None:
-    effects = voter_desk().ask(prepare(replace(change("t1"), value=WRONG.value_after(change("t1")))))
+    effects = voter_harness().request(prepare(replace(change("t1"), value=WRONG.value_after(change("t1")))))
     (vote,) = replies(effects)
     assert isinstance(vote, Vote)
     assert (vote.kind, vote.reason) == (VoteKind.NO, "its refs or packs differ")

@@ -29,7 +29,7 @@ EPOCH = JournalEpoch(2, "journal", 5, "mine", 100, writes_at_boot=97)
     ],
 )
 def test_an_epoch_is_behind_if_peers_have_seen_a_later_one(seen: JournalEpoch, reason: str) -> None:
-    assert EPOCH.behind(seen).startswith(reason) or reason in EPOCH.behind(seen)
+    assert reason in EPOCH.behind(seen)
     assert bool(EPOCH.behind(seen)) == bool(reason)
 
 

@@ -10,7 +10,7 @@ from node.protocol.model.ids import ORIGIN
 from node.protocol.reads.barrier import fresh
 from node.protocol.recovery.incarnations import merged, newest
 from tests.scenarios.values import REPOSITORY
-from tests.support.machine_harness import Desk, coordinator_desk, made, promise, sent, state, vote
+from tests.support.machine_harness import Harness, coordinator_harness, made, promise, sent, state, vote
 from tests.support.values.machines import BASE, TIMING, VOTERS, A, B, C, ballot, only, submitted
 
 YES = replace(vote(made("t1")), quorum=3)
@@ -20,12 +20,12 @@ def answer(incarnation: int = 1) -> Status:
     return Status(REPOSITORY, VOTERS.digest, incarnation, BASE, ballot(1), ORIGIN, False, 1)
 
 
-def preparing() -> Desk:
-    desk = coordinator_desk(quorum="all")
-    desk.feed(submitted("t1"))
-    desk.hear(promise())
-    assert state(desk) is State.PREPARING
-    return desk
+def preparing() -> Harness:
+    harness = coordinator_harness(quorum="all")
+    harness.feed(submitted("t1"))
+    harness.receive(promise())
+    assert state(harness) is State.PREPARING
+    return harness
 
 
 def test_the_table_keeps_the_newest_incarnation_of_each_node_and_omits_first_ones() -> None:
@@ -42,53 +42,53 @@ def test_a_read_counts_no_answer_whose_sender_has_a_newer_incarnation() -> None:
 
 
 def test_a_vote_of_an_old_incarnation_is_ignored_once_its_successor_is_stored() -> None:
-    desk = coordinator_desk()
-    desk.feed(submitted("t1"))
-    desk.hear(promise())
-    desk.feed(Enrolled(B, 2))
-    assert only(Decide, desk.hear(vote(made("t1")), B)) == []
-    assert len(only(Decide, desk.hear(replace(vote(made("t1")), incarnation=2), B))) == 1
+    harness = coordinator_harness()
+    harness.feed(submitted("t1"))
+    harness.receive(promise())
+    harness.feed(Enrolled(B, 2))
+    assert only(Decide, harness.receive(vote(made("t1")), B)) == []
+    assert len(only(Decide, harness.receive(replace(vote(made("t1")), incarnation=2), B))) == 1
 
 
 def test_a_vote_that_was_counted_is_dropped_when_another_vote_knows_its_successor() -> None:
-    desk = preparing()
-    desk.hear(YES, B)
-    assert "2 yes" in repr(desk.machine)
-    assert only(Decide, desk.hear(YES, C, known=((B, 2),))) == []
-    assert "2 yes" in repr(desk.machine)  # this node's and C's
-    assert len(only(Decide, desk.hear(replace(YES, incarnation=2), B))) == 1
+    harness = preparing()
+    harness.receive(YES, B)
+    assert "2 yes" in repr(harness.machine)
+    assert only(Decide, harness.receive(YES, C, known=((B, 2),))) == []
+    assert "2 yes" in repr(harness.machine)  # this node's and C's
+    assert len(only(Decide, harness.receive(replace(YES, incarnation=2), B))) == 1
 
 
 def test_a_voter_whose_old_vote_was_dropped_is_asked_again() -> None:
-    desk = preparing()
-    desk.hear(YES, B)
-    desk.feed(Enrolled(B, 2))
-    effects = desk.tick(TIMING.resend_s + 0.01)
+    harness = preparing()
+    harness.receive(YES, B)
+    harness.feed(Enrolled(B, 2))
+    effects = harness.tick(TIMING.resend_s + 0.01)
     assert ("prepare", B) in sent(effects)
 
 
 def test_a_promise_of_an_old_incarnation_does_not_count_towards_a_majority() -> None:
-    desk = coordinator_desk()
-    desk.feed(Enrolled(B, 2))
-    desk.feed(submitted("t1"))
-    desk.hear(promise(), B)
-    assert state(desk) is State.CLAIMING
-    desk.hear(replace(promise(), incarnation=2), B)
-    assert state(desk) is State.PREPARING
+    harness = coordinator_harness()
+    harness.feed(Enrolled(B, 2))
+    harness.feed(submitted("t1"))
+    harness.receive(promise(), B)
+    assert state(harness) is State.CLAIMING
+    harness.receive(replace(promise(), incarnation=2), B)
+    assert state(harness) is State.PREPARING
 
 
 def test_a_superseded_node_does_not_count_even_its_own_answers() -> None:
-    desk = coordinator_desk()
-    desk.feed(submitted("t1"))
-    desk.hear(promise(), B, known=((A, 2),))
-    assert state(desk) is State.CLAIMING
+    harness = coordinator_harness()
+    harness.feed(submitted("t1"))
+    harness.receive(promise(), B, known=((A, 2),))
+    assert state(harness) is State.CLAIMING
 
 
 def test_a_decision_stands_after_a_voter_is_superseded() -> None:
-    desk = coordinator_desk()
-    desk.feed(submitted("t1"))
-    desk.hear(promise())
-    assert len(only(Decide, desk.hear(vote(made("t1")), B))) == 1
-    before = state(desk)
-    desk.feed(Enrolled(B, 2))
-    assert state(desk) is before
+    harness = coordinator_harness()
+    harness.feed(submitted("t1"))
+    harness.receive(promise())
+    assert len(only(Decide, harness.receive(vote(made("t1")), B))) == 1
+    before = state(harness)
+    harness.feed(Enrolled(B, 2))
+    assert state(harness) is before

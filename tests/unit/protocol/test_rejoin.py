@@ -40,7 +40,7 @@ FIVE = VoterSet.of(NodeId(f"node-{n}") for n in range(1, 6))
 HELD = HeldRecord(REPOSITORY, VOTERS, ballot(2, A, 0), None, BASE)
 
 
-class Bench:
+class Harness:
     """The state machine of node-2, with a driver that stores incarnation numbers immediately."""
 
     def __init__(self, members: VoterSet = VOTERS, **more: object) -> None:
@@ -54,17 +54,17 @@ class Bench:
             effects += self.machine.handle(Kept(kept.incarnation, f"life-{kept.incarnation}"), self.now)
         return effects
 
-    def told(self, node: NodeId, newest: int = 1, *, granted: bool = False) -> list[RejoinEffect]:
+    def answer(self, node: NodeId, newest: int = 1, *, granted: bool = False) -> list[RejoinEffect]:
         return self.feed(Answered(node, Enrolment(granted, newest)))
 
     def enrolled(self, *nodes: NodeId) -> list[RejoinEffect]:
         """Advances the rejoin until it requests the acceptor records."""
         self.feed(Begin())
         for node in nodes:
-            self.told(node)
+            self.answer(node)
         effects: list[RejoinEffect] = []
         for node in nodes:
-            effects = self.told(node, self.machine.incarnation, granted=True)
+            effects = self.answer(node, self.machine.incarnation, granted=True)
         return effects
 
     def page(
@@ -91,82 +91,82 @@ def asked(effects: Sequence[RejoinEffect]) -> list[tuple[NodeId, object]]:
 
 
 def test_the_new_incarnation_exceeds_all_that_a_majority_knows_or_that_were_tried() -> None:
-    bench = Bench(tried=4)
-    assert asked(bench.feed(Begin())) == [(A, Enrol(0, "")), (C, Enrol(0, ""))]
-    bench.told(A, 3)
-    assert bench.step is RejoinStep.ASKING  # the node does not count itself, so it needs both peers
-    effects = bench.told(C, 2)
+    harness = Harness(tried=4)
+    assert asked(harness.feed(Begin())) == [(A, Enrol(0, "")), (C, Enrol(0, ""))]
+    harness.answer(A, 3)
+    assert harness.step is RejoinStep.ASKING  # the node does not count itself, so it needs both peers
+    effects = harness.answer(C, 2)
     assert only(Keep, effects) == [Keep(5)]
     assert asked(effects) == [(A, Enrol(5, "life-5")), (C, Enrol(5, "life-5"))]
-    assert asked(Bench(incarnation=7).feed(Begin()))
-    higher = Bench(tried=4)
+    assert asked(Harness(incarnation=7).feed(Begin()))
+    higher = Harness(tried=4)
     higher.feed(Begin())
-    higher.told(A, 9)
-    assert only(Keep, higher.told(C, 2)) == [Keep(10)]
+    higher.answer(A, 9)
+    assert only(Keep, higher.answer(C, 2)) == [Keep(10)]
 
 
 def test_records_are_requested_only_from_nodes_that_stored_the_incarnation() -> None:
-    bench = Bench(FIVE)
-    bench.feed(Begin())
+    harness = Harness(FIVE)
+    harness.feed(Begin())
     others = [node for node in FIVE.nodes if node != B]
     for node in others[:3]:
-        bench.told(node)
-    assert bench.step is RejoinStep.ENROLLING
-    assert asked(bench.told(others[0], 2, granted=True)) == []
-    bench.told(others[1], 2, granted=False)  # that node granted the number to another attempt
-    bench.told(others[2], 2, granted=True)
-    assert bench.step is RejoinStep.ENROLLING
-    effects = bench.told(others[3], 2, granted=True)
+        harness.answer(node)
+    assert harness.step is RejoinStep.ENROLLING
+    assert asked(harness.answer(others[0], 2, granted=True)) == []
+    harness.answer(others[1], 2, granted=False)  # that node granted the number to another attempt
+    harness.answer(others[2], 2, granted=True)
+    assert harness.step is RejoinStep.ENROLLING
+    effects = harness.answer(others[3], 2, granted=True)
     wanted = AcceptorRecords(2, "life-2")
     assert asked(effects) == [(node, wanted) for node in (others[0], others[2], others[3])]
 
 
 def test_a_member_that_knows_a_higher_number_interrupts_the_attempt() -> None:
-    bench = Bench()
-    bench.feed(Begin())
-    bench.told(A)
-    bench.told(C)
-    bench.told(A, 3)
-    assert bench.step is RejoinStep.WAITING
-    effects = bench.feed(Tick(), PAUSE_S_MAX)
-    assert bench.step is RejoinStep.ASKING
+    harness = Harness()
+    harness.feed(Begin())
+    harness.answer(A)
+    harness.answer(C)
+    harness.answer(A, 3)
+    assert harness.step is RejoinStep.WAITING
+    effects = harness.feed(Tick(), PAUSE_S_MAX)
+    assert harness.step is RejoinStep.ASKING
     assert asked(effects)
-    bench.told(A, 3)
-    assert only(Keep, bench.told(C)) == [Keep(4)]
+    harness.answer(A, 3)
+    assert only(Keep, harness.answer(C)) == [Keep(4)]
 
 
 def test_silence_interrupts_and_the_next_attempt_asks_for_a_higher_number() -> None:
-    bench = Bench()
-    bench.feed(Begin())
-    bench.told(A)
-    bench.told(C)
-    bench.told(A, 2, granted=True)
-    bench.feed(Tick(), ANSWER_S)
-    assert bench.step is RejoinStep.WAITING
-    assert "node-3" in bench.machine.waits_for
-    bench.feed(Tick(), PAUSE_S_MAX)
-    bench.told(A, 2)
-    assert only(Keep, bench.told(C)) == [Keep(3)]
+    harness = Harness()
+    harness.feed(Begin())
+    harness.answer(A)
+    harness.answer(C)
+    harness.answer(A, 2, granted=True)
+    harness.feed(Tick(), ANSWER_S)
+    assert harness.step is RejoinStep.WAITING
+    assert "node-3" in harness.machine.waits_for
+    harness.feed(Tick(), PAUSE_S_MAX)
+    harness.answer(A, 2)
+    assert only(Keep, harness.answer(C)) == [Keep(3)]
 
 
 def test_lists_come_in_pages_and_are_put_together() -> None:
-    bench = Bench()
-    bench.enrolled(A, C)
+    harness = Harness()
+    harness.enrolled(A, C)
     first, second = replace(HELD, repository=RepoId("a/a")), replace(HELD, repository=RepoId("b/b"))
-    assert asked(bench.page(A, first, more=True)) == [(A, AcceptorRecords(2, "life-2", "a/a"))]
-    assert bench.page(A, first, more=True)  # the same page again changes nothing
-    bench.page(A, second)
-    assert bench.step is RejoinStep.LISTING
-    effects = bench.page(C, replace(HELD, repository=RepoId("c/c")))
+    assert asked(harness.page(A, first, more=True)) == [(A, AcceptorRecords(2, "life-2", "a/a"))]
+    assert harness.page(A, first, more=True)  # the same page again changes nothing
+    harness.page(A, second)
+    assert harness.step is RejoinStep.LISTING
+    effects = harness.page(C, replace(HELD, repository=RepoId("c/c")))
     assert [restore.repository for restore in only(Restore, effects)] == ["a/a", "b/b", "c/c"]
 
 
 def test_the_highest_value_of_each_field_is_restored() -> None:
-    bench = Bench()
-    bench.enrolled(A, C)
+    harness = Harness()
+    harness.enrolled(A, C)
     older, newer = Accepted(ballot(2), BASE, change("t1")), Accepted(ballot(3, C), BASE, change("t2"))
-    bench.page(A, replace(HELD, promised=ballot(9, A, 0), accepted=older))
-    (restore,) = only(Restore, bench.page(C, replace(HELD, promised=ballot(3, C), accepted=newer)))
+    harness.page(A, replace(HELD, promised=ballot(9, A, 0), accepted=older))
+    (restore,) = only(Restore, harness.page(C, replace(HELD, promised=ballot(3, C), accepted=newer)))
     assert (restore.promised, restore.accepted, restore.committed) == (ballot(9, A, 0), newer, BASE)
     assert restore.holders == (A, C)
 
@@ -175,37 +175,37 @@ def test_the_highest_value_of_each_field_is_restored() -> None:
 def test_history_comes_only_from_healthy_sources_and_acceptances_from_all(version: int) -> None:
     wrong = Position(version, Digest("f" * 64))
     accepted = Accepted(ballot(3), BASE, change("t1"))
-    bench = Bench()
-    bench.enrolled(A, C)
-    bench.page(A, HeldRecord(REPOSITORY, FIVE, ballot(9, A, 0), accepted, wrong, set_aside=True))
-    (restore,) = only(Restore, bench.page(C, HELD))
+    harness = Harness()
+    harness.enrolled(A, C)
+    harness.page(A, HeldRecord(REPOSITORY, FIVE, ballot(9, A, 0), accepted, wrong, set_aside=True))
+    (restore,) = only(Restore, harness.page(C, HELD))
     assert (restore.promised, restore.accepted, restore.committed) == (ballot(9, A, 0), accepted, BASE)
     assert (restore.voters, restore.holders) == (VOTERS, (C, A))
 
 
 def test_the_highest_committed_version_is_restored_if_every_source_is_set_aside() -> None:
-    bench = Bench()
-    bench.enrolled(A, C)
-    bench.page(A, replace(HELD, set_aside=True))
-    (restore,) = only(Restore, bench.page(C, replace(HELD, committed=ORIGIN, set_aside=True)))
+    harness = Harness()
+    harness.enrolled(A, C)
+    harness.page(A, replace(HELD, set_aside=True))
+    (restore,) = only(Restore, harness.page(C, replace(HELD, committed=ORIGIN, set_aside=True)))
     assert restore.committed == BASE
 
 
 def test_a_repository_that_was_only_promised_is_restored_too() -> None:
-    bench = Bench()
-    bench.enrolled(A, C)
-    bench.page(A, HeldRecord(REPOSITORY, VOTERS, ballot(4, C, 0), None, ORIGIN))
-    (restore,) = only(Restore, bench.page(C))
+    harness = Harness()
+    harness.enrolled(A, C)
+    harness.page(A, HeldRecord(REPOSITORY, VOTERS, ballot(4, C, 0), None, ORIGIN))
+    (restore,) = only(Restore, harness.page(C))
     assert (restore.promised, restore.accepted, restore.committed.version) == (ballot(4, C, 0), None, 0)
 
 
 def test_lists_count_only_while_no_source_knows_a_newer_incarnation_of_another() -> None:
-    bench = Bench()
-    bench.enrolled(A, C)
-    bench.page(A, HELD, table=((C, 2),))
-    assert only(Restore, bench.page(C, HELD)) == []
-    assert bench.step is RejoinStep.WAITING
-    other = Bench()
+    harness = Harness()
+    harness.enrolled(A, C)
+    harness.page(A, HELD, table=((C, 2),))
+    assert only(Restore, harness.page(C, HELD)) == []
+    assert harness.step is RejoinStep.WAITING
+    other = Harness()
     other.enrolled(A, C)
     other.page(A, HELD, table=((C, 2), (B, 2)))
     assert len(only(Restore, other.page(C, HELD, incarnation=2))) == 1
@@ -230,111 +230,111 @@ def test_lists_count_only_while_no_source_has_seen_a_newer_epoch_of_another(
     seen: JournalEpoch, counts: bool, reverse: bool
 ) -> None:
     """node-3 was rolled back and is not fenced yet. node-1 knows that, but this node has forgotten node-3's epoch."""
-    bench = Bench()
-    bench.enrolled(A, C)
-    answers = [lambda: bench.page(A, HELD, seen={C: seen}), lambda: bench.page(C, HELD, epoch=EPOCH)]
+    harness = Harness()
+    harness.enrolled(A, C)
+    answers = [lambda: harness.page(A, HELD, seen={C: seen}), lambda: harness.page(C, HELD, epoch=EPOCH)]
     first, second = reversed(answers) if reverse else answers
     first()
     assert bool(only(Restore, second())) is counts
-    assert (bench.step is RejoinStep.LEARNING) is counts
+    assert (harness.step is RejoinStep.LEARNING) is counts
 
 
 def test_two_sources_together_reveal_that_a_third_was_rolled_back() -> None:
     four = NodeId("node-4")
-    bench = Bench(FIVE)
-    bench.enrolled(A, C, four)
+    harness = Harness(FIVE)
+    harness.enrolled(A, C, four)
     now = replace(EPOCH, boot=5, boot_id="now", writes_at_boot=200, writes=210)
-    bench.page(A, HELD, seen={C: replace(EPOCH, writes=100)})
-    bench.page(four, HELD, seen={C: replace(EPOCH, boot=4, boot_id="set back", writes_at_boot=95)})
-    assert only(Restore, bench.page(C, HELD, epoch=now)) == []
-    assert bench.step is RejoinStep.WAITING
+    harness.page(A, HELD, seen={C: replace(EPOCH, writes=100)})
+    harness.page(four, HELD, seen={C: replace(EPOCH, boot=4, boot_id="set back", writes_at_boot=95)})
+    assert only(Restore, harness.page(C, HELD, epoch=now)) == []
+    assert harness.step is RejoinStep.WAITING
 
 
 def test_an_operator_override_also_accepts_a_rolled_back_source() -> None:
-    bench = Bench(FIVE, sources=frozenset({A, C}))
-    bench.feed(Begin())
+    harness = Harness(FIVE, sources=frozenset({A, C}))
+    harness.feed(Begin())
     for granted in (False, True):
         for node in (A, C):
-            bench.told(node, 2 if granted else 1, granted=granted)
-        bench.feed(Tick(), ANSWER_S)
-    bench.page(A, HELD, seen={C: replace(EPOCH, writes=100, boot=2, boot_id="before")})
-    assert len(only(Restore, bench.page(C, HELD, epoch=EPOCH))) == 1
+            harness.answer(node, 2 if granted else 1, granted=granted)
+        harness.feed(Tick(), ANSWER_S)
+    harness.page(A, HELD, seen={C: replace(EPOCH, writes=100, boot=2, boot_id="before")})
+    assert len(only(Restore, harness.page(C, HELD, epoch=EPOCH))) == 1
 
 
 def test_a_source_that_does_not_know_the_attempt_interrupts_it() -> None:
-    bench = Bench()
-    bench.enrolled(A, C)
-    bench.page(A, granted=False)
-    assert bench.step is RejoinStep.WAITING
+    harness = Harness()
+    harness.enrolled(A, C)
+    harness.page(A, granted=False)
+    assert harness.step is RejoinStep.WAITING
 
 
 def test_a_majority_of_each_repositorys_own_voters_must_be_among_the_sources() -> None:
     """The cluster has five members, but the repository was created when it had three."""
-    bench = Bench(FIVE)
+    harness = Harness(FIVE)
     four, five = NodeId("node-4"), NodeId("node-5")
-    bench.enrolled(A, four, five)
-    bench.page(A, HELD)
-    bench.page(four)
-    assert only(Restore, bench.page(five)) == []
-    assert bench.step is RejoinStep.WAITING
-    bench.feed(Tick(), PAUSE_S_MAX)
+    harness.enrolled(A, four, five)
+    harness.page(A, HELD)
+    harness.page(four)
+    assert only(Restore, harness.page(five)) == []
+    assert harness.step is RejoinStep.WAITING
+    harness.feed(Tick(), PAUSE_S_MAX)
     for node in (A, four, five):
-        bench.told(node)
-    assert bench.step is RejoinStep.ASKING  # the next attempt waits for node-3
-    bench.told(C)
-    assert bench.step is RejoinStep.ENROLLING
+        harness.answer(node)
+    assert harness.step is RejoinStep.ASKING  # the next attempt waits for node-3
+    harness.answer(C)
+    assert harness.step is RejoinStep.ENROLLING
 
 
 def test_the_mark_is_cleared_when_everything_is_restored_and_not_before() -> None:
-    bench = Bench()
-    bench.enrolled(A, C)
+    harness = Harness()
+    harness.enrolled(A, C)
     records = [replace(HELD, repository=RepoId(f"a/{n}")) for n in range(RESTORES_MAX + 1)]
-    bench.page(A, *records, table=((C, 2), (B, 2)))
-    effects = bench.page(C, *records, incarnation=2)
+    harness.page(A, *records, table=((C, 2), (B, 2)))
+    effects = harness.page(C, *records, incarnation=2)
     assert len(only(Restore, effects)) == RESTORES_MAX
     for record in records[:-1]:
-        assert only(Clear, bench.feed(Restored(record.repository))) == []
-    assert only(Clear, bench.feed(Restored(records[-1].repository))) == [Clear(2, ((C, 2),))]
-    bench.feed(Cleared("disk full"))
-    assert bench.step is RejoinStep.WAITING
-    bench = Bench()
-    bench.enrolled(A, C)
-    bench.page(A)
-    assert only(Clear, bench.page(C)) == [Clear(2, ())]
-    bench.feed(Cleared())
-    assert bench.step is RejoinStep.DONE
-    assert bench.feed(Tick(), 100.0) == []
+        assert only(Clear, harness.feed(Restored(record.repository))) == []
+    assert only(Clear, harness.feed(Restored(records[-1].repository))) == [Clear(2, ((C, 2),))]
+    harness.feed(Cleared("disk full"))
+    assert harness.step is RejoinStep.WAITING
+    harness = Harness()
+    harness.enrolled(A, C)
+    harness.page(A)
+    assert only(Clear, harness.page(C)) == [Clear(2, ())]
+    harness.feed(Cleared())
+    assert harness.step is RejoinStep.DONE
+    assert harness.feed(Tick(), 100.0) == []
 
 
 def test_a_failed_restore_is_retried_and_then_the_whole_rejoin_restarts() -> None:
-    bench = Bench()
-    bench.enrolled(A, C)
-    bench.page(A, HELD)
-    assert len(only(Restore, bench.page(C, HELD))) == 1
+    harness = Harness()
+    harness.enrolled(A, C)
+    harness.page(A, HELD)
+    assert len(only(Restore, harness.page(C, HELD))) == 1
     for _ in range(TRIES_MAX - 1):
-        assert len(only(Restore, bench.feed(Restored(REPOSITORY, "nobody has it")))) == 1
-    assert only(Restore, bench.feed(Restored(REPOSITORY, "nobody has it"))) == []
-    assert bench.step is RejoinStep.WAITING
+        assert len(only(Restore, harness.feed(Restored(REPOSITORY, "nobody has it")))) == 1
+    assert only(Restore, harness.feed(Restored(REPOSITORY, "nobody has it"))) == []
+    assert harness.step is RejoinStep.WAITING
 
 
 def test_an_operator_override_needs_no_majority_but_still_asks_the_others() -> None:
-    bench = Bench(sources=frozenset({A}))
-    bench.feed(Begin())
-    bench.told(A)
-    assert bench.step is RejoinStep.ASKING  # node-3 may answer yet: it should know the new number, too
-    bench.feed(Tick(), ANSWER_S)
-    assert bench.step is RejoinStep.ENROLLING
-    bench.told(A, 2, granted=True)
-    effects = bench.feed(Tick(), ANSWER_S)
+    harness = Harness(sources=frozenset({A}))
+    harness.feed(Begin())
+    harness.answer(A)
+    assert harness.step is RejoinStep.ASKING  # node-3 may answer yet: it should know the new number, too
+    harness.feed(Tick(), ANSWER_S)
+    assert harness.step is RejoinStep.ENROLLING
+    harness.answer(A, 2, granted=True)
+    effects = harness.feed(Tick(), ANSWER_S)
     assert asked(effects) == [(A, AcceptorRecords(2, "life-2"))]
-    assert len(only(Restore, bench.page(A, HELD))) == 1
+    assert len(only(Restore, harness.page(A, HELD))) == 1
 
 
 def test_an_operator_override_without_sources_restores_nothing() -> None:
-    bench = Bench(sources=frozenset())
-    bench.feed(Begin())
-    bench.feed(Tick(), ANSWER_S)
-    assert only(Clear, bench.feed(Tick(), ANSWER_S)) == [Clear(2, ())]
+    harness = Harness(sources=frozenset())
+    harness.feed(Begin())
+    harness.feed(Tick(), ANSWER_S)
+    assert only(Clear, harness.feed(Tick(), ANSWER_S)) == [Clear(2, ())]
 
 
 def test_a_failure_to_store_the_incarnation_interrupts_the_attempt() -> None:
@@ -347,10 +347,10 @@ def test_a_failure_to_store_the_incarnation_interrupts_the_attempt() -> None:
 
 
 def test_a_waiting_rejoin_schedules_wake_ups_and_never_in_the_past() -> None:
-    bench = Bench()
-    (wish,) = only(Wake, bench.feed(Begin()))
+    harness = Harness()
+    (wish,) = only(Wake, harness.feed(Begin()))
     assert 0 < wish.at <= ANSWER_S
-    assert all(effect.at >= bench.now for effect in only(Wake, bench.feed(Tick(), 2.9)))
+    assert all(effect.at >= harness.now for effect in only(Wake, harness.feed(Tick(), 2.9)))
 
 
 @pytest.mark.parametrize("step", list(RejoinStep))

@@ -1,4 +1,4 @@
-"""What must hold at every step of a test cluster, whatever its conditions are. ``Broken`` names the violated law.
+"""What must hold at every step of a test cluster, whatever its conditions are. ``Broken`` names the violated invariant.
 
 * One history: a version is one change everywhere, and no change is in it twice.
 * Every committed change was decided before, by a coordinator that counted a quorum (C4). Two changes are never decided for one
@@ -38,13 +38,13 @@ from node.protocol.model.ids import NO_BALLOT, Ballot, Digest, NodeId, Position,
 from node.protocol.model.quorum import VoterSet
 from node.protocol.model.register import Register
 from tests.scenarios.conditions import Occasion
+from tests.scenarios.descriptions import names
 from tests.scenarios.disk import Disk
-from tests.scenarios.truth import Truth
+from tests.scenarios.reference_model import ReferenceModel
 from tests.scenarios.values import stem
-from tests.scenarios.words import names
 
 if TYPE_CHECKING:
-    from tests.scenarios.world import World
+    from tests.scenarios.simulator import Simulator
 
 
 SLOWEST_CLOCK = 0.8
@@ -52,14 +52,14 @@ SLOWEST_CLOCK = 0.8
 
 
 class Broken(AssertionError):
-    """A law that must always hold is broken."""
+    """An invariant that must always hold is broken."""
 
 
-class Laws:
-    """The laws: one history, no acknowledged change lost, no aborted change visible, no record going back."""
+class Invariants:
+    """The invariants: one history, no acknowledged change lost, no aborted change visible, no record going back."""
 
-    def __init__(self, world: "World") -> None:
-        self._world = world
+    def __init__(self, sim: "Simulator") -> None:
+        self._sim = sim
         self._digests: dict[int, Change] = {}
         self._decided: dict[int, Digest] = {}
         self._aborted: set[Digest] = set()
@@ -73,13 +73,13 @@ class Laws:
         """The content of disks that a fault destroyed: the committed version, and accepted changes."""
         self.acknowledged: dict[int, Position] = {}
         self._acknowledged_at: dict[int, float] = {}
-        self.told: dict[TxnId, list[Outcome]] = {}
-        self.told_at: dict[TxnId, float] = {}
+        self.outcomes: dict[TxnId, list[Outcome]] = {}
+        self.answered_at: dict[TxnId, float] = {}
         """The time of the first answer to each request."""
         self.seen = 0
         """The highest version that was acknowledged or read."""
         self.reads = 0
-        self.truth = Truth(world.voters)
+        self.reference = ReferenceModel(sim.voters)
         self.skipped: set[str] = set()
         """Requests that were in doubt at their node when it skipped their version. Their last answer is ``unknown``."""
         self.judged: dict[str, int] = {}
@@ -104,18 +104,18 @@ class Laws:
         if known is None or known.position != register.position:
             raise Broken(f"{node} takes a snapshot of {register.position}, which is not committed")
         self.in_service(node, register)
-        self._world.occasions[Occasion.SKIPPED] += after.committed.version > before.committed.version + 1
+        self._sim.occasions[Occasion.SKIPPED] += after.committed.version > before.committed.version + 1
 
     def agrees(self, node: NodeId, register: Register, disk: Disk) -> None:
         """Checks that a node that votes yes has all packs that its register lists."""
         for each in register.packs.values():
-            if each.version > self.truth.deleted_at_version and not disk.holds((each.pack,)):
+            if each.version > self.reference.deleted_at_version and not disk.holds((each.pack,)):
                 raise Broken(f"{node} says yes at version {register.position.version} without the pack of {each.version}")
 
-    def said(self, node: NodeId, incarnation: int, reply: TransportReply) -> None:
+    def replied(self, node: NodeId, incarnation: int, reply: TransportReply) -> None:
         """Records the promise or vote in a reply that ``node`` sends."""
         key = (node, incarnation)
-        self._world.occasions[Occasion.MOVED] += isinstance(reply, Refused) and bool(reply.moved)
+        self._sim.occasions[Occasion.MOVED] += isinstance(reply, Refused) and bool(reply.moved)
         if isinstance(reply, Promise):
             self._promised[key] = max(self._promised.get(key, NO_BALLOT), reply.ballot)
         elif isinstance(reply, Vote) and reply.kind is VoteKind.YES:
@@ -148,17 +148,17 @@ class Laws:
 
     def left(self, node: NodeId, register: Register) -> None:
         """``node`` has dropped its copy, which had this value."""
-        self._world.occasions[Occasion.LEFT] += 1
-        copies = sum(each.disk.is_whole(register.position.version) for each in self._world.nodes.values())
+        self._sim.occasions[Occasion.LEFT] += 1
+        copies = sum(each.disk.is_whole(register.position.version) for each in self._sim.nodes.values())
         if copies < len(register.voters.nodes):
             raise Broken(f"{node} drops its copy, and {copies} whole ones are left for {len(register.voters.nodes)} voters")
 
     def restored_without_copy(self, node: NodeId, voters: VoterSet) -> None:
         """Checks a node that lost its disk and is not among ``voters``. From now on, another disk may be lost."""
-        version = min(version for version, each in self.truth.in_force.items() if each.number == voters.number)
+        version = min(version for version, each in self.reference.in_force.items() if each.number == voters.number)
         having = 0
         for name in voters.nodes:
-            disk = self._world.nodes[name].disk
+            disk = self._sim.nodes[name].disk
             left_at = disk.departure.committed.version if disk.departure else 0
             having += max(disk.record.committed.version, left_at, self._destroyed.get(name, (0, ()))[0]) >= version
         if having <= len(voters.nodes) // 2:
@@ -166,8 +166,8 @@ class Laws:
 
     def _holders(self, position: Position, voters: VoterSet | None = None) -> int:
         """Counts the disks that hold ``position`` among ``voters``, by default those that decide this version."""
-        voters = voters or self.truth.in_force[position.version - 1]
-        return sum(self._holds(name, self._world.nodes[name].disk, position) for name in voters.nodes)
+        voters = voters or self.reference.in_force[position.version - 1]
+        return sum(self._holds(name, self._sim.nodes[name].disk, position) for name in voters.nodes)
 
     def _holds(self, node: NodeId, disk: Disk, position: Position) -> bool:
         if disk.record.committed.version >= position.version:
@@ -198,7 +198,7 @@ class Laws:
             raise Broken(f"HEAD is {after.head} at version {after.position.version}, which does not exist")
 
     def in_service(self, node: NodeId, register: Register) -> None:
-        if register.value != self.truth.values[version := register.position.version]:
+        if register.value != self.reference.values[version := register.position.version]:
             raise Broken(f"{node} has another value at version {version} than all history leads to")
 
     def committed(self, change: Change) -> None:
@@ -216,17 +216,17 @@ class Laws:
                 raise Broken(f"{txn} is in history twice, at versions {first} and {position.version}")
             if stem(txn) in self._gone:
                 raise Broken(f"{txn} was answered aborted, and is committed")
-        if position.version not in self.truth.values:
-            self._world.occasions[Occasion.JOINED] += change.kind is ChangeKind.PACK
-            self._world.occasions[Occasion.SWEPT] += change.kind is ChangeKind.SWEEP
-            self._world.occasions[Occasion.UPLOADED] += change.kind is ChangeKind.UPLOAD
-            self._world.occasions[Occasion.DROPPED] += change.kind is ChangeKind.DROP
-            self._world.occasions[Occasion.LOCKED] += change.kind is ChangeKind.LOCK
-            self._world.occasions[Occasion.HANDED_OVER] += change.kind is ChangeKind.HANDOVER
-            self._world.occasions[Occasion.LABELED] += change.kind is ChangeKind.LABEL
-            if any(self.judged[stem(txn)] < self.truth.labeled for txn in change.txns if stem(txn) in self.judged):
+        if position.version not in self.reference.values:
+            self._sim.occasions[Occasion.JOINED] += change.kind is ChangeKind.PACK
+            self._sim.occasions[Occasion.SWEPT] += change.kind is ChangeKind.SWEEP
+            self._sim.occasions[Occasion.UPLOADED] += change.kind is ChangeKind.UPLOAD
+            self._sim.occasions[Occasion.DROPPED] += change.kind is ChangeKind.DROP
+            self._sim.occasions[Occasion.LOCKED] += change.kind is ChangeKind.LOCK
+            self._sim.occasions[Occasion.HANDED_OVER] += change.kind is ChangeKind.HANDOVER
+            self._sim.occasions[Occasion.LABELED] += change.kind is ChangeKind.LABEL
+            if any(self.judged[stem(txn)] < self.reference.labeled for txn in change.txns if stem(txn) in self.judged):
                 raise Broken(f"{names(change)} was judged by an older list than the label")
-            if wrong := self.truth.take(change):
+            if wrong := self.reference.apply(change):
                 raise Broken(f"{names(change)} {wrong}")
 
     def aborted(self, change: Change) -> None:
@@ -238,11 +238,11 @@ class Laws:
     # ------------------------------------------------------------ clients
 
     def answered(self, submitted: TxnId, outcome: Outcome) -> None:
-        told = self.told.setdefault(submitted, [])
+        told = self.outcomes.setdefault(submitted, [])
         if any(earlier.settled for earlier in told) or (told and not outcome.settled):
             raise Broken(f"{submitted} is answered {outcome.kind.value} after {told[-1].kind.value}")
         told.append(outcome)
-        self.told_at.setdefault(submitted, self._world.now)
+        self.answered_at.setdefault(submitted, self._sim.now)
         if outcome.kind is OutcomeKind.COMMITTED:
             self._on_quorum(submitted, outcome)
         elif outcome.settled:
@@ -257,16 +257,16 @@ class Laws:
         if known is None or known.position != position or outcome.txn not in known.txns:
             raise Broken(f"{submitted} is answered committed at {position}, which does not contain it")
         holders = self._holders(position)
-        if holders < outcome.quorum or outcome.quorum < self.truth.in_force[position.version - 1].majority:
+        if holders < outcome.quorum or outcome.quorum < self.reference.in_force[position.version - 1].majority:
             raise Broken(f"{submitted} is answered committed, and on {holders} disks")
         self.acknowledged[position.version] = position
-        self._acknowledged_at.setdefault(position.version, self._world.now)
+        self._acknowledged_at.setdefault(position.version, self._sim.now)
         self.seen = max(self.seen, position.version)
 
     def kept(self, node: NodeId, disk: Disk) -> None:
         """At the end: every acknowledged change is in the history of ``node``."""
         skipped = disk.skipped
-        if skipped and (not self._destroyed or self.anybody_has(skipped, self._world.nodes)):
+        if skipped and (not self._destroyed or self.anybody_has(skipped, self._sim.nodes)):
             raise Broken(f"{node} has skipped version {skipped}, and never gets it")
         for version, position in self.acknowledged.items():
             entry = disk.history[version - 1] if version <= len(disk.history) else None
@@ -274,7 +274,7 @@ class Laws:
                 raise Broken(f"version {version} was acknowledged, and is not in the history of {node}: a write is lost")
 
     def anybody_has(self, version: int, nodes: Iterable[NodeId]) -> bool:
-        return any(any(self._world.nodes[name].disk.history[version - 1 : version]) for name in nodes)
+        return any(any(self._sim.nodes[name].disk.history[version - 1 : version]) for name in nodes)
 
     def served(self, node: NodeId, position: Position, seen: int) -> None:
         version = position.version
@@ -289,10 +289,10 @@ class Laws:
     def served_within(self, node: NodeId, position: Position, age_s: float, max_age_s: float) -> None:
         if age_s > max_age_s:
             raise Broken(f"{node} serves a copy that is {age_s:.3f} s old to a read that allows {max_age_s} s")
-        known_at = self._world.now - age_s / SLOWEST_CLOCK - 1e-6
+        known_at = self._sim.now - age_s / SLOWEST_CLOCK - 1e-6
         for version, at in self._acknowledged_at.items():
             if version > position.version and at < known_at:
-                ago_s = self._world.now - at
+                ago_s = self._sim.now - at
                 raise Broken(f"{node} serves version {position.version} as {age_s:.3f} s old; {version} is {ago_s:.3f} s old")
 
     def alarm(self, node: NodeId, reason: str) -> None:

@@ -17,8 +17,8 @@ from tests.simulation.exhaustive.local import Local
 from tests.simulation.exhaustive.parts import Parts
 
 
-class Dead:
-    """Decides which messages are dead, and remembers the results."""
+class Pruner:
+    """Decides which messages are obsolete, and remembers the results."""
 
     def __init__(self, parts: Parts, *, restarts: bool, prompt: bool) -> None:
         """With ``prompt``, a claim that is already promised is answered at once, unless another write is running."""
@@ -34,9 +34,9 @@ class Dead:
         verdict = self.known[key] = self._try(*key)
         return verdict
 
-    def _try(self, parcel: int, to: int, sender: int) -> bool:
+    def _try(self, packet: int, to: int, sender: int) -> bool:
         parts = self._parts
-        message, receiver = parts.parcels[parcel].message, parts.locals[to]
+        message, receiver = parts.packets[packet].message, parts.locals[to]
         if not receiver.up:
             return not self._restarts
         if receiver.rejoining or not isinstance(message, TransportRequest | TransportReply):
@@ -48,11 +48,11 @@ class Dead:
         else:
             dead = _over(message, receiver)
         if dead:
-            results = parts.deliver(to, parcel)
+            results = parts.deliver(to, packet)
             if not results:
                 return False  # a copy is already waiting; see Parts.deliver
             result = results[0]
-            if result.node != to or result.facts or (result.parcels and not request):
+            if result.node != to or result.facts or (result.packets and not request):
                 self.surprises += 1
                 return False
         return dead

@@ -4,14 +4,14 @@ from collections.abc import Iterator, Sequence
 
 from node.protocol.consensus.acceptor import Op
 from node.protocol.messages import AcceptorPage, AcceptorRecords, Enrol, Enrolment
-from tests.scenarios.words import describe, describe_op, describe_record
-from tests.simulation.exhaustive import happenings as hp
+from tests.scenarios.descriptions import describe, describe_op, describe_record
+from tests.simulation.exhaustive import actions
 from tests.simulation.exhaustive.settling import Settling
 from tests.simulation.exhaustive.space import Move, Next, Space
 
 
-def told(space: Space, path: Sequence[int]) -> Iterator[str]:
-    """Every step of ``path``, and the law that is broken at its end."""
+def format_trace(space: Space, path: Sequence[int]) -> Iterator[str]:
+    """Every step of ``path``, and the invariant that is broken at its end."""
     state = space.first()
     for number, turn in enumerate(path, 1):
         after, broken, move = in_order(space, state)[turn]
@@ -29,16 +29,16 @@ def in_order(space: Space, state: bytes) -> list[Next]:
 
 
 def _ending(space: Space, state: bytes) -> Iterator[str]:
-    *row, net, said = space.unpacked(state)
+    *row, net, aux = space.unpacked(state)
     parts = space.parts
     for number in row:
         local = space.parts.locals[number]
         yield f"     {local.me} {'up' if local.up else 'down'}: {describe_record(local.record)}; {local.coordinator!r}"
-    flying = [parts.parcels[parcel] for parcel in space.nets[net]]
+    flying = [parts.packets[packet] for packet in space.nets[net]]
     yield from sorted(f"     on its way: {one.sender} → {one.to}: {_tagged(one.message)}" for one in flying)
-    if broken := space.law(row, said):
+    if broken := space.invariant(row, aux):
         yield f"     BROKEN: {broken}"
-    elif space.at_rest(row) and (problem := Settling(space).problem(row, said)):
+    elif space.at_rest(row) and (problem := Settling(space).problem(row, aux)):
         yield f"     BROKEN: {problem}"
 
 
@@ -46,64 +46,64 @@ def _line(space: Space, state: bytes, move: Move) -> str:
     n, what, result, lost, doubled = move
     row = space.unpacked(state)
     local = space.parts.locals[row[n]]
-    happening = space.parts.parcels[what] if isinstance(what, int) else what
+    action = space.parts.packets[what] if isinstance(what, int) else what
     left = [
-        f"→ {space.parts.parcels[p].to}: {_tagged(space.parts.parcels[p].message)}{' (LOST)' if at == lost else ''}"
-        for at, p in enumerate(result.parcels)
+        f"→ {space.parts.packets[p].to}: {_tagged(space.parts.packets[p].message)}{' (LOST)' if at == lost else ''}"
+        for at, p in enumerate(result.packets)
     ]
     left += [_fact(fact) for fact in result.facts]
     op = local.writes[0].op if local.writes else None
-    return f"{local.me} {_words(happening, op)}{' (a copy stays on its way)' if doubled else ''}" + "".join(
+    return f"{local.me} {_describe(action, op)}{' (a copy stays on its way)' if doubled else ''}" + "".join(
         f"\n       {line}" for line in (*left, *([f"CRASHED {result.cut}"] if result.cut else []))
     )
 
 
-def _words(happening: hp.Happening, op: Op | None) -> str:
-    match happening:
-        case hp.Parcel(sender, _, message):
+def _describe(action: actions.Action, op: Op | None) -> str:
+    match action:
+        case actions.Packet(sender, _, message):
             return f"from {sender}: {_tagged(message)}"
-        case hp.Submit(txn):
+        case actions.Submit(txn):
             return f"client asks for {txn}"
-        case hp.Hear(refused):
+        case actions.WriteDone(refused):
             what = describe_op(op) if op else "?"
             return f"disk full: {what} refused" if refused else f"hears: {what} is durable"
-        case hp.Timer(name, request):
+        case actions.Timer(name, request):
             return f"timer: {name}" + (f" (request {request})" if request else "")
-        case hp.Learn(entries, _, told_):
-            return f"learns up to version {entries[-1].change.position.version}" + (" (gossip)" if told_ else "")
-        case hp.Skip(_, position):
+        case actions.Learn(entries, _, gossip):
+            return f"learns up to version {entries[-1].change.position.version}" + (" (gossip)" if gossip else "")
+        case actions.Skip(_, position):
             return f"takes a snapshot of version {position.version}"
-        case hp.Crash(durable):
+        case actions.Crash(durable):
             return f"CRASHED, {durable} writes under way were durable"
-        case hp.Start():
+        case actions.Start():
             return "STARTED"
-        case hp.Wipe():
+        case actions.Wipe():
             return "WIPED: its disk is empty"
-        case hp.Restored():
+        case actions.Restored():
             return "takes over what its sources hold"
-        case hp.Page(sender):
+        case actions.Page(sender):
             return f"gets the record of {sender}"
-        case hp.Confirm(nodes, base):
+        case actions.Confirm(nodes, base):
             return f"hears that {', '.join(nodes)} stand at version {base.version}"
-        case hp.Leave():
+        case actions.Leave():
             return "drops its copy"
-        case hp.Staged(problem):
+        case actions.Staged(problem):
             return f"staging ended: {problem or 'objects are here'}"
 
 
-def _tagged(message: hp.TaggedMessage) -> str:
+def _tagged(message: actions.TaggedMessage) -> str:
     if isinstance(message, Enrol | AcceptorRecords | Enrolment | AcceptorPage):
         return str(message)
     return describe(message)
 
 
-def _fact(fact: hp.Fact) -> str:
+def _fact(fact: actions.Fact) -> str:
     match fact:
-        case hp.Committed(position):
+        case actions.Committed(position):
             return f"journal holds version {position.version} ({position.digest[:8]})"
-        case hp.Decided(position):
+        case actions.Decided(position):
             return f"DECIDED version {position.version} ({position.digest[:8]})"
-        case hp.Aborted(position):
+        case actions.Aborted(position):
             return f"certainly aborted: {position.version} ({position.digest[:8]})"
-        case hp.Told(txn, kind, position):
+        case actions.Answered(txn, kind, position):
             return f"ANSWER {txn} {kind.value}" + (f" at version {position.version}" if position else "")

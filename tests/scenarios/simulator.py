@@ -1,7 +1,7 @@
 """A whole cluster without I/O: nodes, a network and virtual time.
 
-Everything that may vary comes from ``Conditions``: delays, losses, crashes before any effect. ``Laws`` checks at every step
-what must hold. Nothing here is random, so a seed or a script determines a schedule. The results of two pure functions are
+Everything that may vary comes from ``Conditions``: delays, losses, crashes before any effect. ``Invariants`` checks at every
+step what must hold. Nothing here is random, so a seed or a script determines a schedule. The results of two pure functions are
 cached, because every node calls them with the same objects: the value after a change, and whether a certificate proves
 anything.
 """
@@ -23,14 +23,14 @@ from node.protocol.recovery.epochs import MemberRecord, MemberState
 from node.protocol.timing import Timing
 from tests.scenarios.cluster_node import Node
 from tests.scenarios.conditions import Conditions, Occasion
-from tests.scenarios.laws import Broken, Laws
+from tests.scenarios.invariants import Broken, Invariants
 from tests.scenarios.values import REPOSITORY, founding_certificate, genuine
 
 EVENTS_MAX = 100_000
 """A long schedule has some ten thousand."""
 
 
-class World:
+class Simulator:
     """A cluster of ``nodes`` members with one repository. Everything happens in ``run``."""
 
     def __init__(
@@ -40,7 +40,7 @@ class World:
         *,
         timing: Timing | None = None,
         quorum: str = "majority",
-        say: Callable[[float, NodeId, str], None] | None = None,
+        on_log: Callable[[float, NodeId, str], None] | None = None,
         history: Iterable[Change] = (),
         amnesia: bool = False,
         voters: int = 0,
@@ -55,8 +55,8 @@ class World:
         self.voters = VoterSet(self.members.nodes[: voters or nodes])
         """The first voters."""
         self.occasions: Counter[Occasion] = Counter()
-        self.laws = Laws(self)
-        self.say = say
+        self.invariants = Invariants(self)
+        self.on_log = on_log
         self.forgers = False
         """Whether messages may be forged. If so, an invalid certificate is refused instead of failing the test."""
         self.amnesia = amnesia
@@ -73,8 +73,8 @@ class World:
                 node.disk.record, _ = CommitOp(REPOSITORY, change).on(node.disk.record)
                 node.disk.register = self.value(node.disk.register, change)
                 node.disk.history.append(HistoryEntry(change, founding_certificate(change, self.voters), 0))
-            self.laws.decided(change)
-            self.laws.committed(change)
+            self.invariants.decided(change)
+            self.invariants.committed(change)
         founders = tuple(sorted(node.disk.epoch.journal for node in self.nodes.values()))
         for node in self.nodes.values():
             node.disk.member_record = MemberRecord(MemberState.MEMBER, founders)
@@ -122,6 +122,6 @@ class World:
     def next_at(self) -> float:
         return self._heap[0][0] if self._heap else float("inf")
 
-    def tell(self, node: NodeId, text: str) -> None:
-        if self.say is not None:
-            self.say(self.now, node, text)
+    def log(self, node: NodeId, text: str) -> None:
+        if self.on_log is not None:
+            self.on_log(self.now, node, text)

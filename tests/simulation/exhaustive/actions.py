@@ -39,7 +39,7 @@ TaggedMessage = TransportRequest | TransportReply | Enrol | AcceptorRecords | En
 
 
 @dataclass(frozen=True, slots=True)
-class Parcel:
+class Packet:
     """A message on its way."""
 
     sender: NodeId
@@ -57,7 +57,7 @@ class Submit:
 
 
 @dataclass(frozen=True, slots=True)
-class Hear:
+class WriteDone:
     """The oldest running write is durable, and the machines are told. ``refused``: the disk was full for a moment."""
 
     refused: bool = False
@@ -145,7 +145,7 @@ class Restored:
     deleted_at_version: int
 
 
-Happening = Parcel | Submit | Hear | Staged | Timer | Learn | Skip | Crash | Start | Wipe | Restored | Page | Confirm | Leave
+Action = Packet | Submit | WriteDone | Staged | Timer | Learn | Skip | Crash | Start | Wipe | Restored | Page | Confirm | Leave
 
 
 @dataclass(frozen=True, slots=True)
@@ -173,7 +173,7 @@ class Aborted:
 
 
 @dataclass(frozen=True, slots=True)
-class Told:
+class Answered:
     """A client gets an outcome."""
 
     txn: TxnId
@@ -184,7 +184,7 @@ class Told:
     quorum: int
 
 
-Fact = Committed | Decided | Aborted | Told
+Fact = Committed | Decided | Aborted | Answered
 
 
 @dataclass(frozen=True, slots=True)
@@ -193,13 +193,13 @@ class Result:
 
     node: int
     """The node's part of the state afterwards, by its number in the table of all parts."""
-    parcels: tuple[int, ...]
+    packets: tuple[int, ...]
     facts: tuple[Fact, ...]
     costs: tuple[Cost, ...]
     cut: str = ""
     """Where the step was interrupted: the node crashed before it had performed all effects."""
     broken: str = ""
-    """The law that this result breaks by itself."""
+    """The invariant that this result breaks by itself."""
 
 
 def version_digest(position: Position) -> tuple[int, Digest]:

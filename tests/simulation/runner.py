@@ -1,8 +1,8 @@
 """Runs many schedules on several processes, and reports the speed, the outcomes, and how often each fault fired.
 
-Seeds are distributed in blocks, so the sum does not depend on the number of workers. A schedule that breaks a law does not end
-the run: its seed and the command that replays it are reported, up to a bound. A kind of fault that never fired is a failure
-too, and so is an ``Occasion`` that never came.
+Seeds are distributed in blocks, so the sum does not depend on the number of workers. A schedule that breaks an invariant does
+not end the run: its seed and the command that replays it are reported, up to a bound. A kind of fault that never fired is a
+failure too, and so is an ``Occasion`` that never came.
 """
 
 import gc
@@ -13,8 +13,8 @@ from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
 
 from tests.scenarios.conditions import Occasion
-from tests.scenarios.laws import Broken
-from tests.scenarios.world import World
+from tests.scenarios.invariants import Broken
+from tests.scenarios.simulator import Simulator
 from tests.simulation.faults import Fault
 from tests.simulation.schedule import Schedule
 
@@ -93,7 +93,7 @@ def run_block(seeds: Iterable[int]) -> Report:
             schedule = Schedule(seed)
             try:
                 report.outcomes += schedule.run()
-                report.histories_lost += _lost_history(schedule.world)
+                report.histories_lost += _lost_history(schedule.sim)
             except Broken as broken:
                 report.failures.append((seed, str(broken)))
             report.schedules += 1
@@ -101,7 +101,7 @@ def run_block(seeds: Iterable[int]) -> Report:
             report.profiles[schedule.profile.name] += 1
             for fault, count in schedule.fired.items():
                 report.fired[fault.value] += count
-            for occasion, count in schedule.world.occasions.items():
+            for occasion, count in schedule.sim.occasions.items():
                 report.fired[occasion.value] += count
             del schedule
             gc.collect(0)
@@ -110,9 +110,9 @@ def run_block(seeds: Iterable[int]) -> Report:
     return report
 
 
-def _lost_history(world: World) -> bool:
+def _lost_history(sim: Simulator) -> bool:
     """A replaced voter's copy may have gaps although nothing is lost."""
-    return any(world.nodes[name].disk.skipped for name in world.laws.truth.voters.nodes)
+    return any(sim.nodes[name].disk.skipped for name in sim.invariants.reference.voters.nodes)
 
 
 def run(

@@ -18,7 +18,7 @@ from tests.scenarios.conditions import Conditions, Lie
 from tests.scenarios.conditions import Fault as DiskFault
 from tests.scenarios.disk import Pending
 from tests.scenarios.envelope import Envelope, Message
-from tests.scenarios.world import World
+from tests.scenarios.simulator import Simulator
 from tests.simulation.faults import Fault, Profile
 
 Pair = tuple[NodeId, NodeId]
@@ -51,7 +51,7 @@ BACKLOG_MAX = 30
 
 
 @dataclass(frozen=True, slots=True)
-class Grudge:
+class TargetedFault:
     """For some time, messages of one kind between certain nodes are nearly always late, or lost (``late_s`` negative)."""
 
     sender: NodeId | None
@@ -62,7 +62,7 @@ class Grudge:
     ends_at: float
 
 
-class Weather(Conditions):
+class RandomConditions(Conditions):
     """The amounts of all faults, drawn once per schedule."""
 
     fragile = False
@@ -84,8 +84,8 @@ class Weather(Conditions):
         self._gather_s = rng.choice((None, None, 0.002, 0.03))
         self._unstaged = rng.choice(profile.unstaged)
         self.far, self._lies = rng.choice(profile.far), rng.choice(profile.lies)
-        self._against, self._aimed_at, self._down_s = profile.against, profile.aimed_at, profile.down_s
-        self._grudges: list[Grudge] = []
+        self._targeted_kinds, self._aimed_at, self._down_s = profile.targeted_kinds, profile.aimed_at, profile.down_s
+        self._targets: list[TargetedFault] = []
         self._aims: dict[NodeId, tuple[tuple[type[Effect | Written | Pending], type[Message] | None], int]] = {}
         self._cut_power: dict[NodeId, int] = {}
         self.full: set[NodeId] = set()
@@ -108,26 +108,26 @@ class Weather(Conditions):
     def gathers(self, node: NodeId) -> float | None:
         return self._gather_s * self.rng.random() if self._gather_s else None
 
-    def transmit(self, world: World, sender: Node, to: NodeId, envelope: Envelope) -> None:
+    def transmit(self, sim: Simulator, sender: Node, to: NodeId, envelope: Envelope) -> None:
         rng = self.rng
         self.fired[Fault.GATHERED] += len(envelope.messages) > 1
         if self.recording and len(self._sample) < SAMPLE_MAX:
             self._sample.append((sender.name, to, envelope))
         if self.calm:
-            world.after(0.005 * rng.random(), self._arrive, world, sender, to, envelope, self._epoch[to])
+            sim.after(0.005 * rng.random(), self._arrive, sim, sender, to, envelope, self._epoch[to])
             return
         pair = (sender.name, to)
         fault = self.cut.get(pair)
         if fault is None and self._loss and rng.random() < self._loss:
             fault = Fault.DROP
         late_s = 0.0
-        if fault is None and self._grudges and (grudge := self._grudge(world.now, sender.name, to, envelope)):
-            self.fired[Fault.GRUDGE] += 1
-            fault, late_s = (Fault.DROP, 0.0) if grudge < 0 else (None, grudge * rng.random())
+        if fault is None and self._targets and (delay_s := self._targeted_delay(sim.now, sender.name, to, envelope)):
+            self.fired[Fault.TARGETED] += 1
+            fault, late_s = (Fault.DROP, 0.0) if delay_s < 0 else (None, delay_s * rng.random())
         if fault is not None:
             self.fired[fault] += 1
-            if world.say is not None:
-                world.tell(sender.name, f"lost on the way to {to} ({fault.value}): {envelope}")
+            if sim.on_log is not None:
+                sim.log(sender.name, f"lost on the way to {to} ({fault.value}): {envelope}")
             return
         if self._late and rng.random() < self._late:
             late_s += 8.0 * rng.random()
@@ -137,10 +137,10 @@ class Weather(Conditions):
             copies = 2
             self.fired[Fault.DUPLICATE] += 1
         for _ in range(copies):
-            self._set_out(world, sender, to, envelope, late_s + self._network_s * rng.random())
+            self._set_out(sim, sender, to, envelope, late_s + self._network_s * rng.random())
 
-    def _set_out(self, world: World, sender: Node, to: NodeId, envelope: Envelope, delay_s: float) -> None:
-        at = world.now + delay_s
+    def _set_out(self, sim: Simulator, sender: Node, to: NodeId, envelope: Envelope, delay_s: float) -> None:
+        at = sim.now + delay_s
         if (until := self._stalled.get(sender.name, 0.0)) > at:
             self.fired[Fault.STALL] += 1
             at = until + 0.001 * self.rng.random()
@@ -150,68 +150,68 @@ class Weather(Conditions):
         else:
             self._last_at[pair] = at
         self.late_until = max(self.late_until, at)
-        world.after(at - world.now, self._arrive, world, sender, to, envelope, self._epoch[to])
+        sim.after(at - sim.now, self._arrive, sim, sender, to, envelope, self._epoch[to])
 
-    def _arrive(self, world: World, sender: Node, to: NodeId, envelope: Envelope, epoch: int) -> None:
+    def _arrive(self, sim: Simulator, sender: Node, to: NodeId, envelope: Envelope, epoch: int) -> None:
         if epoch != self._epoch[to] and self.rng.random() < 0.8:
             fault = self._lost_as[to]
             self.fired[fault] += 1
-            world.tell(sender.name, f"lost in the broker ({fault.value})")
+            sim.log(sender.name, f"lost in the broker ({fault.value})")
             return
         if self.brokered:
             self._recent.setdefault(to, deque(maxlen=RECENT_MAX)).append((sender, envelope))
         sender.deliver(to, envelope)
 
-    def absent(self, world: World, sender: Node, to: NodeId, envelope: Envelope) -> None:
+    def absent(self, sim: Simulator, sender: Node, to: NodeId, envelope: Envelope) -> None:
         """A queue keeps messages for a node that is down."""
         if self.brokered:
             waiting = self._backlog.setdefault(to, [])
             if len(waiting) < BACKLOG_MAX:
                 waiting.append((sender, envelope))
 
-    def back(self, world: World, name: NodeId) -> None:
+    def back(self, sim: Simulator, name: NodeId) -> None:
         """A node has started again: its queue is delivered."""
         for sender, envelope in self._backlog.pop(name, ()):
             self.fired[Fault.DELAY] += 1
-            world.after(0.01 * self.rng.random(), sender.deliver, name, envelope)
+            sim.after(0.01 * self.rng.random(), sender.deliver, name, envelope)
 
     # ------------------------------------------------------------ the broker
 
-    def restart_broker(self, world: World) -> None:
+    def restart_broker(self, sim: Simulator) -> None:
         down_s = self.rng.uniform(0.05, 1.0)
-        for name in world.nodes:
-            self.purge(world, name, Fault.BROKER)
-            self.stall(world, name, down_s)
+        for name in sim.nodes:
+            self.purge(sim, name, Fault.BROKER)
+            self.stall(sim, name, down_s)
 
-    def purge(self, world: World, name: NodeId, fault: Fault = Fault.PURGE) -> None:
+    def purge(self, sim: Simulator, name: NodeId, fault: Fault = Fault.PURGE) -> None:
         self._epoch[name] += 1
         self._lost_as[name] = fault
         for _ in self._backlog.pop(name, ()):
             self.fired[fault] += 1
 
-    def stall(self, world: World, name: NodeId, seconds: float) -> None:
-        self._stalled[name] = max(self._stalled.get(name, 0.0), world.now + seconds)
+    def stall(self, sim: Simulator, name: NodeId, seconds: float) -> None:
+        self._stalled[name] = max(self._stalled.get(name, 0.0), sim.now + seconds)
 
-    def redeliver(self, world: World, name: NodeId) -> None:
+    def redeliver(self, sim: Simulator, name: NodeId) -> None:
         for sender, envelope in self._recent.get(name, ()):
             self.fired[Fault.REDELIVERY] += 1
-            world.after(0.05 * self.rng.random(), sender.deliver, name, envelope)
+            sim.after(0.05 * self.rng.random(), sender.deliver, name, envelope)
 
     # ------------------------------------------------------------ intruders
 
-    def intrude(self, world: World) -> None:
+    def intrude(self, sim: Simulator) -> None:
         """An intruder on the network without any node's key: it repeats recorded messages, or makes up new ones."""
         if not self._sample:
             return
         sender, to, envelope = self.rng.choice(self._sample)
         if self.rng.random() < 0.5:
             self.fired[Fault.REPLAYED] += 1
-            world.nodes[sender].deliver(to, envelope)
+            sim.nodes[sender].deliver(to, envelope)
             return
         forger, target, message = sender, to, envelope.messages[0]
         if isinstance(message, Vote):
             message = replace(message, kind=VoteKind.YES, signature=b"forged")
-            forger = self.rng.choice([name for name in world.nodes if name != to] or [sender])
+            forger = self.rng.choice([name for name in sim.nodes if name != to] or [sender])
         elif isinstance(message, Prepare):
             first = message.change.requests[0]
             made = replace(first, txn=TxnId(f"{first.txn}x"), packs=first.packs if first.replaces else ())
@@ -220,48 +220,48 @@ class Weather(Conditions):
             forged = replace(message.certificate.decision, signature=b"forged")
             message = replace(message, certificate=replace(message.certificate, decision=forged))
         else:
-            target = self.rng.choice([name for name in world.nodes if name != forger] or [to])
+            target = self.rng.choice([name for name in sim.nodes if name != forger] or [to])
             if target == to:
                 return
-        if self.believes(world, target):
-            world.nodes[forger].deliver(target, replace(envelope, messages=(message,)))
+        if self.believes(sim, target):
+            sim.nodes[forger].deliver(target, replace(envelope, messages=(message,)))
         else:
             self.fired[Fault.FORGED] += 1
-            world.tell(target, f"refuses a forged {type(message).__name__.lower()} of {forger}")
+            sim.log(target, f"refuses a forged {type(message).__name__.lower()} of {forger}")
 
-    def believes(self, world: World, receiver: NodeId) -> bool:
+    def believes(self, sim: Simulator, receiver: NodeId) -> bool:
         """Whether a forged signature is accepted. The codec's tests prove that it is not (tests/unit/broker/test_codec.py)."""
         return False
 
-    # ------------------------------------------------------------ grudges
+    # ------------------------------------------------------------ targeted losses and delays
 
-    def bear_grudge(self, names: tuple[NodeId, ...], faults_s: float) -> None:
+    def target_messages(self, names: tuple[NodeId, ...], faults_s: float) -> None:
         """Loses or delays one kind of message from or to certain nodes, for a while or for the whole schedule."""
         rng = self.rng
-        kind = KINDS[rng.choice(self._against)]
+        kind = KINDS[rng.choice(self._targeted_kinds)]
         who: tuple[NodeId | None, NodeId | None] = rng.choice(
             ((rng.choice(names), None), (None, rng.choice(names)), (rng.choice(names), rng.choice(names)), (None, None))
         )
         begins_at = rng.choice((0.0, rng.uniform(0, faults_s)))
         lasts_s = rng.choice((1.0, 2.5, faults_s))
-        self._grudges.append(Grudge(*who, kind, rng.choice((-1.0, 0.5, 3.0)), begins_at, begins_at + lasts_s))
+        self._targets.append(TargetedFault(*who, kind, rng.choice((-1.0, 0.5, 3.0)), begins_at, begins_at + lasts_s))
 
-    def _grudge(self, now: float, sender: NodeId, to: NodeId, envelope: Envelope) -> float:
+    def _targeted_delay(self, now: float, sender: NodeId, to: NodeId, envelope: Envelope) -> float:
         kinds = [type(tagged) for tagged in envelope.messages]
-        for grudge in self._grudges:
+        for target in self._targets:
             if (
-                grudge.kind in kinds
-                and grudge.begins_at <= now < grudge.ends_at
-                and grudge.sender in (None, sender)
-                and grudge.to in (None, to)
+                target.kind in kinds
+                and target.begins_at <= now < target.ends_at
+                and target.sender in (None, sender)
+                and target.to in (None, to)
                 and self.rng.random() < 0.9
             ):
-                return grudge.late_s
+                return target.late_s
         return 0.0
 
     # ------------------------------------------------------------ direct HTTP
 
-    def reaches(self, world: World, one: NodeId, other: NodeId) -> bool:
+    def reaches(self, sim: Simulator, one: NodeId, other: NodeId) -> bool:
         """Whether a request can get through, which needs both directions of the link."""
         if self.calm or not self.cut:
             return True
@@ -342,14 +342,14 @@ class Weather(Conditions):
         self._cut_power[name] = self.rng.choice((1, 1, 2, 3))
         self.fragile = True
 
-    def crashes(self, world: World, node: NodeId, before: Effect | Written | Pending) -> bool:
+    def crashes(self, sim: Simulator, node: NodeId, before: Effect | Written | Pending) -> bool:
         if self.calm:
             return False
         if type(before) is Pending and node in self._cut_power:
             self._cut_power[node] -= 1
             if self._cut_power[node] <= 0:
                 del self._cut_power[node]
-                self.kill(world, node, self.rng.choice((Fault.POWER_CUT, Fault.TORN)))
+                self.kill(sim, node, self.rng.choice((Fault.POWER_CUT, Fault.TORN)))
                 return True
         aim = self._aims.get(node)
         if aim is None:
@@ -362,12 +362,12 @@ class Weather(Conditions):
             return False
         del self._aims[node]
         self.fired[Fault.AIMED] += 1
-        self.kill(world, node, self.rng.choice((Fault.CRASH, Fault.CRASH, Fault.POWER_CUT, Fault.TORN)))
+        self.kill(sim, node, self.rng.choice((Fault.CRASH, Fault.CRASH, Fault.POWER_CUT, Fault.TORN)))
         return True
 
-    def kill(self, world: World, name: NodeId, fault: Fault, down_s: float | None = None) -> None:
+    def kill(self, sim: Simulator, name: NodeId, fault: Fault, down_s: float | None = None) -> None:
         """A node dies, and comes back later."""
-        node, rng = world.nodes[name], self.rng
+        node, rng = sim.nodes[name], self.rng
         tail, loose = len(node.disk.tail), len(node.disk.loose) + (node.disk.applied > node.disk.marked)
         if fault is Fault.CRASH:
             node.crash()
@@ -377,17 +377,17 @@ class Weather(Conditions):
             if not tail and not (loose and fault is Fault.POWER_CUT):
                 fault = Fault.CRASH
         self.fired[fault] += 1
-        world.tell(name, f"died: {fault.value}")
-        world.after(rng.uniform(0.01, self._down_s) if down_s is None else down_s, self.restart, world, name, node.epoch)
+        sim.log(name, f"died: {fault.value}")
+        sim.after(rng.uniform(0.01, self._down_s) if down_s is None else down_s, self.restart, sim, name, node.epoch)
 
-    def restart(self, world: World, name: NodeId, epoch: int = 0) -> None:
+    def restart(self, sim: Simulator, name: NodeId, epoch: int = 0) -> None:
         """Restarts a node, unless it is running or has died again since ``epoch``."""
-        node = world.nodes[name]
+        node = sim.nodes[name]
         if node.up or (epoch and node.epoch != epoch):
             return
-        world.tell(name, "STARTED")
+        sim.log(name, "STARTED")
         node.start()
-        self.back(world, name)
+        self.back(sim, name)
 
     def spread(self, node: NodeId) -> float:
         return self.rng.random()

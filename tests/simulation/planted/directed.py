@@ -1,18 +1,19 @@
-"""Directed stories: for certain rules, the shortest schedule that breaks a law without the rule, and ends well with it.
+"""Directed scenarios: for certain rules, the shortest schedule that breaks an invariant without the rule, and ends well with
+it.
 
 Some rules are nearly always covered by others, so random schedules need too many tries: two rules must fail to help at the same
-moment, or five voters and one order of messages are needed. The commands are those of ``tests/scenarios/script.py``. A story
-fails if a law is broken, if at its end (or at ``settled``) a voter that is up is in doubt, closed, or at another position than
-the others, or if a push that is named by ``answered`` is not committed yet.
+moment, or five voters and one order of messages are needed. The commands are those of ``tests/scenarios/script.py``. A scenario
+fails if an invariant is broken, if at its end (or at ``settled``) a voter that is up is in doubt, closed, or at another
+position than the others, or if a push that is named by ``answered`` is not committed yet.
 """
 
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.model.ids import TxnId
-from tests.scenarios.laws import Broken
+from tests.scenarios.invariants import Broken
 from tests.scenarios.script import Script
-from tests.scenarios.world import World
+from tests.scenarios.simulator import Simulator
 
-STORIES: dict[str, str] = {
+SCENARIOS: dict[str, str] = {
     # node-1 aborts t1, which node-3 has accepted: only node-1's disk has the abort. It loses its round, claims again, and finds
     # nothing on node-1 and node-2. That proves nothing: node-3 finds t1 with node-2 and finishes it.
     "nothing found": """
@@ -489,42 +490,42 @@ AFTERWARDS = "calm", "run 8", "push {node} last last - d", "run 4"
 
 
 def play(name: str, script: Script | None = None) -> None:
-    """Raises ``Broken`` if a law is broken, or something is left unsettled."""
+    """Raises ``Broken`` if an invariant is broken, or something is left unsettled."""
     script = script or Script()
-    for line in map(str.strip, STORIES[name].splitlines()):
+    for line in map(str.strip, SCENARIOS[name].splitlines()):
         if line == "settled":
-            _check(script.world)
+            _check(script.sim)
         elif line.startswith("answered"):
-            _answered(script.world, line.split()[1:])
+            _answered(script.sim, line.split()[1:])
         elif line:
             script.do(line)
-    last = [name for name in script.world.laws.truth.voters.nodes if script.world.nodes[name].open][-1]
+    last = [name for name in script.sim.invariants.reference.voters.nodes if script.sim.nodes[name].open][-1]
     for line in AFTERWARDS:
         script.do(line.format(node=last))
-    _check(script.world)
+    _check(script.sim)
 
 
-def _check(world: World) -> None:
-    nodes = [node for node in world.nodes.values() if node.up and node.name in world.laws.truth.voters.nodes]
+def _check(sim: Simulator) -> None:
+    nodes = [node for node in sim.nodes.values() if node.up and node.name in sim.invariants.reference.voters.nodes]
     for node in nodes:
-        world.laws.kept(node.name, node.disk)
+        sim.invariants.kept(node.name, node.disk)
         record = node.disk.record
         if not node.open or record.in_doubt is not None or record.committed != nodes[0].disk.record.committed:
             raise Broken(f"at the end {node.name} is not settled: {record}")
 
 
-def _answered(world: World, txns: list[str]) -> None:
+def _answered(sim: Simulator, txns: list[str]) -> None:
     for txn in map(TxnId, txns):
-        told = world.laws.told.get(txn, [])
-        if not told or told[-1].kind is not OutcomeKind.COMMITTED:
+        outcomes = sim.invariants.outcomes.get(txn, [])
+        if not outcomes or outcomes[-1].kind is not OutcomeKind.COMMITTED:
             raise Broken(f"{txn} still waits")
 
 
-def told(name: str) -> list[str]:
-    """Returns a story's transcript, as an aid for writing stories."""
+def transcript(name: str) -> list[str]:
+    """Returns a scenario's transcript, as an aid for writing scenarios."""
     script = Script()
     try:
         play(name, script)
     except Broken as broken:
-        return [*script.said, f"BROKEN {broken}"]
-    return script.said
+        return [*script.transcript, f"BROKEN {broken}"]
+    return script.transcript

@@ -1,4 +1,4 @@
-"""A local cluster as its operator and its clients use it: by commands, by HTTP, and through its folder."""
+"""Drives a local cluster as its operator and clients would: through commands, HTTP and its folder."""
 
 import io
 import json
@@ -22,7 +22,7 @@ from node.command.local import processes
 from node.protocol.model.ids import ZERO_OID
 
 _parser = cache(typer.main.get_command)
-"""Building it takes longer than most commands."""
+"""Cached, because building the parser takes longer than most commands."""
 
 
 class Violation(AssertionError):
@@ -50,16 +50,16 @@ class Refs:
     at_outpost: bool
 
 
-class Site:
+class Deployment:
     def __init__(self, home):
         self.home = home
-        self.story = []
+        self.trace = []
         """Everything that was done, for the report of a failure."""
         self._began_at = time.monotonic()
-        self._wallet = CredentialStore(home)
+        self._credentials = CredentialStore(home)
 
-    def tell(self, line):
-        self.story.append(f"{time.monotonic() - self._began_at:7.1f} {line}")
+    def record(self, line):
+        self.trace.append(f"{time.monotonic() - self._began_at:7.1f} {line}")
 
     def run(self, *arguments):
         return self.paste(shlex.join(("gitquorum", "-C", str(self.home.folder), *map(str, arguments))))
@@ -68,13 +68,13 @@ class Site:
         """Runs a command line as a shell would, but in this process."""
         program, *arguments = shlex.split(line)
         if program != "gitquorum":
-            raise Violation(f"this is no command of gitquorum: {line}")
+            raise Violation(f"not a gitquorum command: {line}")
         out, err = io.StringIO(), io.StringIO()
         with redirect_stdout(out), redirect_stderr(err), patch.object(typer.main, "get_command", _parser):
             code = main(arguments)
-        self._wallet = CredentialStore(self.home)  # the command may have removed the node whose key it used
+        self._credentials = CredentialStore(self.home)  # the command may have removed the node whose key it used
         failure = f": exit {code}: {err.getvalue().strip()[-600:]}" if code else ""
-        self.tell(f"$ {line.replace(f' -C {self.home.folder}', '')}{failure}")
+        self.record(f"$ {line.replace(f' -C {self.home.folder}', '')}{failure}")
         return Result(code, out.getvalue(), err.getvalue())
 
     def must(self, *arguments):
@@ -91,12 +91,12 @@ class Site:
         return [node for node in self.nodes if processes.running(node)]
 
     def get(self, node, path):
-        """The JSON answer, or ``None`` if the request fails."""
+        """Returns the JSON answer, or ``None`` if the request fails."""
         status, _, body = self._request(node, "GET", path)
         return json.loads(body) if status == 200 else None
 
     def refs(self, node, name):
-        """``Refs``, or the status of the refusal. The answer is linearizable unless an outpost gives it."""
+        """Returns ``Refs``, or the status of the refusal. The answer is linearizable unless an outpost gives it."""
         status, headers, body = self._request(node, "GET", f"/{name}.git/info/refs?service=git-upload-pack")
         if status != 200 or b"ERR " in body:
             return status
@@ -105,18 +105,19 @@ class Site:
         return Refs(names, int(headers["X-Gitquorum-Outpost-Version" if at_outpost else "X-Gitquorum-Version"]), at_outpost)
 
     def push(self, node, name, ref):
-        """Creates a tag of a new blob. Returns the version and whether an outpost took it, or ``None`` if it was refused."""
+        """Creates a tag of a new blob. Returns the version and whether an outpost accepted it, or ``None`` if it was
+        refused."""
         pack, oids = packed([ref.encode()])
         body = pkt(f"{ZERO_OID} {oids[ref.encode()]} {ref}\0report-status side-band-64k\n".encode()) + FLUSH_PKT + pack
         kind = {"Content-Type": "application/x-git-receive-pack-request"}
         _, _, report = self._request(node, "POST", f"/{name}.git/git-receive-pack", body, kind)
         if f"ok {ref}\n".encode() not in report:
-            self.tell(f"push of {ref} to {name} at {node.id} failed: {report[:200]}")
+            self.record(f"push of {ref} to {name} at {node.id} failed: {report[:200]}")
             return None
         return int(re.search(rb"version (\d+) committed", report)[1]), b"taken by the outpost" in report
 
     def _request(self, node, method, path, body=None, headers=None):
-        secret = {"Authorization": f"Bearer {self._wallet.operator()}"}
+        secret = {"Authorization": f"Bearer {self._credentials.operator()}"}
         connection = client.connection_to(node.url, client.TIMEOUT_S)
         try:
             with suppress(OSError, HTTPException):

@@ -15,8 +15,8 @@ from node.protocol.model.table import Table
 from tests.scenarios.values import POINTERS
 
 
-class Truth:
-    """A reference model of the repository. ``take`` must get every committed change once, in order."""
+class ReferenceModel:
+    """A reference model of the repository. ``apply`` must get every committed change once, in order."""
 
     def __init__(self, voters: VoterSet) -> None:
         self.values: dict[int, Digest] = {}
@@ -40,7 +40,7 @@ class Truth:
         self._dropped = 0
         self._locks: dict[str, Lock] = {}
 
-    def take(self, change: Change) -> str:
+    def apply(self, change: Change) -> str:
         """Applies a change, and returns what is wrong with it, if anything."""
         position, before = change.position, self.objects(self._packs)
         if change.kind is ChangeKind.CREATE:

@@ -1,0 +1,73 @@
+"""Searches for a schedule that breaks an invariant while a bug is planted.
+
+Seeds run in order, and the first one that breaks an invariant ends the search. If the bug's rule matters in one profile only,
+only that profile is used (``Mutation.profile``).
+"""
+
+import json
+import time
+from dataclasses import dataclass
+from pathlib import Path
+
+from tests.scenarios.invariants import Broken
+from tests.simulation.faults import PROFILES
+from tests.simulation.planted.catalogue import CATALOGUE
+from tests.simulation.planted.directed import play
+from tests.simulation.planted.planting import Mutation
+from tests.simulation.schedule import Schedule
+
+SEEDS_FILE = Path(__file__).with_name("seeds.json")
+SEEDS: dict[str, int] = json.loads(SEEDS_FILE.read_text())
+"""The seed that last found each bug. ``python -m tests.simulation.planted --record`` updates them."""
+BOUND = 20_000
+
+
+@dataclass(frozen=True, slots=True)
+class Result:
+    """The result of one search."""
+
+    name: str
+    schedules: int
+    """How many were run. The last one found the bug, unless it survived."""
+    seed: int | None
+    """The seed that found it."""
+    broken: str
+    seconds: float
+    scenario: str = ""
+    """The directed scenario that found it."""
+
+    @property
+    def survived(self) -> bool:
+        return self.seed is None and not self.scenario
+
+
+def search(
+    mutation: Mutation, bound: int, *, first: int = 0, seconds_max: float = float("inf"), directed: bool = True
+) -> Result:
+    """``directed``: whether the mutation's directed scenario, if it has one, runs before any schedule."""
+    began = time.process_time()
+    run = 0
+    with mutation.planted():
+        if directed and mutation.scenario:
+            try:
+                play(mutation.scenario)
+            except Broken as broken:
+                return Result(mutation.name, 0, None, f"scenario: {broken}", time.process_time() - began, mutation.scenario)
+        for seed in range(first, first + bound):
+            run += 1
+            try:
+                run_schedule(mutation, seed)
+            except Broken as broken:
+                return Result(mutation.name, run, seed, str(broken), time.process_time() - began)
+            if time.process_time() - began > seconds_max:
+                break
+    return Result(mutation.name, run, None, "", time.process_time() - began)
+
+
+def named(name: str) -> Mutation:
+    return next(mutation for mutation in CATALOGUE if mutation.name == name)
+
+
+def run_schedule(mutation: Mutation, seed: int) -> None:
+    """Runs a schedule from the mutation's profiles. It does not plant the mutation."""
+    Schedule(seed, profiles=tuple(profile for profile in PROFILES if mutation.profile in ("", profile.name))).run()
