@@ -77,10 +77,10 @@ class GarbageCollector:
         about = {"count": len(marked), "bytes": size_of(swept), "bytes_before": sum(map(size_of, packs)), "ms": took_ms}
         log.info("packs swept", repository=register.repository, **about)
 
-    async def check(self, placed: Register, message: Stage) -> None:
-        if placed.marked != message.marked:
+    async def check(self, on_disk: Register, message: Stage) -> None:
+        if on_disk.marked != message.marked:
             raise NotReplaced(MARKED_MEANWHILE)
-        await self._replacing.repacker.check_swept(message.packs[0], await self._roots(placed))
+        await self._replacing.repacker.check_swept(message.packs[0], await self._roots(on_disk))
 
     async def _roots(self, register: Register) -> set[Oid]:
         return await roots_of(self._context, register, await kept_by_mark(self._context, register), register.marked)

@@ -35,8 +35,8 @@ class RepackJob:
         about = {"count": len(packs), "bytes": size_of(joined), "bytes_before": size, "ms": took_ms}
         log.info("packs joined", repository=register.repository, **about)
 
-    async def check(self, placed: Register, message: Stage) -> None:
-        if gone := [name for name in message.replaces if name not in placed.packs]:
+    async def check(self, on_disk: Register, message: Stage) -> None:
+        if gone := [name for name in message.replaces if name not in on_disk.packs]:
             raise NotReplaced(f"{gone[0]} is no longer in this repository")
-        replaced = [placed.packs[name].pack for name in message.replaces]
-        await self._replacing.repacker.check(placed.name, message.packs[0], replaced)
+        replaced = [on_disk.packs[name].pack for name in message.replaces]
+        await self._replacing.repacker.check(on_disk.name, message.packs[0], replaced)

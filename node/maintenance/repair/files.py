@@ -107,7 +107,7 @@ class FileRepair:
 
     @asynccontextmanager
     async def _undeleted(self, register: Register) -> AsyncIterator[Register]:
-        """Yields the placed value; no change is applied within. Only packs that it lists may be restored. If a deleted or
+        """Yields the on-disk value; no change is applied within. Only packs that it lists may be restored. If a deleted or
         swept one came back, this node alone would accept a push that depends on it (K3). Raises ``Unrepaired``."""
         async with self._checker.paused(register.repository) as now:
             if now.deleted_at_version != register.deleted_at_version:

@@ -40,7 +40,7 @@ async def _scan_folder(context: Context, registry: Registry, name: str) -> None:
         if context.catalog.get(key) is None:
             await keep_aside(context.store, name)
         return
-    async with replica.paused() as placed:  # it may be created or deleted at this moment
-        settled = placed is not None and placed.position == replica.register.position and not replica.aside
+    async with replica.paused() as on_disk:  # it may be created or deleted at this moment
+        settled = on_disk is not None and on_disk.position == replica.register.position and not replica.aside
         if settled and orphaned(name, replica.register) and name in await context.store.cleanup.namesakes(key):
             await keep_aside(context.store, name)

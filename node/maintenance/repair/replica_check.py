@@ -117,7 +117,7 @@ class ReplicaChecker:
 
     @asynccontextmanager
     async def paused(self, repository: RepoId) -> AsyncIterator[Register]:
-        """Yields the placed value. Meanwhile no change is placed. Raises ``NotChecked``."""
+        """Yields the on-disk value. Meanwhile no change is written. Raises ``NotChecked``."""
         for _ in range(QUIET_TRIES):
             async with (await self._registry.get(repository)).paused() as register:
                 if register is not None:
@@ -127,7 +127,7 @@ class ReplicaChecker:
         raise NotChecked(f"{repository} is still being written to disk; try again")
 
     async def _refs(self, repository: RepoId) -> tuple[Register, Sequence[Finding]]:
-        """The placed value and the refs that differ from it, at one moment. A replica that is not in memory has no changes
+        """The on-disk value and the refs that differ from it, at one moment. A replica that is not in memory has no changes
         applied to it, so it is not loaded: a pass over all repositories would evict those that clients use."""
         if self._registry.peek(repository) is None:
             loaded = await self._context.journal.load(repository, self._context.config.voters)

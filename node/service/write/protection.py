@@ -133,7 +133,7 @@ class Protector:
             return f"repository does not exist{revalidation.lag_note}"
         assert self._program is not None
         replica = await self._registry.get(name.key)
-        await replica.write_out()  # the program reads refs from disk, so they must be placed first (F2)
+        await replica.write_out()  # the program reads refs from disk, so they must be written first (F2)
         account = who.name if who.holder == CLUSTER else who.holder
         environment = {
             "GITQUORUM_ACCOUNT": account,

@@ -172,7 +172,7 @@ class DiskObjects:
         sources = Sources(small, self._stage.folder)
         await self._threads.finish(self._repositories.apply, changes, after, sources)
         self._stage.release(*changes)
-        self._stage.release_up_to(after.repository, after.position.version)  # a promise also holds placed packs
+        self._stage.release_up_to(after.repository, after.position.version)  # a promise also holds packs on disk
         if changes[-1].kind is ChangeKind.DELETE:
             self._threads.submit(self._repositories.empty_trash)
 

@@ -161,9 +161,9 @@ class DiskStage:
             if self.leaving is not None:
                 self.leaving.spared.add(pack.name)
 
-    def held_names(self, repository: RepoId, placed: int) -> set[str]:
-        """Returns the packs held by changes after version ``placed`` (K4). Earlier changes may still have stale holds."""
-        return {name for key, version, name in self._held.values() if key == repository and version > placed}
+    def held_names(self, repository: RepoId, on_disk: int) -> set[str]:
+        """Returns the packs held by changes after version ``on_disk`` (K4). Earlier changes may still have stale holds."""
+        return {name for key, version, name in self._held.values() if key == repository and version > on_disk}
 
     def release_absent(self, change: Change | Needs, packs: Iterable[PackRef]) -> None:
         """These packs are absent, so ``change`` does not hold them. A broken download may have left a part of one."""
