@@ -8,9 +8,9 @@ from node.command.client import request
 from node.command.output import CommandError
 from node.command.repo import undo
 from node.service.write import undo as service
-from tests.support.cluster.harness import wait
 from tests.support.fakes.command_cluster import Recorder
 from tests.support.in_process.operated import operated
+from tests.support.waiting import wait
 
 TOPIC = "refs/heads/topic"
 NUMBERS = count()

@@ -11,6 +11,7 @@ import pytest
 import schemathesis
 from hypothesis import HealthCheck, Phase, settings
 from schemathesis.checks import CHECKS, load_all_checks
+from schemathesis.pytest.lazy import get_all_tests
 from schemathesis.specs.openapi.checks import (
     allow_header_conformance,
     content_type_conformance,
@@ -64,9 +65,7 @@ def one_repository():
     asyncio.run(SERVICE.create(RepositoryName("alice", "project"), by=Credential(), head=None, key=None))
 
 
-@pytest.mark.parametrize("checks", [EXPECTED], ids=["all"])  # without a parameter, pytest 9.2 gives all operations one id
-@SCHEMA.parametrize()
-@settings(
+SETTINGS = settings(
     max_examples=25,
     derandomize=True,
     deadline=None,
@@ -74,5 +73,17 @@ def one_repository():
     phases=[Phase.explicit, Phase.generate],
     suppress_health_check=list(HealthCheck),
 )
-def test_the_api_conforms_to_its_openapi_document(case: Any, checks: list[Any]) -> None:
-    case.call_and_validate(checks=checks)
+OPERATIONS = [f"{method.upper()} {path}" for path, methods in SCHEMA.raw_schema["paths"].items() for method in methods]
+
+
+@pytest.mark.xdist_group("openapi")  # each process first scans the application for constants, which takes seconds
+@pytest.mark.parametrize("operation", OPERATIONS)
+def test_the_api_conforms_to_its_openapi_document(operation: str) -> None:
+    """With ``SCHEMA.parametrize``, every worker would generate the requests of all operations while it collects."""
+
+    def check(case: Any) -> None:
+        case.call_and_validate(checks=EXPECTED)
+
+    (built,) = get_all_tests(schema=SCHEMA.include(name=operation), test_func=check, settings=SETTINGS, given_kwargs=None)
+    _, run_examples = built.ok()
+    run_examples()
