@@ -21,7 +21,8 @@ import threading
 import time
 
 from node.command.drill.push import ZERO, Fate, Pushed, commit
-from tests.support.cluster.lab import Lab, lab, machine, spread, tell, wait
+from tests.support.cluster.lab import Lab, lab, machine, spread, tell
+from tests.support.waiting import wait
 
 CASES = ("dead voter", "dead coordinator", "frozen voter", "frozen coordinator")
 COORDINATOR, VOTER = 1, 3

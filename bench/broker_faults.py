@@ -23,8 +23,9 @@ from node.command.drill.push import Fate
 from node.command.local import brokers, docker
 from node.command.local.rabbitmq import PrivateRabbitmq
 from tests.support.cluster.brokers import rabbitmqctl
-from tests.support.cluster.lab import Lab, lab, machine, spread, tell, wait
+from tests.support.cluster.lab import Lab, lab, machine, spread, tell
 from tests.support.cluster.management import Management
+from tests.support.waiting import wait
 
 NODES = (1, 2, 3)
 HOLD_S = 1.5
@@ -70,7 +71,8 @@ def run_round(cluster: Lab, fault: str, number: int) -> dict[str, float]:
         ended_at = time.monotonic()
         # A broker that wakes up delivers old messages, so only later versions count.
         versions = {name: cluster.local(node, f"/repos/{name}")["version"] + 1 for node, name in repositories.items()}
-        back_at = wait(lambda: _shown(cluster, versions), PATIENCE_S, "new messages show in the management UI", 0.5)
+        wait(lambda: _shown(cluster, versions), PATIENCE_S, "new messages show in the management UI", 0.5)
+        back_at = time.monotonic()
     finally:
         for lane in lanes:
             lane.stop()

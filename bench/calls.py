@@ -38,7 +38,8 @@ from bench.call_table import Counts, elsewhere, growth, mix, table
 from node.command.cluster.selfcheck import git_environment, run_git
 from node.command.local.docker import IMAGE
 from node.command.output import CommandError
-from tests.support.cluster.lab import Lab, lab, machine, wait
+from tests.support.cluster.lab import Lab, lab, machine
+from tests.support.waiting import wait
 
 COUNTING = Path(__file__).parent / "counting"
 ALONE = "alone"

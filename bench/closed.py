@@ -24,8 +24,9 @@ from node.command.client import NodeSilent, get, request
 from node.command.local.home import Home
 from node.command.local.init import init
 from tests.support.cluster.harness import free_port_range
-from tests.support.cluster.lab import Lab, lab, spread, wait
+from tests.support.cluster.lab import Lab, lab, spread
 from tests.support.values.certificates import certify
+from tests.support.waiting import wait
 
 PAIRS = 100
 ACCOUNTS, TOKENS_EACH, PATCHED = 2_000, 10, 40

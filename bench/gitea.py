@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Any
 
 from node.command.local.sockets import connects, free_ports
-from tests.support.cluster.lab import wait
+from tests.support.waiting import wait
 
 INI = """
 [server]

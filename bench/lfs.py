@@ -16,7 +16,8 @@ from statistics import median
 from bench.ssh import seconds
 from node.command.client import connection_to, request
 from tests.support.cluster.harness import Work, git
-from tests.support.cluster.lab import Lab, lab, machine, tell, wait
+from tests.support.cluster.lab import Lab, lab, machine, tell
+from tests.support.waiting import wait
 
 ROUNDS = 40
 NODES = (1, 2, 3)

@@ -15,7 +15,8 @@ from node.command.client import request
 from node.command.local import processes
 from node.config import Config
 from tests.support.cluster.idle_repositories import SEED, list_idlers, seed
-from tests.support.cluster.lab import Lab, lab, machine, tell, wait
+from tests.support.cluster.lab import Lab, lab, machine, tell
+from tests.support.waiting import wait
 
 TIMEOUT_S = 300.0
 
@@ -28,7 +29,8 @@ def measure(cluster: Lab, size: int, rounds: int) -> dict[str, float]:
     _settle(cluster)
     processes.stop(cluster.nodes[:1], TIMEOUT_S)
     started_at = cluster.start(1)
-    start_s = wait(lambda: cluster.local(1, f"/repos/{SEED}"), TIMEOUT_S, "node-1 serves") - started_at
+    wait(lambda: cluster.local(1, f"/repos/{SEED}"), TIMEOUT_S, "node-1 serves")
+    start_s = time.monotonic() - started_at
     figures = {"start_s": start_s, "start_cpu_s": _cpu_s(cluster)}
     _settle(cluster)
     figures |= _timed(cluster, "create", lambda n: cluster.create(f"s{size}/r{n}"), rounds)

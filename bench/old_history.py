@@ -25,7 +25,8 @@ from node.command.drill.push import Fate
 from node.storage.journal.schema import FILE_NAME, FOLDER_NAME, connect_reader
 from node.storage.journal.tables.blocks import ROWS_MAX
 from node.storage.journal.tables.compaction import NEWEST_PLAIN
-from tests.support.cluster.lab import Lab, lab, machine, tell, wait
+from tests.support.cluster.lab import Lab, lab, machine, tell
+from tests.support.waiting import wait
 
 NAME = "bench/old-history"
 PAGE = 100

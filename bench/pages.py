@@ -29,7 +29,8 @@ from node.command.drill.push import ZERO, Fate, commit
 from node.command.local import processes
 from tests.browser.people import Person
 from tests.support.cluster.harness import git
-from tests.support.cluster.lab import Lab, lab, machine, tell, wait
+from tests.support.cluster.lab import Lab, lab, machine, tell
+from tests.support.waiting import wait
 
 LARGE, SMALL = "ada/large", "ada/small"
 BOUNDS_MS = {  # seen before, for the first time
@@ -181,7 +182,8 @@ def impatient(cluster: Lab, readers: list[Reader], pusher: Pusher, paths: Iterat
             statuses[readers[0].read(next(paths))[0]] += 1
             time.sleep(0.5)
     left_at = time.monotonic()
-    calm_at = wait(lambda: watch() or not any(gits[-5:]), 60, "no git is left")
+    wait(lambda: watch() or not any(gits[-5:]), 60, "no git is left")
+    calm_at = time.monotonic()
     return {
         "gits_most": max(gits),
         "megabytes_most": max(megabytes),

@@ -31,7 +31,8 @@ from node.command.local.up import UpOptions, up
 from node.command.output import Output
 from node.command.transfers import Connection
 from tests.support.cluster.harness import Work
-from tests.support.cluster.lab import Lab, lab, machine, peak_mib, wait
+from tests.support.cluster.lab import Lab, lab, machine, peak_mib
+from tests.support.waiting import wait
 
 Results = Iterator[dict[str, object]]
 

@@ -30,8 +30,9 @@ from tests.longruns.nemesis.git_session import GitSession
 from tests.longruns.nemesis.outposts import Ledger
 from tests.longruns.regions.deployment import FAR, Deployment, deployment
 from tests.longruns.regions.result import Result
-from tests.support.cluster.lab import machine, spread, wait
+from tests.support.cluster.lab import machine, spread
 from tests.support.cluster.remote import Remote
+from tests.support.waiting import wait
 
 ROUND_TRIP_MS = 80
 CLONE_RATIO_MAX, NEARBY_RATIO_MAX, LAG_S_MAX, NODE_MIB_MAX = 0.5, 1.2, 1.0, 200
@@ -225,7 +226,8 @@ def _wait_current(cluster: Deployment, replica: ClusterNode, name: str) -> float
         return int(request(node.url, "GET", f"/repos/{name}/refs?limit=1", headers=cluster.headers | LOCAL).body["version"])
 
     wanted = version(cluster.at_home[0])
-    return wait(lambda: version(replica) >= wanted, 120.0, f"{replica.id} has version {wanted} of {name}", POLL_S)
+    wait(lambda: version(replica) >= wanted, 120.0, f"{replica.id} has version {wanted} of {name}", POLL_S)
+    return time.monotonic()
 
 
 def _proc(node: ClusterNode, name: str) -> Path:

@@ -25,8 +25,9 @@ from node.command.client import request
 from node.command.local import processes
 from node.command.local.home import SSH_ABOVE
 from tests.support.cluster.harness import Work, git, git_environment
-from tests.support.cluster.lab import Lab, lab, machine, spread, tell, wait
+from tests.support.cluster.lab import Lab, lab, machine, spread, tell
 from tests.support.values.ssh import new_key, ssh_command
+from tests.support.waiting import wait
 
 ROUNDS = 20
 FLOOD_PER_S = 200

@@ -21,7 +21,8 @@ from playwright.sync_api import Page  # noqa: E402
 
 from tests.browser.chromium import CHROMIUM, chromium, tab  # noqa: E402
 from tests.browser.people import History, Person, edit  # noqa: E402
-from tests.support.cluster.lab import Lab, lab, wait  # noqa: E402
+from tests.support.cluster.lab import Lab, lab  # noqa: E402
+from tests.support.waiting import wait  # noqa: E402
 
 IMAGES = ROOT / "docs" / "images"
 BYTES_MAX = 100_000

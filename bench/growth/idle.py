@@ -16,7 +16,8 @@ from node.command.local import processes
 from node.command.local.up import why_not_ready
 from node.config import Config
 from tests.support.cluster.idle_repositories import Idlers, list_idlers, name_of, seed
-from tests.support.cluster.lab import Lab, wait
+from tests.support.cluster.lab import Lab
+from tests.support.waiting import wait
 
 TIMEOUT_S = 1800.0
 QUIET_S, QUIET_SHARE = 6.0, 0.1
@@ -60,7 +61,8 @@ def _start(cluster: Lab) -> Point:
 
 def ready_s(cluster: Lab) -> float:
     started_at = cluster.start(1)
-    return wait(lambda: why_not_ready(cluster.node(1)) is None, TIMEOUT_S, "node-1 takes writes") - started_at
+    wait(lambda: why_not_ready(cluster.node(1)) is None, TIMEOUT_S, "node-1 takes writes")
+    return time.monotonic() - started_at
 
 
 def process_of(cluster: Lab, number: int) -> psutil.Process:

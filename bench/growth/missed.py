@@ -14,7 +14,8 @@ from secrets import token_hex
 from bench.growth.curve import PUSH_TIMEOUT_S, Curve, Figure, Point, fill
 from node.command.drill.load import Lane
 from node.command.local.up import why_not_ready
-from tests.support.cluster.lab import Lab, wait
+from tests.support.cluster.lab import Lab
+from tests.support.waiting import wait
 
 AWAY = 3
 TIMEOUT_S = 1800.0
@@ -50,7 +51,8 @@ def _back_s(cluster: Lab, repository: str) -> float:
         lane.start()
         try:
             started_at = cluster.start(AWAY)
-            took_s = wait(current, TIMEOUT_S, "it is level") - started_at
+            wait(current, TIMEOUT_S, "it is level")
+            took_s = time.monotonic() - started_at
         finally:
             pushed = lane.stop()
     assert pushed == lane.acknowledged(), "a push was refused meanwhile"

@@ -16,7 +16,8 @@ from node.command.client import request
 from node.command.local import processes
 from node.command.local.home import SSH_ABOVE
 from tests.support.cluster.backend import PASSWORD, Backend
-from tests.support.cluster.lab import Lab, lab, wait
+from tests.support.cluster.lab import Lab, lab
+from tests.support.waiting import wait
 
 
 @dataclass(frozen=True, slots=True)

@@ -36,20 +36,18 @@ def pytest_runtest_makereport(item: pytest.Item, call: pytest.CallInfo[None]) ->
     return report
 
 
-_LENT = {"rabbitmq": "rabbitmq", "own_rabbitmq": "rabbitmq", "direct": "direct", "ssh": "ssh", "brokers": "brokers"}
+_GROUPS = {"rabbitmq": "rabbitmq", "own_rabbitmq": "rabbitmq", "direct": "direct", "ssh": "ssh", "brokers": "brokers"}
 """Maps each fixture to the resource that it shares across the whole run."""
-
-_CLUSTERS = [pytest.param(name, marks=pytest.mark.lent(name)) for name in ("rabbitmq", "direct")]
-_DOORS = [pytest.param(name, marks=pytest.mark.lent(name), id=door) for name, door in (("rabbitmq", "http"), ("ssh", "ssh"))]
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     """Groups the tests that share a cluster, so that they run sequentially in one process while others run elsewhere. Tests
     marked ``alone`` form their own group, because at the end of another group they would keep its process waiting."""
     for item in items:
-        lent = {_LENT[name] for name in getattr(item, "fixturenames", ()) if name in _LENT}
-        lent |= {mark.args[0] for mark in item.iter_markers("lent")}
-        for name in {"alone"} if item.get_closest_marker("alone") else lent:
+        fixtures = set(getattr(item, "fixturenames", ()))
+        if {"cluster", "clusters"} <= fixtures:  # some modules define a ``cluster`` of their own
+            fixtures.add(item.callspec.params.get("cluster", "direct") if hasattr(item, "callspec") else "direct")
+        for name in {"alone"} if item.get_closest_marker("alone") else {_GROUPS[name] for name in fixtures & _GROUPS.keys()}:
             item.add_marker(pytest.mark.xdist_group(name))
 
 
@@ -131,7 +129,7 @@ def broker(brokers: Brokers) -> Broker:
 
 
 @pytest.fixture
-def mortal_broker(tmp_path: Path) -> Iterator[Broker]:
+def killable_broker(tmp_path: Path) -> Iterator[Broker]:
     """A broker of this test's own, which it may kill."""
     source = sources().own
     if source is None:
@@ -150,35 +148,36 @@ def _broker_of(source: Source, folder: Path) -> Broker:
             return LocalBroker(folder)
 
 
-def _lent(request: pytest.FixtureRequest, cluster: Cluster) -> Iterator[Cluster]:
+def _healed(request: pytest.FixtureRequest, cluster: Cluster) -> Iterator[Cluster]:
     cluster.heal()
     yield cluster
     if request.node.stash.get(_FAILED, False):
         print(cluster.logs())  # noqa: T201  # pytest shows it with the failure
 
 
-@pytest.fixture(params=_CLUSTERS)
-def cluster(request: pytest.FixtureRequest, clusters: Clusters) -> Iterator[Cluster]:
-    """Three healthy nodes, once for each transport."""
-    yield from _lent(request, clusters(request.param))
+@pytest.fixture
+def cluster(request: pytest.FixtureRequest, clusters: Clusters) -> Cluster:
+    """Three healthy nodes without a broker. A test that is about the difference names other clusters with ``over``."""
+    found: Cluster = request.getfixturevalue(getattr(request, "param", "direct"))
+    return found
 
 
 @pytest.fixture
 def rabbitmq(request: pytest.FixtureRequest, clusters: Clusters) -> Iterator[Cluster]:
     """The shared cluster that uses RabbitMQ."""
-    yield from _lent(request, clusters("rabbitmq"))
+    yield from _healed(request, clusters("rabbitmq"))
 
 
 @pytest.fixture
 def own_rabbitmq(request: pytest.FixtureRequest, clusters: Clusters) -> Iterator[Cluster]:
     """A cluster that runs its own broker, which has a user for each node and may be killed."""
-    yield from _lent(request, clusters("own"))
+    yield from _healed(request, clusters("own"))
 
 
 @pytest.fixture
 def direct(request: pytest.FixtureRequest, clusters: Clusters) -> Iterator[Cluster]:
     """The shared cluster without a broker, for tests that do not depend on the transport."""
-    yield from _lent(request, clusters("direct"))
+    yield from _healed(request, clusters("direct"))
 
 
 @pytest.fixture
@@ -188,14 +187,7 @@ def ssh(request: pytest.FixtureRequest, clusters: Clusters, monkeypatch: pytest.
     cluster = clusters("ssh")
     monkeypatch.setenv("PATH", f"{cluster.folder / 'bin'}{os.pathsep}{os.environ['PATH']}")
     with acting_with(CredentialStore(Home(cluster.home))):
-        yield from _lent(request, cluster)
-
-
-@pytest.fixture(params=_DOORS)
-def served(request: pytest.FixtureRequest) -> Cluster:
-    """A cluster that is reached once over HTTP and once over SSH."""
-    found: Cluster = request.getfixturevalue(request.param)
-    return found
+        yield from _healed(request, cluster)
 
 
 @pytest.fixture(scope="session")

@@ -16,8 +16,9 @@ from itertools import cycle
 from pathlib import Path
 from urllib.request import Request, urlopen
 
-from tests.support.cluster.harness import Cluster, Work, free_port_range, git, wait
+from tests.support.cluster.harness import Cluster, Work, free_port_range, git
 from tests.support.values.lfs import file_of
+from tests.support.waiting import wait
 
 NODES, VICTIM = range(1, 7), 2
 SURVIVORS = [node for node in NODES if node != VICTIM]

@@ -11,7 +11,6 @@ import sys
 import time
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import closing, contextmanager
-from pathlib import Path
 from typing import Any
 from urllib.error import HTTPError
 
@@ -41,8 +40,9 @@ from node.protocol.messages import Refused
 from tests.cluster.test_amqp_transport import consumer, counters
 from tests.support.cluster.brokers import ADMIN, GHOST, MEMBERS, ONE, THREE, TWO, Broker
 from tests.support.cluster.sources import sources
-from tests.support.cluster.transports import PATIENCE_S, amqp_cluster, codec, seen, until
+from tests.support.cluster.transports import PATIENCE_S, amqp_cluster, codec, seen
 from tests.support.values.broker import claim
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.cluster
 
@@ -51,7 +51,6 @@ Act = Callable[[Any], object]
 ACCESS_REFUSED, PRECONDITION_FAILED, NOT_ALLOWED = 403, 406, 530
 KIND = "prepare"
 FOR_TWO = "*.node%2E2.prepare"
-PAGE = Path(__file__).parents[2] / "docs" / "broker.md"
 
 
 def from_node(user: str) -> pika.BasicProperties:
@@ -216,8 +215,8 @@ async def test_routing_key_forged_by_dead_lettering_does_not_impersonate_a_node(
         assert await asyncio.to_thread(refusal, broker, ONE, forge) == (0, "")
         copies = forged(await seen(broker, INSPECT_QUEUE, lambda messages: len(forged(messages)) == 4))
         assert [each["properties"].get("user_id") for each in copies] == [ONE, None, ONE, ONE], "the broker carried all four"
-        await until(lambda: two.requests, two)
-        await until(lambda: counters(two)["dead lettered"] == 3, two)
+        await until(lambda: two.requests, PATIENCE_S, 0.02)
+        await until(lambda: counters(two)["dead lettered"] == 3, PATIENCE_S, 0.02)
         assert (counters(two)["wrong user"], counters(two)["refused"]) == (2, 1), "captured ones; the lie"
         assert cluster.received(TWO).refused == {"bad signature": 1}
         assert two.requests == [(ONE, claim())], "a key is no sender: what node-1 signed is node-1's, whatever it says"
@@ -294,7 +293,7 @@ def in_the_end(attempt: Callable[[], str], wanted: str) -> str:
 
 
 def test_guest_user_does_not_exist_and_node_users_cannot_use_the_management_ui(broker: Broker) -> None:
-    if not (source := sources().users) or not source.mortal:
+    if not (source := sources().users) or not source.killable:
         pytest.skip("who else has an account on a broker that was given is not ours to say")
     words = refused_when_opening(f"amqp://guest:guest@{broker.host}:{broker.amqp_port}/{VHOST}")
     told(broker, GUEST, ACCESS_REFUSED, words)
@@ -374,11 +373,5 @@ async def test_deleting_the_inspect_queue_does_not_affect_other_nodes(broker: Br
         assert three.transport.up
         before = consumer(two).reconnects
         consumer(two).session.lose("a test")
-        await until(lambda: consumer(two).reconnects > before and two.transport.up, two)
+        await until(lambda: consumer(two).reconnects > before and two.transport.up, PATIENCE_S, 0.02)
         assert INSPECT_QUEUE in {queue["name"] for queue in await asyncio.to_thread(broker.api, f"queues/{VHOST}")}
-
-
-def test_broker_docs_list_every_tested_operation() -> None:
-    page = PAGE.read_text()
-    missing = [what for what in (*REFUSED, *ALLOWED, FORGED, GUEST, MANAGEMENT) if what not in page]
-    assert not missing

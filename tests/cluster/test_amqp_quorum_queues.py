@@ -17,10 +17,11 @@ from broker.topology import DEAD_QUEUE, DELIVERIES_MAX, INSPECT_QUEUE, VHOST, in
 from node.protocol.messages import Refused
 from tests.cluster.test_amqp_transport import dead_lettered, publish
 from tests.support.cluster.brokers import ADMIN, GHOST, ONE, THREE, TWO, Broker, broker_definitions
-from tests.support.cluster.transports import PATIENCE_S, AmqpCluster, amqp_cluster, seen, until
+from tests.support.cluster.transports import PATIENCE_S, AmqpCluster, amqp_cluster, seen
 from tests.support.values.broker import claim, prepare
+from tests.support.waiting import until
 
-pytestmark = [pytest.mark.cluster, pytest.mark.slow]  # a broker of their own
+pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 
 
 @pytest_asyncio.fixture
@@ -45,7 +46,7 @@ async def test_requests_are_answered_and_seen_and_a_missing_peer_is_unreachable_
     one, _ = await cluster.start(ONE), await cluster.start(TWO)
     assert isinstance(await one.ask(TWO, prepare(pack_bytes=100_000)), Refused)
     one.post(GHOST, claim())
-    await until(lambda: one.lost == [(GHOST, "ghost has no queue at the broker")], one)
+    await until(lambda: one.lost == [(GHOST, "ghost has no queue at the broker")], PATIENCE_S, 0.02)
     for _ in range(3):
         found = await seen(cluster.broker, INSPECT_QUEUE, lambda messages: len(messages) >= 2)
         assert sorted(each["properties"]["type"] for each in found) == ["gitquorum.prepare.v1", "gitquorum.refused.v1"]
@@ -69,7 +70,7 @@ async def test_inspect_keeps_the_last_messages_only(cluster: AmqpCluster) -> Non
 async def test_malformed_message_is_dead_lettered(cluster: AmqpCluster) -> None:
     one, two = await cluster.start(ONE), await cluster.start(TWO)
     await asyncio.to_thread(publish, cluster.broker, ONE, routing_key(ONE, TWO, "prepare"), b"no envelope")
-    await until(lambda: dead_lettered(two) == 1, two)
+    await until(lambda: dead_lettered(two) == 1, PATIENCE_S, 0.02)
     assert isinstance(await one.ask(TWO, claim()), Refused)
 
     (tagged,) = await seen(cluster.broker, DEAD_QUEUE, bool)
@@ -109,8 +110,8 @@ async def test_queue_of_the_wrong_type_is_reported_by_name_and_left_alone(cluste
     with pytest.raises(AssertionError, match="not within"):
         await cluster.start(ONE, timeout_s=1.0)
     (one,) = cluster.transports
-    await until(lambda: "PRECONDITION_FAILED" in one.detail, one)
+    await until(lambda: "PRECONDITION_FAILED" in one.detail, PATIENCE_S, 0.02)
     assert f"for queue '{inbox(ONE)}'" in one.detail
     await asyncio.to_thread(cluster.broker.api, f"queues/{VHOST}/{inbox(ONE)}", method="DELETE")
     await asyncio.to_thread(cluster.broker.api, f"queues/{VHOST}/gitquorum.node-1.replies", method="DELETE")
-    await until(lambda: one.up, one)
+    await until(lambda: one.up, PATIENCE_S, 0.02)

@@ -12,8 +12,9 @@ from node.command.local.sockets import free_ports
 from node.protocol.messages import Refused
 from tests.cluster.test_amqp_transport import consumer, publisher
 from tests.support.cluster.brokers import ONE, TWO, Broker
-from tests.support.cluster.transports import PATIENCE_S, amqp_cluster, until
+from tests.support.cluster.transports import PATIENCE_S, amqp_cluster
 from tests.support.values.broker import claim
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.cluster
 
@@ -42,15 +43,13 @@ async def test_dead_first_broker_is_skipped_immediately(broker: Broker) -> None:
 
 
 @pytest.mark.slow
-async def test_next_broker_is_used_when_the_current_one_dies(broker: Broker, mortal_broker: Broker) -> None:
+async def test_next_broker_is_used_when_the_current_one_dies(broker: Broker, killable_broker: Broker) -> None:
     async with amqp_cluster(broker) as cluster:
-        one, two = [await cluster.start(node, url=url_of(node, mortal_broker, broker)) for node in (ONE, TWO)]
+        one, _ = [await cluster.start(node, url=url_of(node, killable_broker, broker)) for node in (ONE, TWO)]
         assert isinstance(await one.ask(TWO, claim()), Refused)
-        assert str(mortal_broker.amqp_port) in one.transport.detail
-        await asyncio.to_thread(mortal_broker.kill)
+        assert str(killable_broker.amqp_port) in one.transport.detail
+        await asyncio.to_thread(killable_broker.kill)
         began = time.monotonic()
-        await until(
-            lambda: all(each.up and str(broker.amqp_port) in each.detail for each in cluster.transports), (one, two), 5.0
-        )
+        await until(lambda: all(each.up and str(broker.amqp_port) in each.detail for each in cluster.transports), 5.0, 0.02)
         assert isinstance(await one.ask(TWO, claim(round_=2)), Refused)
         print(f"\nthe next broker was in use {time.monotonic() - began:.2f} s after the first was killed")  # noqa: T201

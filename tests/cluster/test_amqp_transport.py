@@ -23,8 +23,9 @@ from node.protocol.messages import Refused
 from node.protocol.model.ids import NodeId, RepoId
 from node.protocol.recovery.epochs import JournalEpoch
 from tests.support.cluster.brokers import ADMIN, ONE, PASSWORDS, THREE, TWO, Broker, broker_definitions
-from tests.support.cluster.transports import PATIENCE_S, AmqpCluster, Correspondent, amqp_cluster, codec, seen, until, yes
+from tests.support.cluster.transports import PATIENCE_S, AmqpCluster, Correspondent, amqp_cluster, codec, seen, yes
 from tests.support.values.broker import REPO, claim, prepare, tag_all
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.cluster
 
@@ -108,7 +109,7 @@ async def test_malformed_message_is_dead_lettered_and_traffic_continues(cluster:
     one, two = await cluster.start(ONE), await cluster.start(TWO)
     key = routing_key(ONE, TWO, "prepare")
     await asyncio.to_thread(publish, cluster.broker, ONE, key, b"\xff not an envelope")
-    await until(lambda: dead_lettered(two) == 1, two)
+    await until(lambda: dead_lettered(two) == 1, PATIENCE_S, 0.02)
     assert isinstance(await one.ask(TWO, claim()), Refused)
     assert cluster.received(TWO).refused == {"malformed": 1}
     (dead,) = await seen(cluster.broker, DEAD_QUEUE, bool)
@@ -119,7 +120,7 @@ async def test_valid_message_published_by_another_broker_user_is_rejected(cluste
     two = await cluster.start(TWO)
     sealed = codec(ONE).seal(TWO, TaggedMessage("1", claim()))
     await asyncio.to_thread(publish, cluster.broker, "node-3", "node-3.node%2E2.claim", sealed.data)
-    await until(lambda: counters(two)["wrong user"] == 1, two)
+    await until(lambda: counters(two)["wrong user"] == 1, PATIENCE_S, 0.02)
     assert not two.deliveries
 
 
@@ -130,7 +131,7 @@ async def test_message_from_an_older_epoch_is_not_dead_lettered(cluster: AmqpClu
     assert isinstance(await one.ask(TWO, claim()), Refused)
     late = before.seal(TWO, TaggedMessage("late", claim(round_=2)))
     await asyncio.to_thread(publish, cluster.broker, ONE, routing_key(ONE, TWO, "claim"), late.data)
-    await until(lambda: counters(two)["outdated"] == 1, two)
+    await until(lambda: counters(two)["outdated"] == 1, PATIENCE_S, 0.02)
     assert (len(two.requests), dead_lettered(two)) == (1, 0)
 
 
@@ -153,7 +154,7 @@ async def test_a_deleted_queue_is_declared_again(cluster: AmqpCluster) -> None:
     one, two = await cluster.start(ONE), await cluster.start(TWO)
     before = consumer(two).reconnects
     await asyncio.to_thread(cluster.broker.api, f"queues/{VHOST}/{inbox(TWO)}", method="DELETE")
-    await until(lambda: consumer(two).reconnects > before and two.transport.up, two)
+    await until(lambda: consumer(two).reconnects > before and two.transport.up, PATIENCE_S, 0.02)
     assert isinstance(await one.ask(TWO, claim()), Refused)
 
 
@@ -187,7 +188,7 @@ async def test_nodes_work_without_a_dead_letter_queue_that_they_may_not_create(c
     await asyncio.to_thread(cluster.broker.api, f"queues/{VHOST}/{DEAD_QUEUE}", method="DELETE")
     one, two = await cluster.start(ONE), await cluster.start(TWO)
     await asyncio.to_thread(publish, cluster.broker, ONE, routing_key(ONE, TWO, "prepare"), b"no envelope")
-    await until(lambda: dead_lettered(two) == 1, two)
+    await until(lambda: dead_lettered(two) == 1, PATIENCE_S, 0.02)
     assert isinstance(await one.ask(TWO, claim()), Refused)
     await asyncio.to_thread(cluster.broker.purge)  # the next test may need the queue, and start no cluster
 
@@ -229,7 +230,7 @@ async def test_all_valid_deliveries_are_acknowledged_despite_rejected_ones_betwe
                     channel.basic_publish(EXCHANGE, routing_key(ONE, TWO, "claim"), each, pika.BasicProperties(user_id=ONE))
 
     await asyncio.to_thread(publish_all)
-    await until(lambda: len(two.requests) == 600, two)
+    await until(lambda: len(two.requests) == 600, PATIENCE_S, 0.02)
     assert dead_lettered(two) == 6
     await two.transport.stop()
     assert await asyncio.to_thread(cluster.broker.api, f"queues/{VHOST}/{inbox(TWO)}/get", method="POST", body=LOOK) == []
@@ -243,7 +244,7 @@ async def test_lost_connection_is_reopened_and_messages_flow_again(cluster: Amqp
     for link in (consumer(two), publisher(two), consumer(one), publisher(one)):
         before = link.reconnects
         link.session.lose("a test")
-        await until(lambda link=link, n=before: link.reconnects > n and one.transport.up and two.transport.up, link)
+        await until(lambda link=link, n=before: link.reconnects > n and one.transport.up and two.transport.up, PATIENCE_S, 0.02)
         assert isinstance(await one.ask(TWO, claim()), Refused)
 
 
@@ -269,7 +270,7 @@ async def test_exception_in_a_callback_does_not_close_the_connection(
     with monkeypatch.context() as patch:
         patch.setattr(Codec, "open", broken)
         one.post(TWO, claim())
-        await until(lambda: consumer(two).session.callback_errors == 1, two)
+        await until(lambda: consumer(two).session.callback_errors == 1, PATIENCE_S, 0.02)
     assert isinstance(await one.ask(TWO, claim()), Refused)
     assert consumer(two).reconnects == before
 
@@ -303,7 +304,7 @@ async def test_unreachable_broker_is_reported_without_the_password() -> None:
     transport = AmqpTransport(codec(ONE), url=url, members=[ONE, TWO], inspect_length=10)
     one = Correspondent(ONE, transport, yes)
     await transport.start(one)
-    await until(lambda: "refused" in transport.detail, transport)
+    await until(lambda: "refused" in transport.detail, PATIENCE_S, 0.02)
     assert not transport.up
     assert "127.0.0.1:1/gitquorum" in transport.detail
     assert "geheim" not in transport.detail + repr(transport)
@@ -316,21 +317,21 @@ async def test_wrong_broker_password_is_reported(broker: Broker) -> None:
     url = broker.url(ONE).replace("password%20of", "wrong")
     transport = AmqpTransport(codec(ONE), url=url, members=[ONE, TWO], inspect_length=10)
     await transport.start(Correspondent(ONE, transport, yes))
-    await until(lambda: "ACCESS_REFUSED" in transport.detail or "uthentication" in transport.detail, transport)
+    await until(lambda: "ACCESS_REFUSED" in transport.detail or "uthentication" in transport.detail, PATIENCE_S, 0.02)
     await transport.stop()
 
 
 @pytest.mark.slow
-async def test_sends_fail_fast_while_the_broker_is_dead_and_resume_after_its_restart(mortal_broker: Broker) -> None:
-    async with amqp_cluster(mortal_broker) as cluster:
+async def test_sends_fail_fast_while_the_broker_is_dead_and_resume_after_its_restart(killable_broker: Broker) -> None:
+    async with amqp_cluster(killable_broker) as cluster:
         one, _ = await cluster.start(ONE), await cluster.start(TWO)
         await one.ask(TWO, prepare())
-        await asyncio.to_thread(mortal_broker.kill)
-        await until(lambda: not any(transport.up for transport in cluster.transports), cluster.transports)
+        await asyncio.to_thread(killable_broker.kill)
+        await until(lambda: not any(transport.up for transport in cluster.transports), PATIENCE_S, 0.02)
         with pytest.raises(PeerUnreachable, match=r"127\.0\.0\.1"):
             one.post(TWO, prepare())
-        await asyncio.to_thread(mortal_broker.start)
-        await until(lambda: all(transport.up for transport in cluster.transports), cluster.transports, 5.0)
+        await asyncio.to_thread(killable_broker.start)
+        await until(lambda: all(transport.up for transport in cluster.transports), 5.0, 0.02)
         assert isinstance(await one.ask(TWO, prepare()), Refused)
 
 

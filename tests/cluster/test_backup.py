@@ -27,9 +27,10 @@ from node.command.repo.importing import ref_batches
 from node.protocol.model.change import PackRef
 from node.protocol.model.ids import RefName, RepoId
 from node.protocol.model.register import Register
-from tests.support.cluster.harness import NODES, Cluster, Work, free_port_range, git, refs_of, wait
+from tests.support.cluster.harness import NODES, Cluster, Work, free_port_range, git, refs_of
 from tests.support.fakes.command_cluster import Recorder
 from tests.support.values.ssh import public_line
+from tests.support.waiting import wait
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 
@@ -37,7 +38,7 @@ CLIENTS = 10
 BUSY = ("acme/r0", "acme/r1", "acme/r2")
 
 
-class Site:
+class ClosedCluster:
     """A closed cluster, and its operator."""
 
     def __init__(self, folder: Path) -> None:
@@ -67,8 +68,8 @@ class Site:
 
 
 @pytest.fixture
-def site(tmp_path: Path) -> Iterator[Site]:
-    made = Site(tmp_path / "site")
+def site(tmp_path: Path) -> Iterator[ClosedCluster]:
+    made = ClosedCluster(tmp_path / "site")
     try:
         made.up("ada")
         with acting_with(made.wallet):
@@ -83,7 +84,7 @@ def saved(path: Path, name: str) -> Register:
     return saved_value(folder, RepoId(name), last.repositories[RepoId(name)], last.signers)
 
 
-def state_at(site: Site, name: str, version: int) -> dict[str, str]:
+def state_at(site: ClosedCluster, name: str, version: int) -> dict[str, str]:
     """Rebuilds the refs at a version from the public history, independently of snapshots."""
     refs: dict[str, str] = {}
     since = 0
@@ -94,7 +95,7 @@ def state_at(site: Site, name: str, version: int) -> dict[str, str]:
     return refs
 
 
-def fill(site: Site, tmp_path: Path) -> tuple[Work, dict[str, str]]:
+def fill(site: ClosedCluster, tmp_path: Path) -> tuple[Work, dict[str, str]]:
     """Creates accounts and repositories. Returns the working copy of ``acme/Web``, and the tokens by account."""
     people = {name: {"kind": "user"} for name in ("bob", "eve", "left")}
     site.do("PATCH", "/access", {**people, "acme": {"kind": "group"}})
@@ -115,7 +116,7 @@ def fill(site: Site, tmp_path: Path) -> tuple[Work, dict[str, str]]:
     }
 
 
-def while_clients_push(site: Site, tmp_path: Path, path: Path) -> dict[str, dict[str, str]]:
+def while_clients_push(site: ClosedCluster, tmp_path: Path, path: Path) -> dict[str, dict[str, str]]:
     """Makes a backup; returns the refs that each busy repository had at the saved version."""
     stop, pushes = threading.Event(), [0] * CLIENTS
     copy, waited = Source.copy, list[int]()
@@ -154,7 +155,9 @@ def while_clients_push(site: Site, tmp_path: Path, path: Path) -> dict[str, dict
     return {name: state_at(site, name, version) for name, version in zip(BUSY, at, strict=True)}
 
 
-def test_a_cluster_that_has_lost_all_disks_comes_back(site: Site, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_cluster_that_has_lost_all_disks_comes_back(
+    site: ClosedCluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     path, output = tmp_path / "backups", Recorder()
     _, tokens = fill(site, tmp_path)
     desk = {"keys": {"desk": {"key": public_line()}}}
@@ -218,7 +221,7 @@ def test_a_cluster_that_has_lost_all_disks_comes_back(site: Site, tmp_path: Path
 
 
 def test_later_backups_are_incremental_and_verify_reports_damage(
-    site: Site, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+    site: ClosedCluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     path, output = tmp_path / "backups", Recorder(as_json=True)
     work, tokens = fill(site, tmp_path)

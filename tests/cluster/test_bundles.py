@@ -19,13 +19,15 @@ import urllib3
 from node.command.client import request
 from node.command.local.sockets import connects, free_ports
 from node.storage.git.process import version_of
+from tests import ROOT
 from tests.support.cluster.backend import _running
-from tests.support.cluster.harness import Work, git_environment, wait
+from tests.support.cluster.harness import Work, git_environment
 from tests.support.cluster.lab import lab
+from tests.support.waiting import wait
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow, pytest.mark.xdist_group("bundles")]
 
-PAGE = Path(__file__).parents[2] / "docs" / "caching.md"
+PAGE = ROOT / "docs" / "caching.md"
 GIT = shutil.which("git", path=f"{sys.prefix}/git/bin:{os.environ['PATH']}")
 ASKS_FOR_BUNDLES = version_of(subprocess.check_output([GIT, "--version"], text=True)) >= (2, 40)
 
@@ -39,7 +41,7 @@ http {{
 """
 
 
-class Site:
+class BundledCluster:
     def __init__(self, cluster, folder, port):
         self.cluster, self.folder, self.url = cluster, folder, f"http://127.0.0.1:{port}"
         self.call("PATCH", "/access", {"ada": {"kind": "user"}, "bob": {"kind": "user"}})
@@ -135,7 +137,7 @@ def site(tmp_path_factory):
         (folder / "nginx.conf").write_text(NGINX.format(user="user root;" * (os.geteuid() == 0), documented=config))
         with _running(folder, "nginx", "-p", str(folder), "-c", "nginx.conf", "-e", "stderr"):
             wait(lambda: connects("127.0.0.1", port), 30, "nginx listens")
-            yield Site(cluster, folder, port)
+            yield BundledCluster(cluster, folder, port)
 
 
 def test_the_nodes_send_less_than_a_twentieth_of_fifty_clones(site, tmp_path):

@@ -2,27 +2,34 @@
 
 import re
 from collections.abc import Iterator
-from pathlib import Path
+from contextlib import closing
 
 import pytest
 
+from node.command.client import acting_with
+from node.command.credential_store import CredentialStore
+from node.command.local.home import Home
 from node.command.output import Exit
-from tests.support.cluster.harness import NODES, UP_TIMEOUT_S, Cluster, Work, free_port_range, git, wait
+from tests.support.cluster.harness import Cluster, Work, git
+from tests.support.waiting import wait
 
-pytestmark = pytest.mark.cluster
+pytestmark = [pytest.mark.cluster, pytest.mark.xdist_group("closed")]
 
 CLOSED = {"GITQUORUM_ACCESS": "tokens", "GITQUORUM_DRILLS": "true", "GITQUORUM_ACCESS_MAX_AGE_S": "2", "LOGNAME": "ada"}
 
 
+@pytest.fixture(scope="module")
+def started(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
+    with closing(Cluster(tmp_path_factory.mktemp("closed"), "direct", settings=CLOSED)) as cluster:
+        assert "your admin account is ada" in cluster.up().out
+        yield cluster
+
+
 @pytest.fixture
-def closed(tmp_path: Path) -> Iterator[Cluster]:
-    cluster = Cluster(tmp_path / "closed", "direct")
-    cluster.folder.mkdir()
-    cluster.base_port = free_port_range(len(NODES))
-    ran = cluster.cli("up", "--base-port", str(cluster.base_port), "--broker", "direct", timeout_s=UP_TIMEOUT_S, env=CLOSED)
-    assert "your admin account is ada" in ran.out
-    yield cluster
-    cluster.close()
+def closed(started: Cluster) -> Cluster:
+    with acting_with(CredentialStore(Home(started.home))):
+        started.heal()
+    return started
 
 
 @pytest.mark.slow
@@ -49,7 +56,7 @@ def test_every_command_works_for_an_operator_and_none_anonymously(closed: Cluste
 def test_the_folder_of_one_node_is_enough_to_act_as_operator(closed: Cluster) -> None:
     """This is the situation in a container, which has only its own node's folder."""
     one = ("-C", str(closed.home / "node-2"))
-    assert "Username: bob" in closed.cli(*one, "user", "add", "bob", "--admin").out
+    assert "Username: carol" in closed.cli(*one, "user", "add", "carol", "--admin").out
     assert closed.cli(*one, "status", "--json").json()["ready"]
     closed.cli(*one, "verify")
     refused = closed.cli(*one, "kill", "1", ok=False)
@@ -85,19 +92,19 @@ def test_git_forgets_a_wrong_password_but_keeps_one_that_the_node_cannot_verify(
     )
     assert token in store.read_text()
     closed.start(2, 3)
-    wait(lambda: work.git(*helper, "push", url, "HEAD:other", ok=False).code == 0, 60, "it is taken again")
+    wait(lambda: work.git(*helper, "push", url, "HEAD:other", ok=False).code == 0, 60, "it is accepted again", 0.5)
 
 
 @pytest.mark.slow
 def test_operator_can_mirror_a_repository_from_an_isolated_node(closed: Cluster) -> None:
     """This works even after the node's access rights have expired. Plain git fails, as it sends a password only after a 401."""
-    closed.cli("repo", "create", "ada/web")
-    work, copy = Work.init(closed.folder / "work"), closed.folder / "web.git"
+    closed.cli("repo", "create", "ada/app")
+    work, copy = Work.init(closed.folder / "app"), closed.folder / "app.git"
     work.commit("first")
     password = closed.cli("token", "operator").out.strip()
-    address = closed.url(1, "ada/web").replace("://", f"://x:{password}@")
+    address = closed.url(1, "ada/app").replace("://", f"://x:{password}@")
     work.git("push", address, "HEAD:main")
-    assert "mirrored ada/web" in closed.cli("repo", "mirror", "ada/web", str(copy)).out
+    assert "mirrored ada/app" in closed.cli("repo", "mirror", "ada/app", str(copy)).out
 
     closed.cli("repo", "create", "ada/other")
     other = closed.cli("repo", "mirror", "ada/other", str(copy), ok=False)
@@ -109,10 +116,10 @@ def test_operator_can_mirror_a_repository_from_an_isolated_node(closed: Cluster)
     closed.kill(3)
 
     def unknown() -> bool:
-        return "cannot confirm access rights" in git("ls-remote", closed.url(1, "ada/web"), cwd=closed.folder, ok=False).err
+        return "cannot confirm access rights" in git("ls-remote", closed.url(1, "ada/app"), cwd=closed.folder, ok=False).err
 
-    wait(unknown, 60, "node-1 no longer knows who may do what")
-    one = ("repo", "mirror", "ada/web", str(copy), "--node", "1")
+    wait(unknown, 60, "node-1 no longer knows who may do what", 0.5)
+    one = ("repo", "mirror", "ada/app", str(copy), "--node", "1")
     assert closed.cli(*one, ok=False).code == Exit.FAILED
-    assert "updated ada/web" in closed.cli(*one, "--local").out
+    assert "updated ada/app" in closed.cli(*one, "--local").out
     assert git("rev-parse", "main", cwd=copy).out.strip() == second

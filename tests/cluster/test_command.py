@@ -17,7 +17,8 @@ import pytest
 from broker.topology import OPERATOR
 from node.__main__ import main
 from node.command.output import Exit
-from tests.support.cluster.harness import NODES, UP_TIMEOUT_S, Cluster, Ran, Work, free_port_range, run, timed, txns_of, wait
+from tests.support.cluster.harness import NODES, UP_TIMEOUT_S, Cluster, Ran, Work, free_port_range, run, timed, txns_of
+from tests.support.waiting import wait
 
 pytestmark = pytest.mark.cluster
 
@@ -291,7 +292,7 @@ def test_exit_codes_distinguish_aborted_from_unknown(direct: Cluster, work: Work
     refused = told(_cli(direct, "repo", "create", f"{name}-2", "--node", "1"), Exit.UNAVAILABLE)
     assert re.search("node-2.*node-3", refused)
     _resume(direct)
-    shown = wait(lambda: _settled(direct, doubtful.transaction), 60, "the doubt is settled")
+    shown = wait(lambda: _settled(direct, doubtful.transaction), 60, "the doubt is settled", 0.5)
     if shown["outcome"] == "committed":
         direct.agree(name)
         assert txns_of(direct.history(3, name)[-1]) == [doubtful.transaction]

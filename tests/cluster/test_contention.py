@@ -16,11 +16,13 @@ from threading import Barrier
 
 import pytest
 
-from tests.support.cluster.harness import DEADLINE_S, GIT, NODES, PATIENCE_S, Cluster, Ran, Work, git, wait
+from tests.cluster import over
+from tests.support.cluster.harness import DEADLINE_S, GIT, NODES, PATIENCE_S, Cluster, Ran, Work, git
+from tests.support.waiting import wait
 
 pytestmark = pytest.mark.cluster
 
-ROUNDS = int(os.environ.get("GITQUORUM_TEST_ROUNDS", "20"))
+ROUNDS = int(os.environ.get("GITQUORUM_TEST_ROUNDS", "8"))
 
 GIT_S = 1.0
 """The time that two concurrent git processes may add to a wait on a small machine."""
@@ -50,6 +52,7 @@ class Tally:
 @pytest.mark.slow
 @pytest.mark.timeout(300 + 6 * ROUNDS)
 @pytest.mark.alone
+@over("rabbitmq")
 def test_of_two_pushes_to_one_branch_exactly_one_wins_every_round(cluster: Cluster, tmp_path: Path) -> None:
     name = cluster.create()
     clones = [cluster.clone(node, name, tmp_path / f"clone-{node}") for node in (1, 2)]

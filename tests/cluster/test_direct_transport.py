@@ -20,9 +20,10 @@ from node.ports.transport import DirectAnswer, TaggedMessage
 from node.protocol.messages import Download, History, HistoryEntry, HistoryPage, Message, Ping, Pong, Query
 from node.protocol.model.ids import NodeId
 from tests.support.cluster.brokers import GHOST, ONE, TWO
-from tests.support.cluster.transports import PATIENCE_S, DirectCluster, codec, direct_cluster, nothing, pong, until
+from tests.support.cluster.transports import PATIENCE_S, DirectCluster, codec, direct_cluster, nothing, pong
 from tests.support.fakes.fakes import Answering
 from tests.support.values.broker import CHANGE, PACK, REPO, claim, prepare, refused, tag_all
+from tests.support.waiting import until
 
 BYTES = bytes(range(256)) * 4
 DOWNLOAD = Download(REPO, PACK, index=False)
@@ -69,9 +70,9 @@ async def test_a_vote_reaches_a_peer_that_cannot_be_connected_to(cluster: Direct
 async def test_requests_are_also_carried_in_responses(cluster: DirectCluster) -> None:
     one, two = await cluster.start(ONE, listens=False), await cluster.start(TWO, lambda sender, message: None)
     one.post(TWO, claim())
-    await until(lambda: two.requests, two)
+    await until(lambda: two.requests, PATIENCE_S, 0.02)
     two.post(ONE, prepare("node.2", pack_bytes=1000), claim("node.2"))
-    await until(lambda: one.deliveries, one)
+    await until(lambda: one.deliveries, PATIENCE_S, 0.02)
     assert one.deliveries == [2]
 
 
@@ -80,7 +81,7 @@ async def test_a_late_vote_is_sent_in_its_own_request(cluster: DirectCluster) ->
     one, two = await cluster.start(ONE), await cluster.start(TWO, lambda sender, message: None)
     with patch("broker.direct.HOLD_S", 0.1):
         (reply,) = one.post(TWO, claim())
-        await until(lambda: not cluster.transports[0]._sending, one)
+        await until(lambda: not cluster.transports[0]._sending, PATIENCE_S, 0.02)
     two.transport.post(ONE, [TaggedMessage("node-1-1", refused(5))])
     async with asyncio.timeout(PATIENCE_S):
         assert await reply == refused(5)
@@ -95,7 +96,7 @@ async def test_unanswered_messages_leave_connections_free_for_heartbeats(
     for number in range(1, 51):
         one.post(TWO, claim(round_=number))
         await asyncio.sleep(0)
-    await until(lambda: len(two.requests) == 50, two)  # and no held response times out
+    await until(lambda: len(two.requests) == 50, PATIENCE_S, 0.02)  # and no held response times out
     assert await cluster.peers[ONE].request(TWO, Ping(), timeout_s=PATIENCE_S) == Pong("journal", 1, 0, True)
 
 
@@ -278,7 +279,7 @@ async def test_a_peer_that_hangs_up_is_retried_once_and_then_reported_lost(clust
     one = await cluster.start(ONE)
     async with await raw_server(cluster, hang_up):
         one.post(TWO, claim())
-        await until(lambda: one.lost, one)
+        await until(lambda: one.lost, PATIENCE_S, 0.02)
     assert calls == 2
 
 
@@ -299,7 +300,7 @@ async def test_a_peer_that_answers_without_end_is_cut_off(cluster: DirectCluster
     await web.TCPSite(runner, "127.0.0.1", int(cluster.urls[TWO].rsplit(":", 1)[1])).start()
     cluster.runners[TWO] = runner
     one.post(TWO, claim())
-    await until(lambda: one.lost, one)
+    await until(lambda: one.lost, PATIENCE_S, 0.02)
     assert "more than" in one.lost[0][1]
 
 

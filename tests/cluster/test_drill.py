@@ -5,31 +5,36 @@ import signal
 import subprocess
 import sys
 from collections.abc import Iterator
-from pathlib import Path
+from contextlib import closing
 
 import psutil
 import pytest
 
 from node.command.output import Exit
-from tests.support.cluster.harness import NODES, PATIENCE_S, UP_TIMEOUT_S, Cluster, Work, free_port_range, wait
+from tests.support.cluster.harness import NODES, PATIENCE_S, UP_TIMEOUT_S, Cluster, Work, free_port_range
+from tests.support.waiting import wait
 
 pytestmark = pytest.mark.cluster
 
 
+@pytest.fixture(scope="module")
+def started(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
+    with closing(Cluster(tmp_path_factory.mktemp("staging"), "direct")) as cluster:
+        cluster.base_port = free_port_range(len(NODES))
+        ports = ("--base-port", str(cluster.base_port))
+        cluster.cli("up", *ports, "--broker", "direct", timeout_s=UP_TIMEOUT_S, env={"GITQUORUM_DRILLS": "true"})
+        yield cluster
+
+
 @pytest.fixture
-def staging(tmp_path: Path) -> Iterator[Cluster]:
-    """A cluster of this test's own, whose nodes allow drills."""
-    cluster = Cluster(tmp_path / "staging", "direct")
-    cluster.folder.mkdir()
-    cluster.base_port = free_port_range(len(NODES))
-    ports = ("--base-port", str(cluster.base_port))
-    cluster.cli("up", *ports, "--broker", "direct", timeout_s=UP_TIMEOUT_S, env={"GITQUORUM_DRILLS": "true"})
-    cluster.wait_ready()  # a drill refuses an unhealthy cluster
-    yield cluster
-    cluster.close()
+def staging(started: Cluster) -> Cluster:
+    """A cluster whose nodes allow drills."""
+    started.wait_ready()  # a drill refuses an unhealthy cluster
+    return started
 
 
 @pytest.mark.slow
+@pytest.mark.xdist_group("drill")
 def test_drill_verifies_acknowledged_pushes_and_leaves_the_cluster_unchanged(staging: Cluster, work: Work) -> None:
     name = staging.create()
     work.commit()
@@ -67,6 +72,7 @@ def test_drill_verifies_acknowledged_pushes_and_leaves_the_cluster_unchanged(sta
 
 
 @pytest.mark.slow
+@pytest.mark.xdist_group("drill")
 def test_a_drill_that_is_interrupted_undoes_its_fault(staging: Cluster) -> None:
     command = [sys.executable, "-P", "-m", "node", "-C", str(staging.home), "drill", "--yes", "--only", "pause", "--hold", "50"]
     victim = psutil.Process(staging.pid(1))
@@ -82,7 +88,7 @@ def test_a_drill_that_is_interrupted_undoes_its_fault(staging: Cluster) -> None:
     assert not out
     assert victim.status() != psutil.STATUS_STOPPED
     staging.wait_ready()
-    assert staging.cli("repo", "list", "--json").json() == []
+    assert "gitquorum-drill" not in staging.cli("repo", "list", "--json").out
 
 
 def test_drill_refuses_a_cluster_that_forbids_drills_or_is_unhealthy(direct: Cluster) -> None:

@@ -12,12 +12,11 @@ from typing import Any
 
 import pytest
 
+from tests import ROOT
 from tests.support.cluster.harness import Work
 from tests.support.cluster.sources import sources
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow, pytest.mark.long]
-
-ROOT = Path(__file__).parents[2]
 
 
 def bench(name: str, *arguments: str) -> dict[str, Any]:

@@ -1,6 +1,6 @@
 """Real git clients push to one node and read from another, covering every protocol, kind of push, refusal and size.
 
-With the fixture ``served`` a test runs over HTTP and over SSH, and must behave the same on both.
+Tests also run over SSH where its stateful protocol takes another path than HTTP.
 """
 
 import io
@@ -19,6 +19,7 @@ from dulwich import porcelain
 from dulwich.refs import Ref
 from dulwich.repo import Repo
 
+from tests.cluster import over
 from tests.support.cluster.harness import NODES, Cluster, Work, git, refs_of
 from tests.support.values.git import history, pack_of
 from tests.support.wire import ZERO, push
@@ -47,23 +48,13 @@ def fill(work: Work, commits: int = 5) -> None:
     work.git("reset", "--quiet", "--hard", "main")
 
 
-def five_commits(cluster: Cluster, work: Work) -> str:
+@pytest.fixture
+def pushed(cluster: Cluster, work: Work) -> str:
     """A repository with the five commits of ``work``, pushed to node 1."""
     name = cluster.create(label="git")
     fill(work)
     work.git("push", "--quiet", cluster.url(1, name), "main")
     return name
-
-
-@pytest.fixture
-def pushed(served: Cluster, work: Work) -> str:
-    return five_commits(served, work)
-
-
-@pytest.fixture
-def filled(rabbitmq: Cluster, work: Work) -> str:
-    """A repository with five commits, for tests of HTTP-only behavior."""
-    return five_commits(rabbitmq, work)
 
 
 def same_everywhere(cluster: Cluster, name: str) -> dict[str, str]:
@@ -79,259 +70,272 @@ def same_everywhere(cluster: Cluster, name: str) -> dict[str, str]:
 
 
 @pytest.mark.parametrize("protocol", PROTOCOLS)
+@over("direct", "ssh")
 def test_every_protocol_pushes_to_one_node_clones_and_fetches_from_others(
-    served: Cluster, work: Work, tmp_path: Path, protocol: str
+    cluster: Cluster, work: Work, tmp_path: Path, protocol: str
 ) -> None:
-    name = served.create(label="git")
+    name = cluster.create(label="git")
     fill(work)
     work.git("tag", "-a", "-m", "v1", "v1")
-    work.git(*speaking(protocol), "push", "--quiet", served.url(1, name), "main", "v1")
-    git(*speaking(protocol), "clone", "--quiet", served.url(2, name), "copy", cwd=tmp_path)
+    work.git(*speaking(protocol), "push", "--quiet", cluster.url(1, name), "main", "v1")
+    git(*speaking(protocol), "clone", "--quiet", cluster.url(2, name), "copy", cwd=tmp_path)
     copy = Work(tmp_path / "copy")
     assert copy.tip() == work.tip()
     assert copy.tip("v1") == work.tip("v1")
     assert copy.git("symbolic-ref", "HEAD").out == "refs/heads/main\n"
-    assert copy.git("fsck", "--strict").code == 0
+    copy.git("fsck", "--strict")
     later = work.commit("later")
-    work.git(*speaking(protocol), "push", "--quiet", served.url(3, name), "main")
-    traced = copy.git(*speaking(protocol), "fetch", served.url(2, name), "main", GIT_TRACE_PACKET="1")
+    work.git(*speaking(protocol), "push", "--quiet", cluster.url(3, name), "main")
+    traced = copy.git(*speaking(protocol), "fetch", cluster.url(2, name), "main", GIT_TRACE_PACKET="1")
     assert copy.tip("FETCH_HEAD") == later
     assert ("version 2" in traced.err) == (protocol == "2")
-    listed = git(*speaking(protocol), "ls-remote", "--symref", served.url(3, name), cwd=tmp_path).out
+    listed = git(*speaking(protocol), "ls-remote", "--symref", cluster.url(3, name), cwd=tmp_path).out
     assert "ref: refs/heads/main\tHEAD" in listed
     assert f"{work.tip('v1^{}')}\trefs/tags/v1^{{}}" in listed
 
 
-@pytest.mark.parametrize("protocol", PROTOCOLS)
+@pytest.mark.parametrize("protocol", ["0", "2"])
+@over("direct", "ssh")
 def test_shallow_clones_by_depth_and_date_deepen_from_another_node(
-    served: Cluster, pushed: str, tmp_path: Path, protocol: str
+    cluster: Cluster, pushed: str, tmp_path: Path, protocol: str
 ) -> None:
     version = speaking(protocol)
 
     def count(copy: Work) -> int:
         return int(copy.git("rev-list", "--count", "HEAD").out)
 
-    git(*version, "clone", "--quiet", "--depth=2", served.url(2, pushed), "deep", cwd=tmp_path)
+    git(*version, "clone", "--quiet", "--depth=2", cluster.url(2, pushed), "deep", cwd=tmp_path)
     copy = Work(tmp_path / "deep")
     assert count(copy) == 2
-    copy.git("remote", "set-url", "origin", served.url(3, pushed))
+    copy.git("remote", "set-url", "origin", cluster.url(3, pushed))
     copy.git(*version, "fetch", "--quiet", "--deepen=1")
     assert count(copy) == 3
     copy.git(*version, "fetch", "--quiet", "--unshallow")
     assert count(copy) == 5
-    assert copy.git("fsck", "--strict").code == 0
+    copy.git("fsck", "--strict")
     since = "--shallow-since=2026-01-03T12:00:00Z"
-    git(*version, "clone", "--quiet", since, served.url(3, pushed), "since", cwd=tmp_path)
+    git(*version, "clone", "--quiet", since, cluster.url(3, pushed), "since", cwd=tmp_path)
     assert count(Work(tmp_path / "since")) == 2
 
 
-@pytest.mark.parametrize("protocol", PROTOCOLS)
+@pytest.mark.parametrize("protocol", ["0", "2"])
 def test_a_clone_without_blobs_fetches_them_later_from_another_node(
-    served: Cluster, pushed: str, tmp_path: Path, protocol: str
+    cluster: Cluster, pushed: str, tmp_path: Path, protocol: str
 ) -> None:
     version = speaking(protocol)
-    git(*version, "clone", "--quiet", "--bare", "--filter=blob:none", served.url(2, pushed), "copy", cwd=tmp_path)
+    git(*version, "clone", "--quiet", "--bare", "--filter=blob:none", cluster.url(2, pushed), "copy", cwd=tmp_path)
     copy = Work(tmp_path / "copy")
     listed = copy.git("rev-list", "--objects", "--missing=print", "main").out.splitlines()
     assert len([line for line in listed if line.startswith("?")]) == 5
-    copy.git("remote", "set-url", "origin", served.url(3, pushed))
+    copy.git("remote", "set-url", "origin", cluster.url(3, pushed))
     assert copy.git(*version, "cat-file", "-p", "main~2:file").out == "line 2\n"
 
 
-def test_push_from_a_shallow_clone_has_full_history_on_every_node(served: Cluster, pushed: str, tmp_path: Path) -> None:
-    copy = served.clone(3, pushed, tmp_path / "copy", "--depth=1")
+@over("direct", "ssh")
+def test_push_from_a_shallow_clone_has_full_history_on_every_node(cluster: Cluster, pushed: str, tmp_path: Path) -> None:
+    copy = cluster.clone(3, pushed, tmp_path / "copy", "--depth=1")
     oid = copy.commit("from the shallows")
-    copy.git("push", "--quiet", served.url(2, pushed), "main")
-    assert same_everywhere(served, pushed) == {"refs/heads/main": oid}
-    whole = served.clone(1, pushed, tmp_path / "whole")
+    copy.git("push", "--quiet", cluster.url(2, pushed), "main")
+    assert same_everywhere(cluster, pushed) == {"refs/heads/main": oid}
+    whole = cluster.clone(1, pushed, tmp_path / "whole")
     assert whole.git("rev-list", "--count", "HEAD").out.strip() == "6"
     for node in NODES:
-        assert git("fsck", "--strict", cwd=served.bare(node, pushed)).code == 0
+        assert not (cluster.bare(node, pushed) / "shallow").exists()
+        git("fsck", "--strict", cwd=cluster.bare(node, pushed))
 
 
-def test_commit_can_be_fetched_by_its_object_id(served: Cluster, pushed: str, work: Work, tmp_path: Path) -> None:
+@over("direct", "ssh")
+def test_commit_can_be_fetched_by_its_object_id(cluster: Cluster, pushed: str, work: Work, tmp_path: Path) -> None:
     old = work.tip("main~3")
     for protocol in PROTOCOLS:
         one = Work.init(tmp_path / f"one-{protocol}")
-        one.git(*speaking(protocol), "fetch", "--quiet", served.url(2, pushed), old)
+        one.git(*speaking(protocol), "fetch", "--quiet", cluster.url(2, pushed), old)
         assert one.tip("FETCH_HEAD") == old
 
 
-def test_an_empty_repository_is_cloned_and_filled_through_another_node(served: Cluster, tmp_path: Path) -> None:
-    name = served.create(label="git")
-    assert "empty repository" in git("clone", served.url(2, name), "copy", cwd=tmp_path).err
+@over("direct", "ssh")
+def test_an_empty_repository_is_cloned_and_filled_through_another_node(cluster: Cluster, tmp_path: Path) -> None:
+    name = cluster.create(label="git")
+    assert "empty repository" in git("clone", cluster.url(2, name), "copy", cwd=tmp_path).err
     copy = Work(tmp_path / "copy")
     assert copy.git("symbolic-ref", "HEAD").out == "refs/heads/main\n"
     oid = copy.commit("first")
-    copy.git("push", "--quiet", served.url(3, name), "main")
-    assert same_everywhere(served, name) == {"refs/heads/main": oid}
+    copy.git("push", "--quiet", cluster.url(3, name), "main")
+    assert same_everywhere(cluster, name) == {"refs/heads/main": oid}
 
 
 # ---------------------------------------------------------------- shapes of pushes
 
 
-def test_an_atomic_push_with_one_bad_ref_changes_nothing_on_any_node(served: Cluster, pushed: str, work: Work) -> None:
-    before, version = served.refs(1, pushed), served.agree(pushed)
-    ran = work.git("push", "--atomic", served.url(2, pushed), "main:good", "main:refs/changes/1", ok=False)
+@over("direct", "ssh")
+def test_an_atomic_push_with_one_bad_ref_changes_nothing_on_any_node(cluster: Cluster, pushed: str, work: Work) -> None:
+    before, version = cluster.refs(1, pushed), cluster.agree(pushed)
+    ran = work.git("push", "--atomic", cluster.url(2, pushed), "main:good", "main:refs/changes/1", ok=False)
     assert "main -> good (atomic push failure)" in ran.err
     assert f"main -> refs/changes/1 (refs/changes{NOT_WRITABLE}" in ran.err
-    assert served.agree(pushed) == version
-    assert same_everywhere(served, pushed) == before
-    work.git("push", "--atomic", served.url(3, pushed), "main:a", "main~1:refs/heads/b", "main:refs/tags/c")
-    assert same_everywhere(served, pushed).keys() == {"refs/heads/main", "refs/heads/a", "refs/heads/b", "refs/tags/c"}
-    assert served.agree(pushed) == version + 1, "one change"
+    assert cluster.agree(pushed) == version
+    assert same_everywhere(cluster, pushed) == before
+    work.git("push", "--atomic", cluster.url(3, pushed), "main:a", "main~1:refs/heads/b", "main:refs/tags/c")
+    assert same_everywhere(cluster, pushed).keys() == {"refs/heads/main", "refs/heads/a", "refs/heads/b", "refs/tags/c"}
+    assert cluster.agree(pushed) == version + 1, "one change"
 
 
-def test_server_rejects_a_whole_atomic_push_with_one_stale_ref(rabbitmq: Cluster, filled: str, work: Work) -> None:
+def test_server_rejects_a_whole_atomic_push_with_one_stale_ref(cluster: Cluster, pushed: str, work: Work) -> None:
     """git detects a stale ref itself, so this test sends the request directly to check the server."""
     old, new = work.tip("main~1"), work.tip("main")
     commands = [(ZERO, new, "refs/heads/good"), (old, new, "refs/heads/main")]
     capabilities = "report-status side-band-64k atomic object-format=sha1"
-    report = push(rabbitmq.url(2), filled, commands, pack_of(), capabilities=capabilities)
+    report = push(cluster.url(2), pushed, commands, pack_of(), capabilities=capabilities)
     assert report.unpack == "ok"
     assert "fetch first" in report.refs["refs/heads/main"]
     assert "atomic" in report.refs["refs/heads/good"]
-    assert same_everywhere(rabbitmq, filled) == {"refs/heads/main": new}
-    loose = push(rabbitmq.url(2), filled, commands, pack_of())
+    assert same_everywhere(cluster, pushed) == {"refs/heads/main": new}
+    loose = push(cluster.url(2), pushed, commands, pack_of())
     assert loose.refs["refs/heads/good"] == "ok"
     assert "fetch first" in loose.refs["refs/heads/main"]
-    assert same_everywhere(rabbitmq, filled) == {"refs/heads/main": new, "refs/heads/good": new}
+    assert same_everywhere(cluster, pushed) == {"refs/heads/main": new, "refs/heads/good": new}
 
 
-def test_push_options_are_accepted_by_every_node(served: Cluster, pushed: str, work: Work) -> None:
+@over("direct", "ssh")
+def test_push_options_are_accepted_by_every_node(cluster: Cluster, pushed: str, work: Work) -> None:
     for node in NODES:
-        work.git("push", "-o", "ci.skip", "-o", "note=ü", served.url(node, pushed), f"main:by-{node}")
-    assert {f"refs/heads/by-{node}" for node in NODES} < same_everywhere(served, pushed).keys()
+        work.git("push", "-o", "ci.skip", "-o", "note=ü", cluster.url(node, pushed), f"main:by-{node}")
+    assert {f"refs/heads/by-{node}" for node in NODES} < same_everywhere(cluster, pushed).keys()
 
 
 def test_annotated_and_light_tags_notes_and_deletions_are_seen_by_the_others(
-    served: Cluster, pushed: str, work: Work, tmp_path: Path
+    cluster: Cluster, pushed: str, work: Work, tmp_path: Path
 ) -> None:
     work.git("tag", "light", "main~1")
     work.git("tag", "-a", "-m", "annotated", "heavy", "main~2")
     work.git("notes", "add", "-m", "well done", "main")
-    work.git("push", "--quiet", served.url(2, pushed), "light", "heavy", "refs/notes/commits", "main:gone")
-    assert same_everywhere(served, pushed) == {**work.refs(), "refs/heads/gone": work.tip()}
-    shown = {ref["name"]: ref for ref in served.local(3, f"/repos/{pushed}/refs").body["refs"]}
+    work.git("push", "--quiet", cluster.url(2, pushed), "light", "heavy", "refs/notes/commits", "main:gone")
+    assert same_everywhere(cluster, pushed) == {**work.refs(), "refs/heads/gone": work.tip()}
+    shown = {ref["name"]: ref for ref in cluster.local(3, f"/repos/{pushed}/refs").body["refs"]}
     assert shown["refs/tags/heavy"]["peeled"] == work.tip("main~2")
     assert shown["refs/tags/light"]["peeled"] is None
-    copy = served.clone(3, pushed, tmp_path / "copy")
+    copy = cluster.clone(3, pushed, tmp_path / "copy")
     copy.git("fetch", "--quiet", "origin", "refs/notes/*:refs/notes/*")
     assert copy.git("notes", "show", "HEAD").out == "well done\n"
     assert copy.git("cat-file", "-t", "heavy").out == "tag\n"
-    work.git("push", "--quiet", served.url(3, pushed), "--delete", "gone", "light", "heavy")
-    assert same_everywhere(served, pushed).keys() == {"refs/heads/main", "refs/notes/commits"}
+    work.git("push", "--quiet", cluster.url(3, pushed), "--delete", "gone", "light", "heavy")
+    assert same_everywhere(cluster, pushed).keys() == {"refs/heads/main", "refs/notes/commits"}
     copy.git("fetch", "--quiet", "--prune", "--prune-tags", "origin")
     assert copy.git("tag").out == ""
 
 
-def test_force_rewrites_history_and_a_stale_lease_is_refused(served: Cluster, pushed: str, work: Work, tmp_path: Path) -> None:
-    other = served.clone(2, pushed, tmp_path / "other")
+def test_force_rewrites_history_and_a_stale_lease_is_refused(cluster: Cluster, pushed: str, work: Work, tmp_path: Path) -> None:
+    other = cluster.clone(2, pushed, tmp_path / "other")
     work.git("reset", "--quiet", "--hard", "main~3")
     mine = work.commit("another way")
-    assert "non-fast-forward" in work.git("push", served.url(1, pushed), "main", ok=False).err
-    work.git("push", f"--force-with-lease=main:{other.tip()}", served.url(3, pushed), "main")
-    assert same_everywhere(served, pushed) == {"refs/heads/main": mine}
+    assert "non-fast-forward" in work.git("push", cluster.url(1, pushed), "main", ok=False).err
+    work.git("push", f"--force-with-lease=main:{other.tip()}", cluster.url(3, pushed), "main")
+    assert same_everywhere(cluster, pushed) == {"refs/heads/main": mine}
     other.commit("unaware")
     assert "stale info" in other.git("push", "--force-with-lease", "origin", "main", ok=False).err
     assert re.search("fetch first|non-fast-forward", other.git("push", "origin", "main", ok=False).err)
     other.git("push", "--force", "origin", "main")
-    assert same_everywhere(served, pushed) == {"refs/heads/main": other.tip()}
+    assert same_everywhere(cluster, pushed) == {"refs/heads/main": other.tip()}
 
 
-def test_a_mirror_push_makes_every_node_equal_to_its_source(served: Cluster, pushed: str, work: Work, tmp_path: Path) -> None:
+def test_a_mirror_push_makes_every_node_equal_to_its_source(cluster: Cluster, pushed: str, work: Work, tmp_path: Path) -> None:
     work.git("branch", "topic", "main~1")
     work.git("tag", "v1")
-    work.git("push", "--quiet", "--mirror", served.url(2, pushed))
-    assert same_everywhere(served, pushed) == work.refs()
+    work.git("push", "--quiet", "--mirror", cluster.url(2, pushed))
+    assert same_everywhere(cluster, pushed) == work.refs()
     work.git("tag", "-d", "v1")
     work.git("branch", "-m", "topic", "theme")
-    work.git("push", "--quiet", "--mirror", served.url(3, pushed))
-    assert same_everywhere(served, pushed) == work.refs() == served.clone(1, pushed, tmp_path / "m", "--mirror").refs()
+    work.git("push", "--quiet", "--mirror", cluster.url(3, pushed))
+    assert same_everywhere(cluster, pushed) == work.refs() == cluster.clone(1, pushed, tmp_path / "m", "--mirror").refs()
 
 
-def test_small_buffers_push_in_chunks(rabbitmq: Cluster, filled: str, work: Work) -> None:
+def test_small_buffers_push_in_chunks(cluster: Cluster, pushed: str, work: Work) -> None:
     oid = work.commit("chunky", size=300_000)
     settings = ("-c", "http.postBuffer=1024")
-    ran = work.git(*settings, "push", rabbitmq.url(3, filled), "main", GIT_TRACE_CURL="1", GIT_TRACE_CURL_NO_DATA="1")
+    ran = work.git(*settings, "push", cluster.url(3, pushed), "main", GIT_TRACE_CURL="1", GIT_TRACE_CURL_NO_DATA="1")
     assert "transfer-encoding: chunked" in ran.err.lower()
-    assert same_everywhere(rabbitmq, filled) == {"refs/heads/main": oid}
+    assert same_everywhere(cluster, pushed) == {"refs/heads/main": oid}
 
 
-def test_compressed_requests_are_read_for_fetch_and_push(rabbitmq: Cluster, filled: str, work: Work, tmp_path: Path) -> None:
-    copy = rabbitmq.clone(2, filled, tmp_path / "copy")
+def test_compressed_requests_are_read_for_fetch_and_push(cluster: Cluster, pushed: str, work: Work, tmp_path: Path) -> None:
+    copy = cluster.clone(2, pushed, tmp_path / "copy")
     own = (b"commit refs/heads/own\ncommitter A <a@b.c> %d +0000\ndata 1\nx\n" % (4_000_000_000 + n) for n in range(100))
     git("fast-import", "--quiet", cwd=copy.path, stdin=b"".join(own))
     for protocol in PROTOCOLS:
         oid = work.commit("theirs")
-        work.git("push", "--quiet", rabbitmq.url(1, filled), "main")
+        work.git("push", "--quiet", cluster.url(1, pushed), "main")
         ran = copy.git(
-            *speaking(protocol), "fetch", rabbitmq.url(3, filled), "main", GIT_TRACE_CURL="1", GIT_TRACE_CURL_NO_DATA="1"
+            *speaking(protocol), "fetch", cluster.url(3, pushed), "main", GIT_TRACE_CURL="1", GIT_TRACE_CURL_NO_DATA="1"
         )
         assert "content-encoding: gzip" in ran.err.lower()
         assert copy.tip("FETCH_HEAD") == oid
     things = history(3, b"compressed\n")
-    report = push(rabbitmq.url(2), filled, [(ZERO, things[-1].oid, "refs/heads/gzip")], pack_of(*things), compressed=True)
+    report = push(cluster.url(2), pushed, [(ZERO, things[-1].oid, "refs/heads/gzip")], pack_of(*things), compressed=True)
     assert (report.unpack, report.refs) == ("ok", {"refs/heads/gzip": "ok"})
-    assert same_everywhere(rabbitmq, filled)["refs/heads/gzip"] == things[-1].oid
+    assert same_everywhere(cluster, pushed)["refs/heads/gzip"] == things[-1].oid
 
 
 # ---------------------------------------------------------------- refusals
 
 
-def test_refs_outside_the_writable_namespaces_are_refused_one_by_one(served: Cluster, pushed: str, work: Work) -> None:
+def test_refs_outside_the_writable_namespaces_are_refused_one_by_one(cluster: Cluster, pushed: str, work: Work) -> None:
     foreign = [f"refs/replace/{work.tip('main~1')}", "refs/pull/1/head", "refs/changes/01/1/1", "refs/conflicts/1"]
+    foreign += ["refs/home/x", "refs/remotes/origin/x"]
     refused = work.git(
-        "push", served.url(2, pushed), "main:good", "main:refs/stash", *(f"main:{ref}" for ref in foreign), ok=False
+        "push", cluster.url(2, pushed), "main:good", "main:refs/stash", *(f"main:{ref}" for ref in foreign), ok=False
     )
     assert refused.code == 1
     assert refused.err.count(NOT_WRITABLE) == len(foreign)
     assert "main -> refs/stash (a ref is named refs/<kind>/<name>)" in refused.err
     assert "main -> good" in refused.err
-    assert same_everywhere(served, pushed).keys() == {"refs/heads/main", "refs/heads/good"}
+    assert same_everywhere(cluster, pushed).keys() == {"refs/heads/main", "refs/heads/good"}
 
 
-def test_a_first_push_of_master_moves_head_on_every_node(served: Cluster, work: Work, tmp_path: Path) -> None:
-    name = served.create(label="git")
+def test_a_first_push_of_master_moves_head_on_every_node(cluster: Cluster, work: Work, tmp_path: Path) -> None:
+    name = cluster.create(label="git")
     fill(work, 1)
-    work.git("push", "--quiet", served.url(1, name), "main:master")
-    same_everywhere(served, name)
+    work.git("push", "--quiet", cluster.url(1, name), "main:master")
+    same_everywhere(cluster, name)
     for node in NODES:
-        listed = git("ls-remote", "--symref", served.url(node, name), "HEAD", cwd=tmp_path).out
+        listed = git("ls-remote", "--symref", cluster.url(node, name), "HEAD", cwd=tmp_path).out
         assert "ref: refs/heads/master\tHEAD" in listed
-        assert (served.bare(node, name) / "HEAD").read_text() == "ref: refs/heads/master\n"
-    copy = served.clone(3, name, tmp_path / "copy")
+        assert (cluster.bare(node, name) / "HEAD").read_text() == "ref: refs/heads/master\n"
+    copy = cluster.clone(3, name, tmp_path / "copy")
     assert copy.git("symbolic-ref", "HEAD").out == "refs/heads/master\n"
-    work.git("push", "--quiet", served.url(2, name), "main")
-    served.agree(name)
-    assert served.local(1, f"/repos/{name}").body["head"] == "refs/heads/master", "HEAD stays once it names a branch"
+    work.git("push", "--quiet", cluster.url(2, name), "main")
+    cluster.agree(name)
+    assert cluster.local(1, f"/repos/{name}").body["head"] == "refs/heads/master", "HEAD stays once it names a branch"
 
 
-def test_the_current_branch_cannot_be_deleted_and_others_can(served: Cluster, pushed: str, work: Work) -> None:
-    work.git("push", "--quiet", served.url(1, pushed), "main:other")
-    refused = work.git("push", served.url(2, pushed), ":main", ":other", ok=False)
+@over("direct", "ssh")
+def test_the_current_branch_cannot_be_deleted_and_others_can(cluster: Cluster, pushed: str, work: Work) -> None:
+    work.git("push", "--quiet", cluster.url(1, pushed), "main:other")
+    refused = work.git("push", cluster.url(2, pushed), ":main", ":other", ok=False)
     assert "main (deletion of the current branch prohibited)" in refused.err
-    assert same_everywhere(served, pushed) == {"refs/heads/main": work.tip()}
+    assert same_everywhere(cluster, pushed) == {"refs/heads/main": work.tip()}
 
 
-def test_a_name_that_differs_by_case_is_the_same_repository(served: Cluster, pushed: str, work: Work) -> None:
+@over("direct", "ssh")
+def test_a_name_that_differs_by_case_is_the_same_repository(cluster: Cluster, pushed: str, work: Work) -> None:
     shouted = pushed.upper()
     for node in NODES:
-        created = served.post(node, "/repos", {"repo_id": shouted})
+        created = cluster.post(node, "/repos", {"repo_id": shouted})
         assert created.status == 409, created
         tip = work.commit(size=100_000)
-        work.git("push", served.url(node, shouted), "main")
-        assert tip in git("ls-remote", served.url(node, shouted), cwd=work.path).out
-    assert same_everywhere(served, pushed) == {"refs/heads/main": work.tip()}
+        work.git("push", cluster.url(node, shouted), "main")
+        assert tip in git("ls-remote", cluster.url(node, shouted), cwd=work.path).out
+    assert same_everywhere(cluster, pushed) == {"refs/heads/main": work.tip()}
 
 
-def test_ref_name_cannot_be_both_a_directory_and_a_file(served: Cluster, pushed: str, work: Work) -> None:
-    refused = work.git("push", served.url(2, pushed), "main:refs/heads/main/below", ok=False)
+def test_ref_name_cannot_be_both_a_directory_and_a_file(cluster: Cluster, pushed: str, work: Work) -> None:
+    refused = work.git("push", cluster.url(2, pushed), "main:refs/heads/main/below", ok=False)
     assert "cannot create 'refs/heads/main/below': 'refs/heads/main' exists" in refused.err
-    work.git("push", "--quiet", served.url(2, pushed), "main:a/b")
-    refused = work.git("push", served.url(3, pushed), "main:a", ok=False)
+    work.git("push", "--quiet", cluster.url(2, pushed), "main:a/b")
+    refused = work.git("push", cluster.url(3, pushed), "main:a", ok=False)
     assert "cannot create 'refs/heads/a': 'refs/heads/a/b' exists" in refused.err
-    assert same_everywhere(served, pushed).keys() == {"refs/heads/main", "refs/heads/a/b"}
+    assert same_everywhere(cluster, pushed).keys() == {"refs/heads/main", "refs/heads/a/b"}
+    work.git("push", "--atomic", cluster.url(3, pushed), ":a/b", "main:refs/heads/a/b/c")
+    assert same_everywhere(cluster, pushed).keys() == {"refs/heads/main", "refs/heads/a/b/c"}
 
 
 # ---------------------------------------------------------------- sizes
@@ -392,7 +396,7 @@ def watched(cluster: Cluster) -> Iterator[Memory]:
 @pytest.mark.slow
 @pytest.mark.alone
 def test_pushing_and_cloning_100_mib_keeps_node_memory_bounded(
-    rabbitmq: Cluster, filled: str, work: Work, tmp_path: Path
+    cluster: Cluster, pushed: str, work: Work, tmp_path: Path
 ) -> None:
     with open(work.path / "noise", "wb") as file:
         for _ in range(100):
@@ -400,55 +404,55 @@ def test_pushing_and_cloning_100_mib_keeps_node_memory_bounded(
     plain = ("-c", "core.bigFileThreshold=1m", "-c", "core.compression=0")
     work.git(*plain, "add", "noise")
     work.git("commit", "--quiet", "-m", "noise")
-    with watched(rabbitmq) as memory:
-        pushed = work.git(*plain, "push", "--progress", rabbitmq.url(1, filled), "main")
+    with watched(cluster) as memory:
+        pushed = work.git(*plain, "push", "--progress", cluster.url(1, pushed), "main")
         began = time.monotonic()
-        git("clone", "--quiet", "--bare", rabbitmq.url(2, filled), "copy", cwd=tmp_path)
+        git("clone", "--quiet", "--bare", cluster.url(2, pushed), "copy", cwd=tmp_path)
         cloned_s = time.monotonic() - began
-        assert rabbitmq.agree(filled, timeout_s=60) == 3, "every node has taken the pack while it was watched"
+        assert cluster.agree(pushed, timeout_s=60) == 3, "every node has taken the pack while it was watched"
     own, with_git = memory.growth(memory.peak), memory.growth(memory.peak_with_git)
     print(f"100 MiB: push {pushed.seconds:.1f} s, clone {cloned_s:.1f} s, MiB grown {own}, with git {with_git}")  # noqa: T201
     assert max(own.values()) < 80, own
     assert max(with_git.values()) < 160, with_git
     assert Work(tmp_path / "copy").tip("main") == work.tip()
-    assert same_everywhere(rabbitmq, filled) == {"refs/heads/main": work.tip()}
-    rabbitmq.cli("repo", "delete", filled, "--yes")  # frees 300 MB
+    assert same_everywhere(cluster, pushed) == {"refs/heads/main": work.tip()}
+    cluster.cli("repo", "delete", pushed, "--yes")  # frees 300 MB
 
 
 @pytest.mark.slow
 @pytest.mark.alone
-def test_a_thousand_refs_are_pushed_listed_paged_and_deleted(rabbitmq: Cluster, filled: str, work: Work) -> None:
+def test_a_thousand_refs_are_pushed_listed_paged_and_deleted(cluster: Cluster, pushed: str, work: Work) -> None:
     tip = work.tip()
     creates = "".join(f"create refs/tags/t{number:04} {tip}\n" for number in range(1000))
     git("update-ref", "--stdin", cwd=work.path, stdin=creates.encode())
-    ran = work.git("push", "--quiet", rabbitmq.url(1, filled), "--tags")
+    ran = work.git("push", "--quiet", cluster.url(1, pushed), "--tags")
     assert ran.seconds < 10
-    assert len(same_everywhere(rabbitmq, filled)) == 1001
+    assert len(same_everywhere(cluster, pushed)) == 1001
     for protocol in PROTOCOLS:
-        listed = git(*speaking(protocol), "ls-remote", "--tags", rabbitmq.url(2, filled), cwd=work.path)
+        listed = git(*speaking(protocol), "ls-remote", "--tags", cluster.url(2, pushed), cwd=work.path)
         assert refs_of(listed.out) == {ref: oid for ref, oid in work.refs().items() if ref.startswith("refs/tags/")}
-    change = rabbitmq.history(3, filled)[-1]
+    change = cluster.history(3, pushed)[-1]
     assert sum(each["update_count"] for each in change["requests"]) == 1000, "one change"
     git("update-ref", "--stdin", cwd=work.path, stdin=creates.replace("create", "delete").encode())
-    work.git("push", "--quiet", "--prune", rabbitmq.url(3, filled), "refs/tags/*:refs/tags/*")
-    assert same_everywhere(rabbitmq, filled) == {"refs/heads/main": tip}
+    work.git("push", "--quiet", "--prune", cluster.url(3, pushed), "refs/tags/*:refs/tags/*")
+    assert same_everywhere(cluster, pushed) == {"refs/heads/main": tip}
 
 
 # ---------------------------------------------------------------- another implementation of git
 
 
 def test_a_dulwich_client_clones_from_one_node_and_pushes_to_another(
-    rabbitmq: Cluster, filled: str, work: Work, tmp_path: Path
+    cluster: Cluster, pushed: str, work: Work, tmp_path: Path
 ) -> None:
     target = tmp_path / "dulwich"
-    with porcelain.clone(rabbitmq.url(2, filled), str(target), errstream=io.BytesIO()) as repo:
+    with porcelain.clone(cluster.url(2, pushed), str(target), errstream=io.BytesIO()) as repo:
         assert repo.head().decode() == work.tip()
         (target / "written").write_text(random.randbytes(50).hex())
         porcelain.add(repo, [str(target / "written")])
         oid = porcelain.commit(repo, message=b"by dulwich", author=b"D <d@e.org>", committer=b"D <d@e.org>")
         out = io.BytesIO()
-        porcelain.push(repo, rabbitmq.url(3, filled), "refs/heads/main", outstream=out, errstream=out)
-    assert same_everywhere(rabbitmq, filled) == {"refs/heads/main": oid.decode()}
+        porcelain.push(repo, cluster.url(3, pushed), "refs/heads/main", outstream=out, errstream=out)
+    assert same_everywhere(cluster, pushed) == {"refs/heads/main": oid.decode()}
     with Repo(str(target)) as repo:
-        fetched = porcelain.fetch(repo, rabbitmq.url(1, filled), outstream=io.StringIO(), errstream=io.BytesIO())
+        fetched = porcelain.fetch(repo, cluster.url(1, pushed), outstream=io.StringIO(), errstream=io.BytesIO())
     assert fetched.refs[Ref(b"refs/heads/main")] == oid

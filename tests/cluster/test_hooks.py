@@ -16,7 +16,8 @@ from node.command.client import request
 from node.command.local.home import METRICS_ABOVE
 from node.command.output import Exit
 from tests import ROOT
-from tests.support.cluster.harness import NODES, UP_TIMEOUT_S, Cluster, Ran, Work, free_port_range, wait
+from tests.support.cluster.harness import NODES, UP_TIMEOUT_S, Cluster, Ran, Work, free_port_range
+from tests.support.waiting import wait
 
 pytestmark = pytest.mark.cluster
 
@@ -81,7 +82,7 @@ def people(tmp_path: Path) -> Iterator[People]:
 def test_a_hook_works_from_its_first_event_to_its_removal(people: People, tmp_path: Path) -> None:
     cluster, add = people.cluster, f"hook add ci {people.target}/s3cr3t --repos"
     people.types("bob", "repo create bob/web")
-    refused = people.types("bob", "hook add ci http://169.254.169.254/ --repos bob/*", ok=False)
+    refused = people.types("bob", f"hook add ci {cluster.url(1)}/ --repos bob/*", ok=False)
     assert (refused.code, "is not in hook_targets" in refused.err) == (Exit.USAGE, True)
     assert "needs admin on bob" in people.types("eve", f"{add} bob/*", ok=False).err
     (secret,) = re.findall(r"(whsec_\S+) +\(shown once\)", people.types("bob", f"{add} Bob/*").out)

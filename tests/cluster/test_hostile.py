@@ -30,9 +30,11 @@ from node.protocol.model.certificate import Certificate, SignedVote
 from node.protocol.model.change import Change, ChangeKind, RefUpdate, Request
 from node.protocol.model.ids import Ballot, Digest, NodeId, Oid, Position, RefName, RepoId, TxnId
 from node.protocol.recovery.epochs import JournalEpoch
-from tests.support.cluster.harness import NODES, Cluster, Work, git, timed, wait
+from tests.cluster import over
+from tests.support.cluster.harness import NODES, Cluster, Work, git, timed
 from tests.support.values.broker import codec
 from tests.support.values.git import Thing, blob, commit, history, pack_of, ref_delta, tree, varint
+from tests.support.waiting import wait
 from tests.support.wire import ZERO, Reply, call, call_json, push, push_body, push_request
 
 pytestmark = pytest.mark.cluster
@@ -502,6 +504,7 @@ def test_messages_signed_with_an_unknown_key_are_refused_and_change_nothing(aime
     assert_nobody_was_moved(cluster, name, work)
 
 
+@over("rabbitmq", "direct")
 def test_a_genuine_message_is_accepted_only_unmodified_and_by_its_receiver(aimed: tuple[Cluster, str], work: Work) -> None:
     cluster, name = aimed
     peer = Forger(cluster, name, key_of=2)

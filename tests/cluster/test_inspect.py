@@ -10,7 +10,8 @@ import pytest
 
 from broker.topology import OPERATOR
 from node.command.local.home import Home
-from tests.support.cluster.harness import Cluster, Work, wait
+from tests.support.cluster.harness import Cluster, Work
+from tests.support.waiting import wait
 from tests.support.wire import Reply, call_json
 
 pytestmark = pytest.mark.cluster

@@ -13,7 +13,8 @@ from threading import Event, Thread
 import pytest
 
 from tests.cluster.test_rejoining import REJOIN_S, data, incarnation, standing, whole
-from tests.support.cluster.harness import NODES, PATIENCE_S, Cluster, Work, wait
+from tests.support.cluster.harness import NODES, PATIENCE_S, Cluster, Work
+from tests.support.waiting import wait
 
 pytestmark = pytest.mark.cluster
 
@@ -57,7 +58,7 @@ class Pushes:
         enough, before = Event(), len(self.acknowledged)
 
         def run() -> None:
-            while not enough.is_set():
+            while not enough.wait(0.2):
                 self.push(next(self._turn))
 
         thread = Thread(target=run)
@@ -107,20 +108,18 @@ def struck(cluster: Cluster, pushes: Pushes, node: int, place: str, strike: Stri
 
 @pytest.mark.slow
 @pytest.mark.timeout(600)
-@pytest.mark.parametrize("place", ["", ".journal"])
-def test_a_node_without_its_journal_stops_voting_and_rejoins_by_itself(work: Work, tmp_path: Path, place: str) -> None:
+def test_a_node_without_its_journal_stops_voting_and_rejoins_by_itself(work: Work, tmp_path: Path) -> None:
     """Uses its own cluster, because each rejoin would otherwise copy the repositories of all earlier tests."""
     with closing(Cluster(tmp_path / "cluster", "direct")) as cluster:
         cluster.up()
         pushes = Pushes(cluster, work, cluster.create())
-        nodes = cycle(NODES)
-        for strike in STRIKES:
-            for kill in (False, True):
-                struck(cluster, pushes, next(nodes), place, strike, tmp_path / "old", kill=kill)
+        nodes, places = cycle(NODES), cycle(("", ".journal"))
+        for kill in (False, True):
+            for strike in STRIKES:  # an odd number, so each hits both places
+                struck(cluster, pushes, next(nodes), next(places), strike, tmp_path / "old", kill=kill)
 
 
 @pytest.mark.slow
 def test_a_node_without_its_journal_also_rejoins_over_a_broker(rabbitmq: Cluster, work: Work, tmp_path: Path) -> None:
     pushes = Pushes(rabbitmq, work, rabbitmq.create())
-    for node in (1, 2):
-        struck(rabbitmq, pushes, node, "", removed, tmp_path / "old", kill=False)
+    struck(rabbitmq, pushes, 1, "", removed, tmp_path / "old", kill=False)

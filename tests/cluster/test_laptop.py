@@ -8,8 +8,8 @@ import sys
 import pytest
 
 from tests.cluster.test_machines import Machines
-from tests.support.cluster.harness import wait
 from tests.support.fakes.command_cluster import base_port
+from tests.support.waiting import wait
 
 
 @pytest.mark.slow

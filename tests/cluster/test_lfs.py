@@ -9,10 +9,11 @@ from urllib.request import urlopen
 import pytest
 
 from node.command.client import request
-from tests.support.cluster.harness import NODES, PATIENCE_S, Cluster, Work, git, wait
+from tests.support.cluster.harness import NODES, PATIENCE_S, Cluster, Work, git
 from tests.support.cluster.over_ssh import SshCluster
 from tests.support.values.lfs import FILTER, file_of
 from tests.support.values.ssh import need
+from tests.support.waiting import wait
 
 pytestmark = pytest.mark.cluster
 

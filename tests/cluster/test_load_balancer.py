@@ -11,11 +11,13 @@ from pathlib import Path
 import pytest
 
 from node.command.client import NodeSilent, get
+from tests import ROOT
 from tests.cluster.test_machines import Machines
-from tests.support.cluster.harness import git, wait
+from tests.support.cluster.harness import git
 from tests.support.fakes.command_cluster import base_port
+from tests.support.waiting import wait
 
-PAGE = Path(__file__).parents[2] / "docs" / "scaling.md"
+PAGE = ROOT / "docs" / "scaling.md"
 
 
 @pytest.mark.slow

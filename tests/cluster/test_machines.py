@@ -20,8 +20,9 @@ from node.command.output import CommandError
 from node.command.recovery.verify import verify
 from node.membership.vouchers import FORGOTTEN
 from node.storage.node_list import DiskFolder, load_nodes
-from tests.support.cluster.harness import git, wait
+from tests.support.cluster.harness import git
 from tests.support.fakes.command_cluster import Recorder, base_port
+from tests.support.waiting import wait
 
 
 class Machines:

@@ -10,8 +10,9 @@ from urllib.parse import quote
 
 import pytest
 
-from tests.support.cluster.harness import NODES, PATIENCE_S, Cluster, Work, wait
+from tests.support.cluster.harness import NODES, PATIENCE_S, Cluster, Work
 from tests.support.metrics import Figures
+from tests.support.waiting import wait
 
 pytestmark = pytest.mark.cluster
 

@@ -15,8 +15,9 @@ from node.command.deploy.machines import init_machines
 from node.command.local import sockets
 from node.command.local.home import Home
 from node.command.remote.trust import trusting
-from tests.support.cluster.harness import Cluster, free_port_range, wait
+from tests.support.cluster.harness import Cluster, free_port_range
 from tests.support.fakes.command_cluster import Recorder
+from tests.support.waiting import wait
 
 pytestmark = pytest.mark.slow
 

@@ -9,14 +9,16 @@ import pytest
 from node.command.credential_store import CredentialStore
 from node.command.drill.push import ZERO, commit
 from tests.longruns.private_pages import PUBLIC, Browser, watch
-from tests.support.cluster.lab import Lab, lab, wait
+from tests.support.cluster.lab import Lab, lab
+from tests.support.waiting import wait
 
 pytestmark = pytest.mark.cluster
 
 
 def says(browser: Browser, node: int, *words: str) -> None:
     began_at = time.monotonic()
-    seen_at = wait(lambda: all(each in browser.get(node, "/-/cluster").words for each in words), 60, str(words), 0.1)
+    wait(lambda: all(each in browser.get(node, "/-/cluster").words for each in words), 60, str(words), 0.1)
+    seen_at = time.monotonic()
     sys.stdout.write(f"node-{node} after {seen_at - began_at:.2f} s: {words}\n")
 
 

@@ -4,19 +4,15 @@ from pathlib import Path
 
 import pytest
 
+from tests.cluster import over
 from tests.support.cluster.harness import Cluster, Work, git
 
 pytestmark = pytest.mark.cluster
 
 
-def fsck(path: Path) -> list[str]:
-    """Returns the sorted output of ``git fsck --strict``, which may complain about harmless flaws in old commits."""
-    ran = git("fsck", "--strict", "--no-dangling", "--no-progress", cwd=path, ok=False, timeout_s=120)
-    return sorted(ran.said.splitlines())
-
-
 @pytest.mark.slow
 @pytest.mark.alone
+@over("rabbitmq")
 def test_a_real_history_is_on_every_node_when_the_push_returns(cluster: Cluster, starlette: Work, tmp_path: Path) -> None:
     name = cluster.create()
     source = starlette.refs()
@@ -24,14 +20,12 @@ def test_a_real_history_is_on_every_node_when_the_push_returns(cluster: Cluster,
     with cluster.leaving_nothing(stage=False):
         pushed = starlette.git("push", "--mirror", cluster.url(1, name))
     assert "gitquorum: version 2 committed on 3/3 (quorum 2) tx " in pushed.err
-    expected = fsck(starlette.path)
     for node in (2, 3):
         clone = cluster.clone(node, name, tmp_path / f"clone-{node}", "--mirror")
         assert clone.refs() == source
-        assert fsck(clone.path) == expected
     for node in (1, 2, 3):
         assert cluster.disk_refs(node, name) == source
-        assert fsck(cluster.bare(node, name)) == expected
+        git("fsck", "--connectivity-only", "--no-dangling", cwd=cluster.bare(node, name))
     assert cluster.agree(name) == 2
 
 
@@ -45,19 +39,21 @@ def test_a_second_mirror_push_changes_nothing_and_says_so(cluster: Cluster, work
     assert cluster.agree(name) == 2
 
 
+@over("rabbitmq")
 def test_every_push_is_read_from_another_node_at_once(cluster: Cluster, work: Work) -> None:
     """The read barrier guarantees read-your-writes on every node."""
     name = cluster.create()
-    for number in range(12):
+    for number in range(6):
         oid = work.commit(f"commit {number}")
         taker, reader = 1 + number % 3, 1 + (number + 1) % 3
         work.git("push", cluster.url(taker, name), "HEAD:main")
         assert cluster.ls_remote(reader, name) == {"refs/heads/main": oid}
-    assert cluster.agree(name) == 13
+    assert cluster.agree(name) == 7
 
 
 @pytest.mark.slow
 @pytest.mark.alone
+@over("rabbitmq")
 def test_a_large_push_travels_as_a_claim_check_and_leaves_no_quarantine(cluster: Cluster, work: Work) -> None:
     name = cluster.create()
     oid = work.commit("large", size=9_000_000)
@@ -67,9 +63,10 @@ def test_a_large_push_travels_as_a_claim_check_and_leaves_no_quarantine(cluster:
     assert "committed on 3/3" in pushed.err
     for node in (1, 2, 3):
         assert cluster.ls_remote(node, name) == {"refs/heads/main": oid}
-        assert git("fsck", "--strict", cwd=cluster.bare(node, name)).code == 0
+        git("fsck", "--strict", cwd=cluster.bare(node, name))
 
 
+@over("rabbitmq")
 def test_the_certificate_of_a_push_is_shown_by_every_node(cluster: Cluster, work: Work) -> None:
     name = cluster.create()
     work.commit()

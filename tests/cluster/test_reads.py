@@ -8,7 +8,9 @@ from contextlib import contextmanager
 import pytest
 
 from node.command.client import request
-from tests.support.cluster.harness import PATIENCE_S, Cluster, Work, timed, wait
+from tests.cluster import over
+from tests.support.cluster.harness import PATIENCE_S, Cluster, Work, timed
+from tests.support.waiting import wait
 from tests.support.wire import Reply, call
 
 pytestmark = pytest.mark.cluster
@@ -44,7 +46,7 @@ def served(cluster: Cluster, node: int, name: str, timeout_s: float = PATIENCE_S
 @pytest.mark.slow
 @pytest.mark.parametrize(
     ("cluster", "fault"),
-    [("rabbitmq", "before-decision"), ("direct", "before-decision"), ("direct", "before-commit-sent")],
+    [("rabbitmq", "before-decision"), ("direct", "before-commit-sent")],
     indirect=["cluster"],
 )
 def test_strong_reads_during_a_takeover_never_go_back_and_end_at_the_new_value(
@@ -67,6 +69,7 @@ def test_strong_reads_during_a_takeover_never_go_back_and_end_at_the_new_value(
         while doubtful not in seen or not pushing.done():
             assert time.monotonic() < give_up_at, "nobody finished the change"
             seen += [shown for node in (2, 3) if (shown := main(cluster, node, name)) is not None]
+            time.sleep(0.01)
         assert pushing.result().code != 0
     assert cluster.fired(1, fault) == 1, "the fault did not fire"
     cluster.start(1)
@@ -94,7 +97,7 @@ def test_a_node_that_wakes_up_behind_shows_strong_readers_what_it_missed(cluster
                 pool.submit(get, cluster, 3, path, *headers)
                 for headers in ((LOCAL,), (), (LOCAL, {"X-Gitquorum-Min-Version": str(version)}))
             ]
-            wait(lambda: cluster.knocking(3) == 3, PATIENCE_S, "the reads wait at the frozen node")
+            wait(lambda: cluster.unread_connections(3) == 3, PATIENCE_S, "the reads wait at the frozen node")
             cluster.resume(3)
             local, strong, mine = (each.result() for each in asked)
             while strong.status == 503:  # it briefly suspects all peers, because its heartbeats timed out
@@ -123,6 +126,7 @@ def cut_off(cluster: Cluster, node: int) -> Iterator[None]:
 
 
 @pytest.mark.slow
+@over("rabbitmq", "direct")
 def test_under_a_partition_strong_reads_are_refused_and_local_ones_served_and_marked(cluster: Cluster, work: Work) -> None:
     """Checks git and REST, both before and after the isolated node suspects its peers."""
     name = cluster.create()

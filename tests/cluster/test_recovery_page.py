@@ -13,9 +13,11 @@ import pytest
 from node.command.local.down import down
 from node.command.local.home import FOLDER, Home
 from node.command.output import Output
-from tests.cluster.test_tutorial import GITCONFIG, ROOT
-from tests.support.cluster.harness import UP_TIMEOUT_S, free_port_range, wait
+from tests import ROOT
+from tests.cluster.test_tutorial import GITCONFIG
+from tests.support.cluster.harness import UP_TIMEOUT_S, free_port_range
 from tests.support.transcript import Shell
+from tests.support.waiting import wait
 
 SECTIONS = {
     section.partition("\n")[0]: [line for block in blocks for line in block.splitlines()]
@@ -65,10 +67,10 @@ class Operator:
             (self.home / node / "data").mkdir()
 
     def doctor_says(self, words):
-        wait(lambda: words in self.run("gitquorum doctor", (0, 1)).output, 60, f"doctor says: {words}")
+        wait(lambda: words in self.run("gitquorum doctor", (0, 1)).output, 60, f"doctor says: {words}", 2)
 
     def is_healthy(self, name="acme/web", ref="main"):
-        wait(lambda: self.run("gitquorum doctor", (0, 1)).code == 0, 60, "doctor is content")
+        wait(lambda: self.run("gitquorum doctor", (0, 1)).code == 0, 60, "doctor finds no problem", 2)
         self.run(f"git ls-remote --exit-code http://127.0.0.1:3001/{name}.git {ref}")
 
 

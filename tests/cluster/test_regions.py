@@ -18,11 +18,12 @@ from tests.longruns.regions.deployment import FAR, deployment
 from tests.longruns.regions.outposts import outposts
 from tests.longruns.regions.pairs import pairs
 from tests.longruns.regions.recovery import recovery
-from tests.support.cluster.harness import PATIENCE_S, Work, git, wait
+from tests.support.cluster.harness import PATIENCE_S, Work, git
 from tests.support.values.lfs import FILTER, file_of
 from tests.support.values.ssh import need, new_key, ssh_command
+from tests.support.waiting import wait
 
-pytestmark = [pytest.mark.cluster, pytest.mark.slow, pytest.mark.lent("regions")]
+pytestmark = [pytest.mark.cluster, pytest.mark.slow, pytest.mark.xdist_group("regions")]
 
 
 @pytest.fixture(scope="module")

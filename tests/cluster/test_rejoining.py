@@ -15,7 +15,8 @@ import pytest
 from node.command.client import NodeSilent, get
 from node.command.local import processes
 from node.command.local.home import Home
-from tests.support.cluster.harness import Cluster, Work, free_port_range, wait
+from tests.support.cluster.harness import Cluster, Work, free_port_range
+from tests.support.waiting import wait
 
 pytestmark = pytest.mark.cluster
 

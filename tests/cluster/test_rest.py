@@ -13,7 +13,8 @@ from node.config import Config
 from node.crypto.keys import Keyring, read_private
 from node.protocol.model.certificate import Certificate, SignedVote
 from node.protocol.model.ids import Ballot, Digest, NodeId, Position, RepoId
-from tests.support.cluster.harness import DEADLINE_S, NODES, Cluster, Work, timed, wait
+from tests.support.cluster.harness import DEADLINE_S, NODES, Cluster, Work, timed
+from tests.support.waiting import wait
 from tests.support.wire import Reply, call, call_json
 
 pytestmark = pytest.mark.cluster

@@ -20,10 +20,11 @@ from node.command.local import git_credentials, processes, sockets
 from node.command.local.down import down
 from node.command.local.home import SSH_ABOVE, Home
 from node.command.local.up import UpOptions, up, wait_ready
-from tests.support.cluster.harness import Cluster, Work, free_port_range, git, wait
+from tests.support.cluster.harness import Cluster, Work, free_port_range, git
 from tests.support.fakes.command_cluster import Recorder
 from tests.support.interruptions import killed_at_each_step
 from tests.support.values.ssh import need, new_key, ssh_command
+from tests.support.waiting import wait
 
 pytestmark = [pytest.mark.slow, pytest.mark.long]
 

@@ -14,9 +14,10 @@ from standardwebhooks import Webhook, WebhookVerificationError
 from node.__main__ import main
 from node.command.deploy.machines import init_machines
 from node.command.output import Exit
-from tests.support.cluster.harness import free_port_range, git_environment, wait
+from tests.support.cluster.harness import free_port_range, git_environment
 from tests.support.fakes.command_cluster import Recorder
 from tests.support.fakes.hooks import HttpReceiver
+from tests.support.waiting import wait
 
 pytestmark = [pytest.mark.slow, pytest.mark.long]
 

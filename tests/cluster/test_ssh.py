@@ -16,9 +16,10 @@ from node.access.ssh_keys import fingerprint_of_line
 from node.command.local.home import write_private_text
 from node.command.output import Exit
 from node.crypto.host_keys import new_pair, read_host_keys
-from tests.support.cluster.harness import NODES, PATIENCE_S, Ran, Work, git, git_environment, run, wait
+from tests.support.cluster.harness import NODES, PATIENCE_S, Ran, Work, git, git_environment, run
 from tests.support.cluster.over_ssh import SshCluster
 from tests.support.values.ssh import SSH, need, new_key, ssh_command
+from tests.support.waiting import wait
 
 pytestmark = pytest.mark.cluster
 

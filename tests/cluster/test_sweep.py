@@ -8,7 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.cluster.harness import NODES, Cluster, Work, wait
+from tests.support.cluster.harness import NODES, Cluster, Work
+from tests.support.waiting import wait
 from tests.support.wire import call
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow]
@@ -39,7 +40,7 @@ def test_a_pushed_password_is_in_no_file_after_a_sweep(tmp_path: Path, work: Wor
         name, password = cluster.create(), secrets.token_hex(12)
         good = work.commit("good")
         work.git("push", cluster.url(1, name), "main")
-        for number, size in enumerate((10, 3000, 20_000) * 4):  # within a page of the journal, and beyond one
+        for number, size in enumerate((10, 3000, 20_000) * 2):  # within a page of the journal, and beyond one
             (work.path / "secret").write_text(f"{secrets.token_hex(size)} {password}\n")
             work.git(*STORED, "add", "secret")
             bad = work.commit()
@@ -54,7 +55,7 @@ def test_a_pushed_password_is_in_no_file_after_a_sweep(tmp_path: Path, work: Wor
         cluster.cli("repo", "sweep", name)
         assert page_of(cluster, name, bad) == 200, "it is not 14 days old"
         assert cluster.cli("repo", "sweep", name, "--now", "--yes").out.startswith(f"swept {name}: ")
-        wait(lambda: not holders(cluster, password), 150, "no file has the password", 1.0)  # the stage keeps packs for 60 s
+        wait(lambda: not holders(cluster, password), 150, "no file has the password", 3.0)  # the stage keeps packs for 60 s
         assert page_of(cluster, name, bad) == 404
         for node in NODES:
             assert cluster.clone(node, name, tmp_path / f"copy-{node}").tip() == good

@@ -3,10 +3,10 @@
 import re
 import sys
 from contextlib import closing
-from pathlib import Path
 
 import pytest
 
+from tests import ROOT
 from tests.longruns.slow_pushes import TROUBLES
 from tests.support.cluster.harness import Work, git_environment
 from tests.support.cluster.lab import lab
@@ -14,9 +14,7 @@ from tests.support.transcript import Comparer, Shell, steps
 
 pytestmark = pytest.mark.cluster
 
-PAGE = (
-    (Path(__file__).parents[2] / "docs/troubleshooting.md").read_text().partition("### A push is slow")[2].partition("\n#")[0]
-)
+PAGE = (ROOT / "docs/troubleshooting.md").read_text().partition("### A push is slow")[2].partition("\n#")[0]
 TRIES = 8
 """On a busy machine another node may really be the slowest, and ``tx show`` then names that one."""
 

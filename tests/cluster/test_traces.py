@@ -7,8 +7,9 @@ import pytest
 from node.command.drill.push import ZERO, Client, Fate, commit
 from node.telemetry.spans import trace_id
 from tests.cluster.test_metrics import scraped
-from tests.support.cluster.harness import Cluster, Work, wait
+from tests.support.cluster.harness import Cluster, Work
 from tests.support.fakes.otlp import attributes, receiver
+from tests.support.waiting import wait
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 

@@ -12,8 +12,9 @@ from node.ports.errors import PeerUnreachable
 from node.protocol.messages import Claim, Refused, TransportReply, TransportRequest
 from node.protocol.model.ids import NodeId
 from tests.support.cluster.brokers import GHOST, ONE, THREE, TWO, Broker
-from tests.support.cluster.transports import PATIENCE_S, RINGS, amqp_cluster, codec, direct_cluster, until
+from tests.support.cluster.transports import PATIENCE_S, RINGS, amqp_cluster, codec, direct_cluster
 from tests.support.values.broker import claim, keyrings, prepare, refused
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.cluster
 
@@ -63,7 +64,7 @@ async def test_messages_posted_together_arrive_in_batches_of_up_to_64(cluster: A
 async def test_a_peer_that_never_started_is_reported_unreachable_at_once(cluster: Any) -> None:
     one = await cluster.start(ONE)
     one.post(GHOST, claim())
-    await until(lambda: one.lost, one)
+    await until(lambda: one.lost, PATIENCE_S, 0.02)
     ((node, reason),) = one.lost
     assert node == GHOST
     assert re.search("has no queue at the broker|cannot be reached", reason)
@@ -81,7 +82,7 @@ async def test_forged_messages_are_dropped_and_counted(cluster: Any) -> None:
     forger._signer = keyrings("node-1")[ONE]
     one, two = await cluster.start(ONE, its_codec=forger), await cluster.start(TWO)
     one.post(TWO, claim(), claim())
-    await until(lambda: cluster.received(TWO).refused, one)
+    await until(lambda: cluster.received(TWO).refused, PATIENCE_S, 0.02)
     assert cluster.received(TWO).refused == {"bad signature": 1}
     assert not two.deliveries
 
@@ -89,7 +90,7 @@ async def test_forged_messages_are_dropped_and_counted(cluster: Any) -> None:
 async def test_messages_from_another_cluster_are_refused(cluster: Any) -> None:
     one, two = await cluster.start(ONE, its_codec=codec(ONE, "other")), await cluster.start(TWO)
     one.post(TWO, claim())
-    await until(lambda: cluster.received(TWO).refused, one)
+    await until(lambda: cluster.received(TWO).refused, PATIENCE_S, 0.02)
     assert cluster.received(TWO).refused == {"wrong cluster": 1}
     assert not two.deliveries
 
@@ -100,7 +101,7 @@ async def test_a_forged_reply_never_arrives(cluster: Any) -> None:
     assert isinstance(await one.ask(TWO, claim()), Refused)
     liar._signer = type("Wrong", (), {"node": TWO, "sign": RINGS[THREE].sign, "verify": RINGS[TWO].verify})()
     (reply,) = one.post(TWO, claim())
-    await until(lambda: cluster.received(ONE).refused, one)
+    await until(lambda: cluster.received(ONE).refused, PATIENCE_S, 0.02)
     assert cluster.received(ONE).refused == {"bad signature": 1}
     assert not reply.done()
     assert one.deliveries == [1]
@@ -148,7 +149,7 @@ async def test_messages_posted_before_stop_are_still_sent(cluster: Any) -> None:
     one, two = await cluster.start(ONE), await cluster.start(TWO, silent)
     one.post(TWO, claim())
     await one.transport.stop()
-    await until(lambda: two.requests, two)
+    await until(lambda: two.requests, PATIENCE_S, 0.02)
 
 
 async def test_after_stop_nothing_is_sent_or_delivered_and_a_second_stop_is_harmless(cluster: Any) -> None:

@@ -10,7 +10,8 @@ import tarfile
 
 from tests.compatibility import receiver
 from tests.compatibility.fixtures import FAR_NODE, GROWN_BASE_PORT, NODES, TIMEOUT_S
-from tests.support.cluster.harness import Work, free_port_range, git, refs_of, run, wait
+from tests.support.cluster.harness import Work, free_port_range, git, refs_of, run
+from tests.support.waiting import wait
 
 ARCHIVE_BYTES_MAX = 500_000
 MISSED_CHANGES = 270

@@ -23,7 +23,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.cluster.harness import Cluster, free_port_range, run, wait
+from tests.support.cluster.harness import Cluster, free_port_range, run, run_gitquorum
+from tests.support.waiting import wait
 
 FOLDER = Path(__file__).parent / "releases"
 RELEASES = sorted(path.name for path in FOLDER.glob("*/"))
@@ -60,8 +61,10 @@ class Installation(Cluster):
         inherited = {name: value for name, value in os.environ.items() if not name.startswith("GITQUORUM_")}
         inherited |= {"HOME": str(self.folder), "XDG_CONFIG_HOME": str(self.folder / ".config")}  # login writes there
         inherited.pop("GIT_CONFIG_GLOBAL", None)
-        command = [self.python, "-P", "-m", "node", "-C", str(self.home), *arguments]
-        return run(command, {**inherited, **self.settings, **(env or {})}, self.folder, timeout_s, ok)
+        arguments, environment = ["-C", str(self.home), *arguments], {**inherited, **self.settings, **(env or {})}
+        if self.python == sys.executable:
+            return run_gitquorum(arguments, environment, self.folder, timeout_s, ok)
+        return run([self.python, "-P", "-m", "node", *arguments], environment, self.folder, timeout_s, ok)
 
     def http(self, node, method, path, body=None, headers=None):
         sent = {"Authorization": f"Bearer {self.token}"} if self.token else {}

@@ -5,7 +5,7 @@ import threading
 from contextlib import contextmanager, suppress
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
-from tests.support.cluster.harness import wait
+from tests.support.waiting import wait
 
 ADDRESS = ("127.0.0.1", 11931)
 ORIGIN = "http://{}:{}".format(*ADDRESS)

@@ -13,12 +13,19 @@ from standardwebhooks import Webhook
 
 from tests.compatibility import interface, receiver
 from tests.compatibility.fixtures import FAR_NODE, RELEASES, TIMEOUT_S, Installation, marked_if_grown, richest, unpack
-from tests.support.cluster.harness import Work, git, refs_of, wait
+from tests.support.cluster.harness import Work, git, refs_of
+from tests.support.values.ssh import need
+from tests.support.waiting import wait
 
 WITH_BACKUPS = [release for release in RELEASES if "command gitquorum backup" in interface.recorded(release, "declared")]
 GROWN = [release for release in RELEASES if richest(release) == "grown"]
 
 pytestmark = pytest.mark.cluster
+
+
+@pytest.fixture(autouse=True)
+def clients():
+    need("ssh", "git-lfs")
 
 
 @pytest.mark.parametrize("release", marked_if_grown(pytest.mark.slow))

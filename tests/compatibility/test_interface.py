@@ -11,6 +11,7 @@ import pytest
 from node.config import Config
 from tests.compatibility import interface
 from tests.compatibility.fixtures import RELEASES, marked_if_grown, richest, unpack
+from tests.support.values.ssh import need
 
 ROOT = Path(__file__).parents[2]
 
@@ -22,8 +23,6 @@ OBSOLETE_EVENTS = {
 }
 """Failures of steps that no longer exist."""
 
-for_each_release = pytest.mark.parametrize("release", RELEASES)
-
 
 def declared_by(release, kind):
     found = {fact.removeprefix(f"{kind} ") for fact in interface.recorded(release, "declared") if fact.startswith(f"{kind} ")}
@@ -31,14 +30,15 @@ def declared_by(release, kind):
     return found
 
 
-@for_each_release
-def test_commands_flags_settings_metrics_chart_values_and_functions_remain(release):
-    earlier = {fact for fact in interface.recorded(release, "declared") if not fact.startswith(("event ", "value "))}
-    gone = interface.missing(earlier, interface.declared(sys.executable, ROOT))
-    assert not gone, "\n".join(gone)
+def test_commands_flags_settings_metrics_chart_values_and_functions_remain():
+    present = interface.declared(sys.executable, ROOT)
+    for release in RELEASES:
+        earlier = {fact for fact in interface.recorded(release, "declared") if not fact.startswith(("event ", "value "))}
+        gone = interface.missing(earlier, present)
+        assert not gone, "\n".join([release, *gone])
 
 
-@for_each_release
+@pytest.mark.parametrize("release", RELEASES)
 def test_a_configuration_that_spells_out_every_old_default_is_accepted(release, tmp_path):
     path = unpack(release, "clean", tmp_path).home / "node-1" / "node.toml"
     text = path.read_text()
@@ -50,8 +50,7 @@ def test_a_configuration_that_spells_out_every_old_default_is_accepted(release, 
         assert loaded[name] in (json.loads(value), str(path.parent / value.strip('"'))), name
 
 
-@for_each_release
-def test_the_name_of_every_log_event_is_still_in_the_source(release):
+def test_the_name_of_every_log_event_is_still_in_the_source():
     """Most events need a rare fault, so this reads the source."""
     strings = {
         re.sub(r"%(\.\d+)?[a-z]", "…", node.value)
@@ -60,14 +59,15 @@ def test_the_name_of_every_log_event_is_still_in_the_source(release):
         for node in ast.walk(ast.parse(path.read_text()))
         if isinstance(node, ast.Constant) and isinstance(node.value, str)
     }
-    assert sorted(declared_by(release, "event") - strings - OBSOLETE_EVENTS) == []
+    assert sorted({event for release in RELEASES for event in declared_by(release, "event")} - strings - OBSOLETE_EVENTS) == []
 
 
 @pytest.mark.slow
 @pytest.mark.cluster
 @pytest.mark.xdist_group("webhook port")
 @pytest.mark.parametrize("release", marked_if_grown(pytest.mark.long))
-def test_requests_commands_and_webhooks_give_what_they_gave(release, tmp_path):
+def test_requests_commands_and_webhooks_return_what_the_release_returned(release, tmp_path):
+    need("ssh-keygen", "git-lfs")
     earlier = interface.recorded(release, "observed")
     made = {fact.partition(" => ")[0] for fact in earlier}
     calls = [call for call in interface.CALLS if call in made]

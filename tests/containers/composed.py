@@ -3,7 +3,6 @@
 import json
 import os
 import shlex
-import time
 from collections.abc import Mapping
 from pathlib import Path
 from types import TracebackType
@@ -11,7 +10,8 @@ from types import TracebackType
 from node.command.client import NodeSilent, acting_with, request
 from tests.containers.containers import Operator, init_compose, settings
 from tests.containers.engine import Engine, docker, inspect
-from tests.support.cluster.harness import NODES, Ran, free_port_range, git, refs_of, run, wait
+from tests.support.cluster.harness import NODES, Ran, free_port_range, git, refs_of, run
+from tests.support.waiting import wait
 
 UP_TIMEOUT_S = 240.0
 
@@ -50,12 +50,10 @@ class Composed:
         kept = {name: value for name, value in os.environ.items() if not name.startswith(("GITQUORUM_", "COMPOSE_"))}
         return {**kept, "COMPOSE_PROJECT_NAME": self.project, "GITQUORUM_IMAGE": self._image}
 
-    def up(self) -> float:
-        """Runs ``up -d`` and waits until every container is healthy. Returns the elapsed seconds."""
-        began = time.monotonic()
+    def up(self) -> None:
+        """Runs ``up -d`` and waits until every container is healthy."""
         self("up", "--detach", timeout_s=UP_TIMEOUT_S)
-        wait(lambda: set(self.health().values()) == {"healthy"}, UP_TIMEOUT_S, "every container is healthy", 0.2)
-        return time.monotonic() - began
+        wait(lambda: set(self.health().values()) == {"healthy"}, UP_TIMEOUT_S, "every container is healthy", 1.0)
 
     def wait_writable(self) -> None:
         """Waits until all nodes report "ok". A healthy container can serve reads, but may still be connecting to the broker."""

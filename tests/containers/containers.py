@@ -19,7 +19,8 @@ from node.command.client import NodeSilent, acting_with, request
 from node.command.credential_store import CredentialStore
 from node.command.local.home import Home
 from tests.containers.engine import ROOT, Engine
-from tests.support.cluster.harness import NODES, Ran, git, refs_of, run, wait
+from tests.support.cluster.harness import NODES, Ran, git, refs_of, run
+from tests.support.waiting import wait
 
 with warnings.catch_warnings():
     # testcontainers warns about a decorator that its own RabbitMqContainer uses.

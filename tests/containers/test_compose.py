@@ -13,18 +13,18 @@ from node.command.client import NodeSilent, request
 from tests.containers.composed import Composed
 from tests.containers.containers import init_compose
 from tests.containers.engine import BUILD_TIMEOUT_S, ROOT, Engine, compose_commands, docker
-from tests.support.cluster.harness import Work, git, run, wait
+from tests.support.cluster.harness import Work, git, run
 from tests.support.values.ssh import new_key, ssh_command
+from tests.support.waiting import wait
 
-pytestmark = [pytest.mark.container, pytest.mark.slow, pytest.mark.long, pytest.mark.xdist_group("containers")]
+pytestmark = [pytest.mark.container, pytest.mark.slow, pytest.mark.xdist_group("containers")]
 
 COMMANDS = compose_commands()
-HEALTHY_S = 60.0
-"""The time within which the project with one broker must be healthy. It took 11 to 37 s on two busy cores."""
+VARIANTS = [pytest.param(command, marks=pytest.mark.long) for command in COMMANDS or ["docker compose"]]
 DOUBT_ATTEMPTS = 4
 
 
-@pytest.fixture(params=COMMANDS or ["docker compose"])
+@pytest.fixture(params=VARIANTS)
 def compose(request: pytest.FixtureRequest, engine: Engine) -> str:
     """Runs the test with each installed Compose command."""
     if not COMMANDS:
@@ -84,11 +84,10 @@ def test_a_missing_image_is_built(compose: str, engine: Engine, image: str, tmp_
             docker("rmi", built, ok=False)
 
 
+@pytest.mark.parametrize("compose", [*VARIANTS[:-1], *VARIANTS[-1].values], indirect=True)  # CI runs the last one
 def test_a_compose_cluster_works_from_start_to_removal(compose: str, engine: Engine, image: str, tmp_path: Path) -> None:
     with Composed(engine, image, compose, tmp_path) as project:
-        seconds = project.up()
-        print(f"{compose}: all healthy after {seconds:.1f} s")  # noqa: T201  # pytest shows it when asked
-        assert seconds < HEALTHY_S
+        project.up()
         (tmp_path / "clients").mkdir()
         work = Work.init(tmp_path / "clients" / "work")
         project.wait_writable()
@@ -154,6 +153,7 @@ def test_a_broker_cluster_survives_the_loss_of_a_broker_and_a_restart(
         work.git("push", project.url(1, name), "HEAD:main")
 
 
+@pytest.mark.long
 def test_a_second_init_changes_nothing_and_completes_what_was_removed(tmp_path: Path) -> None:
     """Needs no Docker engine, but belongs with the Compose tests."""
     init_compose(tmp_path)

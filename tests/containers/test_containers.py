@@ -11,7 +11,8 @@ import pytest
 
 from node.command.client import NodeSilent, request
 from tests.containers.containers import STOP_TIMEOUT_S, Containers
-from tests.support.cluster.harness import NODES, Work, git, wait
+from tests.support.cluster.harness import NODES, Work, git
+from tests.support.waiting import wait
 from tests.support.wire import PUSH_TYPE, ZERO, push_body, report_of
 
 pytestmark = [pytest.mark.container, pytest.mark.slow, pytest.mark.long, pytest.mark.xdist_group("containers")]

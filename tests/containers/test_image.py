@@ -8,7 +8,7 @@ import pytest
 
 from tests.containers.containers import settings
 from tests.containers.engine import ROOT, Engine, docker, inspect
-from tests.support.cluster.harness import wait
+from tests.support.waiting import wait
 
 pytestmark = [pytest.mark.container, pytest.mark.slow, pytest.mark.xdist_group("containers")]
 

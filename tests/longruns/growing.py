@@ -27,9 +27,10 @@ from node.command.credential_store import CredentialStore
 from node.command.local import processes
 from node.command.local.home import SSH_ABOVE, Home
 from tests.longruns.rolling_upgrade import logged_errors
-from tests.support.cluster.harness import free_port_range, git, refs_of, run, wait
+from tests.support.cluster.harness import free_port_range, git, refs_of, run
 from tests.support.cluster.lab import Lab
 from tests.support.values.ssh import new_key, ssh_command
+from tests.support.waiting import wait
 
 PATIENCE_S = 180
 NEW = sys.executable

@@ -28,7 +28,8 @@ from urllib.parse import unquote, urlencode, urlsplit
 from api.web import addresses
 from node.command.client import request
 from node.command.drill.push import ZERO, Fate, commit
-from tests.support.cluster.lab import Lab, lab, machine, wait
+from tests.support.cluster.lab import Lab, lab, machine
+from tests.support.waiting import wait
 
 PER_S = 55
 """The pushers never exceed this rate, so it is set above the target of 50."""

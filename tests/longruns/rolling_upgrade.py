@@ -29,7 +29,8 @@ from node.common import timeline
 from node.protocol.levels import HIGHEST, LOWEST
 from node.storage.journal.levels import FORMATS
 from tests.support.cluster.harness import free_port_range
-from tests.support.cluster.lab import Lab, wait
+from tests.support.cluster.lab import Lab
+from tests.support.waiting import wait
 
 NODES = (1, 2, 3)
 CLIENTS = 10

@@ -18,7 +18,8 @@ from botocore.session import Session
 
 from node.command.local.sockets import connects, free_ports
 from tests.cluster.test_lfs import cloned, track
-from tests.support.cluster.harness import NODES, Cluster, Work, wait
+from tests.support.cluster.harness import NODES, Cluster, Work
+from tests.support.waiting import wait
 
 FILES = 111
 KEY, SECRET = "gitquorum", "only-for-this-test"

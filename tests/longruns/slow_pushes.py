@@ -16,7 +16,8 @@ from node.command.drill.push import ZERO, Fate, commit
 from node.command.local import processes
 from node.common import timeline
 from tests.support.cluster.distance import Distance
-from tests.support.cluster.lab import Lab, lab, wait
+from tests.support.cluster.lab import Lab, lab
+from tests.support.waiting import wait
 
 DELAY_S = 0.05
 

@@ -16,7 +16,8 @@ from urllib.request import ProxyHandler, build_opener
 import pytest
 import yaml
 
-from tests.support.cluster.harness import Ran, free_port_range, run, wait
+from tests.support.cluster.harness import Ran, free_port_range, run
+from tests.support.waiting import wait
 
 SHIPPED = Path(__file__).parents[2] / "node" / "command" / "observability"
 RULES = SHIPPED / "rules.yml"

@@ -11,8 +11,9 @@ import pytest
 from node.telemetry.metrics import METRICS, PREFIX
 from tests.observability.programs import installed
 from tests.observability.watched import Watched, watched
-from tests.support.cluster.harness import Cluster, Work, wait
+from tests.support.cluster.harness import Cluster, Work
 from tests.support.cluster.sources import sources
+from tests.support.waiting import wait
 
 pytestmark = [installed, pytest.mark.cluster, pytest.mark.slow, pytest.mark.timeout(600)]
 

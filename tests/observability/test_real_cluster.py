@@ -16,7 +16,8 @@ from node.telemetry.metrics import METRICS, PREFIX
 from tests.observability.programs import RULES, fetch, installed, tool
 from tests.observability.wake import wake
 from tests.observability.watched import Watched, watched
-from tests.support.cluster.harness import NODES, Cluster, Work, wait
+from tests.support.cluster.harness import NODES, Cluster, Work
+from tests.support.waiting import wait
 from tools import dashboard
 
 pytestmark = [installed, pytest.mark.cluster, pytest.mark.timeout(600)]

@@ -7,7 +7,7 @@ from node.command.observability.files import Folder
 from node.command.observability.receiver import receiver_of
 from tests.observability.programs import alertmanager, installed, tool
 from tests.observability.receivers import mail_server, webhook
-from tests.support.cluster.harness import wait
+from tests.support.waiting import wait
 
 pytestmark = installed
 

@@ -22,7 +22,8 @@ from pathlib import Path
 from node.command.drill.push import ZERO, commit
 from tests.observability.programs import tool
 from tests.observability.watched import Watched, watched
-from tests.support.cluster.harness import NODES, Cluster, free_port_range, wait
+from tests.support.cluster.harness import NODES, Cluster, free_port_range
+from tests.support.waiting import wait
 from tests.support.wire import push
 
 MIB = 1024**2

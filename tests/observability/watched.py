@@ -9,7 +9,8 @@ from typing import Any
 
 from tests.observability.programs import Prometheus, alertmanager, prometheus
 from tests.observability.receivers import webhook
-from tests.support.cluster.harness import NODES, Cluster, wait
+from tests.support.cluster.harness import NODES, Cluster
+from tests.support.waiting import wait
 
 
 @dataclass(frozen=True)

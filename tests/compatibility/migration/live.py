@@ -16,7 +16,8 @@ import tempfile
 from contextlib import closing
 from pathlib import Path
 
-from tests.support.cluster.harness import NODES, Cluster, Work, free_port_range, run, wait
+from tests.support.cluster.harness import NODES, Cluster, Work, free_port_range, run
+from tests.support.waiting import wait
 
 BUSY, DOUBT, AGAIN = "Alice/Busy", "alice/doubt", "alice/again"
 KEPT = (BUSY, DOUBT, AGAIN, "admin/tools", "repos/x", "gitquorum/notes")

@@ -14,7 +14,8 @@ from pathlib import Path
 from node.protocol.model.quorum import VoterSet
 from node.storage.journal.journal import SqliteJournal
 from tests.compatibility.migration.live import AGAIN, BUSY, DOUBT, Upgraded
-from tests.support.cluster.harness import Work, free_port_range, wait
+from tests.support.cluster.harness import Work, free_port_range
+from tests.support.waiting import wait
 
 ARCHIVE = Path(__file__).with_name("format-4.tar.xz")
 JOURNAL = ".journal/journal.sqlite"

@@ -19,8 +19,9 @@ from pathlib import Path
 
 import urllib3
 
-from tests.support.cluster.harness import NODES, PATIENCE_S, Cluster, wait
+from tests.support.cluster.harness import NODES, PATIENCE_S, Cluster
 from tests.support.github import file, files
+from tests.support.waiting import wait
 
 WRITES_BETWEEN = 3
 """The number of writes that must be acknowledged before each kill, and again while the node is down."""

@@ -18,7 +18,8 @@ from node.command.drill.load import Lane
 from node.command.local import processes
 from node.config import Config
 from tests.support.cluster.idle_repositories import Idlers, list_idlers, name_of, seed
-from tests.support.cluster.lab import Lab, lab, wait
+from tests.support.cluster.lab import Lab, lab
+from tests.support.waiting import wait
 
 LANES = 6
 NODES = (1, 2, 3)

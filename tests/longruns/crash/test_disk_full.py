@@ -16,6 +16,7 @@ from tests.longruns.crash import checks, ext4
 from tests.longruns.crash.scripts import Script, _learned_creation
 from tests.longruns.crash.subject import HURRY, Subject
 from tests.longruns.crash.values import MAIN, NAME, A, B, C, packed
+from tests.support.waiting import until
 
 MIB = 1024**2
 pytestmark = [
@@ -78,13 +79,6 @@ async def disk(tmp_path: Path) -> AsyncIterator[Path]:
         yield made.path
 
 
-async def until(condition: Any, what: str) -> None:
-    async with asyncio.timeout(20):
-        while not condition():  # noqa: ASYNC110
-            await asyncio.sleep(0.05)
-    assert condition(), what
-
-
 async def test_below_its_watermark_a_node_says_so_votes_no_and_recovers_without_a_restart(disk: Path, tmp_path: Path) -> None:
     told = Told()
     packs = [packed(tmp_path / "packs", f"p{n}", size=2000)[0] for n in range(4)]
@@ -98,7 +92,7 @@ async def test_below_its_watermark_a_node_says_so_votes_no_and_recovers_without_
         state = node.runtime.service.state
         assert state().write_ready
         filler.leave(4 * MIB)
-        await until(lambda: not state().write_ready, "the watermark is noticed")
+        await until(lambda: not state().write_ready, 20, 0.05)
         assert state().ready
         assert state().problem.startswith("disk full: ")
         assert "8 MiB are needed (free_bytes_min)" in state().problem
@@ -106,11 +100,11 @@ async def test_below_its_watermark_a_node_says_so_votes_no_and_recovers_without_
         assert "disk full" in told.reasons()
         assert (await node.runtime.service.read(NAME, Consistency.LINEARIZABLE)).refs[MAIN].oid == packs[0].tip
         filler.go()
-        await until(lambda: state().write_ready, "room is noticed")
+        await until(lambda: state().write_ready, 20, 0.05)
         assert state().problem == ""
         assert await node.push(RefName("refs/heads/b1"), packs[1])
         filler.leave(4 * MIB)
-        await until(lambda: not state().write_ready, "the watermark is noticed again")
+        await until(lambda: not state().write_ready, 20, 0.05)
         assert await node.delete(), "a deletion makes room"
     finally:
         await node.stop()
@@ -130,12 +124,12 @@ async def test_a_voter_below_its_watermark_votes_no_with_the_reason(disk: Path, 
         prepare = Prepare(NAME.key, script.history.voters.digest, Ballot(2, B, 1), change, 2, 5.0, packs, (B,))
         filler = Filler(disk)
         filler.leave(4 * MIB)
-        await until(lambda: node.runtime.service.state().problem.startswith("disk full"), "the watermark is noticed")
+        await until(lambda: node.runtime.service.state().problem.startswith("disk full"), 20, 0.05)
         vote = await node.request(prepare)
         assert isinstance(vote, Vote)
         assert (vote.kind, vote.reason) == (VoteKind.NO, "disk full")
         filler.go()
-        await until(lambda: not node.runtime.service.state().problem.startswith("disk"), "room is noticed")
+        await until(lambda: not node.runtime.service.state().problem.startswith("disk"), 20, 0.05)
         vote = await node.request(prepare)
         assert isinstance(vote, Vote)
         assert vote.kind is VoteKind.YES

@@ -20,8 +20,8 @@ from urllib.request import ProxyHandler, build_opener
 import yaml
 
 from node.command.local import authority
-from tests.support.cluster.harness import wait
 from tests.support.fakes.command_cluster import base_port
+from tests.support.waiting import wait
 
 CHART = Path(__file__).parents[3] / "chart"
 GITQUORUM = (sys.executable, "-P", "-m", "node")

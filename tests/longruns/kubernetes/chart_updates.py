@@ -19,7 +19,7 @@ from pathlib import Path
 
 from tests.longruns.kubernetes.chart import CHART, GITQUORUM
 from tests.longruns.kubernetes.control_plane import ControlPlane
-from tests.support.cluster.harness import wait
+from tests.support.waiting import wait
 
 PODS = "/api/v1/namespaces/dev/pods"
 NAMES = ["git-0", "git-1", "git-2"]

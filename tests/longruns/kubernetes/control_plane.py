@@ -12,7 +12,8 @@ from contextlib import closing, suppress
 from http.client import HTTPSConnection
 
 from node.command.local import authority
-from tests.support.cluster.harness import free_port_range, run, tail, wait
+from tests.support.cluster.harness import free_port_range, run, tail
+from tests.support.waiting import wait
 
 CONTROLLERS = "statefulset,disruption,serviceaccount,garbagecollector,deployment,replicaset"
 

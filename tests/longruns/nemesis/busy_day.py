@@ -29,7 +29,8 @@ from typing import Any
 from node.command.client import NodeSilent
 from node.command.drill.load import Lane
 from node.command.drill.push import ZERO, Client, Fate, Pushed, commit
-from tests.support.cluster.harness import NODES, Cluster, git, wait
+from tests.support.cluster.harness import NODES, Cluster, git
+from tests.support.waiting import wait
 
 PACKS_MAX = 20
 MAINTENANCE = ("packs joined", "packs swept", "replaced packs deleted", "bitmap made")

@@ -28,8 +28,9 @@ from node.hooks.receivers import ANSWER_S
 from node.protocol.model.ids import NodeId, RepoId
 from node.protocol.model.quorum import VoterSet
 from node.protocol.model.register import preferred
-from tests.support.cluster.lab import Lab, lab, wait
+from tests.support.cluster.lab import Lab, lab
 from tests.support.fakes.hooks import HttpReceiver, Posted
+from tests.support.waiting import wait
 
 SECRET = [f"acme/secret-{number}" for number in range(3)]
 CLIENTS = 4

@@ -25,7 +25,8 @@ from itertools import count, cycle
 
 from node.command.client import get
 from node.command.drill.push import ZERO, Fate, Pushed, commit
-from tests.support.cluster.lab import Lab, lab, wait
+from tests.support.cluster.lab import Lab, lab
+from tests.support.waiting import wait
 
 NODES = (1, 2, 3)
 FAULTS = ("killed", "accepting", "frozen")

@@ -24,9 +24,10 @@ from itertools import cycle
 
 from node.command.client import connection_to
 from node.protocol.model.lfs import LargeFile
-from tests.support.cluster.lab import Lab, lab, wait
+from tests.support.cluster.lab import Lab, lab
 from tests.support.fakes.s3 import Bucket, bucket
 from tests.support.values.lfs import file_of
+from tests.support.waiting import wait
 
 NAME, NODES, CLIENTS, TRIES = "ada/films", (1, 2, 3), 3, 60
 BUCKET_FAULTS = ("killed", "slow", "full", "damages")

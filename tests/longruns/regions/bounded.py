@@ -17,7 +17,8 @@ from tests.longruns.nemesis.history import ZERO
 from tests.longruns.regions.chain import Chain
 from tests.longruns.regions.deployment import Deployment
 from tests.longruns.regions.result import Result
-from tests.support.cluster.harness import PATIENCE_S, wait
+from tests.support.cluster.harness import PATIENCE_S
+from tests.support.waiting import wait
 
 HOUR_S = 3600
 PUSH_PAUSE_S = 0.1

@@ -32,9 +32,10 @@ from typing import Any
 
 from bench.cases import Branch
 from node.command.client import request
-from tests.support.cluster.harness import NODES, Cluster, Work, git, wait
+from tests.support.cluster.harness import NODES, Cluster, Work, git
 from tests.support.cluster.remote import Remote
 from tests.support.values.history import long_history
+from tests.support.waiting import wait
 
 VICTIM = 1
 CLIENTS = 16

@@ -32,7 +32,8 @@ from dataclasses import asdict, dataclass, field
 from pathlib import Path
 from typing import Any
 
-from tests.support.cluster.harness import NODES, Cluster, Work, git, wait
+from tests.support.cluster.harness import NODES, Cluster, Work, git
+from tests.support.waiting import wait
 
 FAST = {"GITQUORUM_SCRUB_BYTES_PER_S": "1000000000"}
 KINDS = {"journal": 5, "pack": 3, "idx": 3, "loose ref": 3, "packed-refs": 3, "HEAD": 1, "config": 1, "multi-pack-index": 1}
@@ -97,7 +98,7 @@ class Flips:
                 work.git("push", "--quiet", cluster.url(1 + number % 3, name), "HEAD:refs/heads/main")
             self.names.append(name)
         gone = cluster.create(2, "gone")
-        assert cluster.cli("repo", "delete", gone, "--yes").code == 0
+        cluster.cli("repo", "delete", gone, "--yes")
         for name in self.names:
             cluster.agree(name)
         time.sleep(1.5)  # until everything is synced: then the journal holds no packs any more

@@ -24,7 +24,8 @@ from typing import Any
 from urllib.parse import urlsplit
 
 from api.git.pkt import pkt
-from tests.support.cluster.harness import Cluster, Work, wait
+from tests.support.cluster.harness import Cluster, Work
+from tests.support.waiting import wait
 from tests.support.wire import ZERO, call, push
 
 LOOKS_MAX = 8

@@ -12,7 +12,7 @@ from pathlib import Path
 from bench.stock_git import git
 from node.command.cluster.selfcheck import git_environment
 from node.command.local.sockets import connects, free_ports
-from tests.support.cluster.lab import wait
+from tests.support.waiting import wait
 
 PASSWORD = "bench"
 

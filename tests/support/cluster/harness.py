@@ -5,7 +5,9 @@ their own. Every wait has a deadline, and its failure names what did not happen.
 their command line and known by their id; ``close`` ends every one of them and fails if one is left.
 """
 
+import asyncio
 import fcntl
+import io
 import json
 import os
 import random
@@ -14,14 +16,16 @@ import signal
 import socket
 import subprocess
 import sys
+import threading
 import time
 from collections.abc import Callable, Iterator, Mapping
-from contextlib import contextmanager, suppress
+from contextlib import chdir, contextmanager, redirect_stderr, redirect_stdout, suppress
 from dataclasses import dataclass, field
 from functools import cache
 from itertools import count
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
+from unittest.mock import patch
 
 import psutil
 
@@ -31,6 +35,7 @@ from node.command.local.home import METRICS_ABOVE, SSH_ABOVE
 from tests.support.cluster.given_broker import GivenVhost
 from tests.support.cluster.sources import Source
 from tests.support.log_fields import flaws
+from tests.support.waiting import wait
 
 DEADLINE_S = 2.0
 """``Config.prepare_timeout_s``, which the tests do not change."""
@@ -49,10 +54,15 @@ LOCAL = {"X-Gitquorum-Consistency": "local"}
 GIT = os.environ.get("GITQUORUM_TEST_GIT", "git")
 """The client's git. The nodes run the one on the path."""
 
-Got = TypeVar("Got")
 
 _TXN = re.compile(r"\b\d{8}-[0-9a-f]{20}(?:\.\d+)?\b")
 _numbers = count(1)
+
+_CLIENT_COMMANDS = {
+    *("access", "audit", "dataloss", "doctor", "group", "hook", "key", "kill", "lfs", "node", "quota", "repair", "repo"),
+    *("ssh", "status", "token", "tx", "upgrade", "user", "verify"),
+}
+_SPAWNING_SUBCOMMANDS = {"import", "join", "mirror", "replace", "reset", "restart"}
 
 
 @dataclass(frozen=True)
@@ -91,13 +101,30 @@ def run(
     return ran
 
 
-def wait(condition: Callable[[], Got | None], timeout_s: float, what: str, pause_s: float = 0.05) -> Got:
-    """Waits until ``condition`` returns a value, and returns it."""
-    give_up_at = time.monotonic() + timeout_s
-    while not (got := condition()):
-        assert time.monotonic() < give_up_at, f"not within {timeout_s:g} s: {what}"
-        time.sleep(pause_s)
-    return got
+def run_gitquorum(arguments: list[str], env: Mapping[str, str], cwd: Path, timeout_s: float, ok: bool) -> Ran:
+    """Like ``run``, for the command ``gitquorum``. Calls it in this process where that is safe, which saves Python's start."""
+    if not _may_run_in_process(arguments):
+        return run([sys.executable, "-P", "-m", "node", *arguments], env, cwd, timeout_s, ok)
+    from node.__main__ import main
+
+    stdin, out, err = (io.TextIOWrapper(io.BytesIO(), "utf-8", "replace", write_through=True) for _ in range(3))
+    with patch.dict(os.environ, env, clear=True), patch("sys.stdin", stdin), chdir(cwd), timed() as seconds:
+        with redirect_stdout(out), redirect_stderr(err):
+            code = main(arguments)
+        ran = Ran(int(code), out.buffer.getvalue().decode(), err.buffer.getvalue().decode(), seconds())
+    assert not ok or ran.code == 0, f"gitquorum {arguments} ended with {ran.code}:\n{ran.said}"
+    return ran
+
+
+def _may_run_in_process(arguments: list[str]) -> bool:
+    """The environment, the working folder and the credentials are global, so nothing else may be running in this process."""
+    while arguments[0] == "-C":
+        arguments = arguments[2:]
+    if arguments[0] not in _CLIENT_COMMANDS or _SPAWNING_SUBCOMMANDS.intersection(arguments):
+        return False
+    with suppress(RuntimeError):
+        return not asyncio.get_running_loop()
+    return [thread for thread in threading.enumerate() if not thread.daemon] == [threading.current_thread()]
 
 
 # ---------------------------------------------------------------- git
@@ -201,18 +228,18 @@ class Cluster:
     def up(self) -> Ran:
         """Starts the cluster, or what is missing of it. Tries ports until it finds a free range."""
         if (self.home / "cluster.json").exists():
-            return self.cli("up", *self._wish(), timeout_s=UP_TIMEOUT_S)
+            return self.cli("up", *self._broker_options(), timeout_s=UP_TIMEOUT_S)
         self.folder.mkdir(parents=True, exist_ok=True)
         for _ in range(5):
             self.base_port = free_port_range(len(NODES))
-            ran = self.cli("up", "--base-port", str(self.base_port), *self._wish(), ok=False, timeout_s=UP_TIMEOUT_S)
+            ran = self.cli("up", "--base-port", str(self.base_port), *self._broker_options(), ok=False, timeout_s=UP_TIMEOUT_S)
             if ran.code == 0 or "is in use by" not in ran.err:
                 break
             self.cli("down", "--purge")
         assert ran.code == 0, f"{ran.said}\n{self.logs()}"
         return ran
 
-    def _wish(self) -> tuple[str, ...]:
+    def _broker_options(self) -> tuple[str, ...]:
         """Returns the broker options for ``up``. They are explicit, so that it never falls back to another broker."""
         if self.source is None:
             return ("--broker", "direct")
@@ -290,8 +317,8 @@ class Cluster:
         return True
 
     def wait_ready(self) -> None:
-        """A node that has just started or woken up suspects its peers for a while, and they suspect it."""
-        wait(self.ready, READY_TIMEOUT_S, "every node trusts its peers")
+        """Waits until no node suspects a peer, as they do for a while after one has started or resumed."""
+        wait(self.ready, READY_TIMEOUT_S, "every node trusts its peers", 0.1)
 
     # ------------------------------------------------------------ the command
 
@@ -302,11 +329,11 @@ class Cluster:
     def cli(self, *arguments: str, ok: bool = True, timeout_s: float = 60.0, env: Mapping[str, str] | None = None) -> Ran:
         """Runs ``gitquorum …`` on this cluster. ``up`` makes an open one, so that tests need no accounts."""
         kept = {name: value for name, value in os.environ.items() if not name.startswith("GITQUORUM_")}
-        command = [sys.executable, "-P", "-m", "node", "-C", str(self.home), *arguments]
         given = {"COLUMNS": "200", "GITQUORUM_ACCESS": "open", "GITQUORUM_PLAINTEXT": "true"}  # a given broker may be elsewhere
         given["GITQUORUM_JOIN_PACKS"] = "0"  # a repack left by one test would trigger a later test's fault point
         given["GITQUORUM_TRASH_DAYS"] = "0"  # tests expect a deletion to free the disk
-        return run(command, {**kept, **given, **self.settings, **(env or {})}, self.folder, timeout_s, ok)
+        environment = {**kept, **given, **self.settings, **(env or {})}
+        return run_gitquorum(["-C", str(self.home), *arguments], environment, self.folder, timeout_s, ok)
 
     def status(self) -> dict[str, Any]:
         found: dict[str, Any] = self.cli("status", "--json").json()
@@ -349,7 +376,7 @@ class Cluster:
     def start_with(self, env: Mapping[str, str], *nodes: int) -> None:
         """Restarts these nodes with settings for this test only, and waits until all is well."""
         self.kill(*nodes)
-        self.cli("up", *self._wish(), env=env, timeout_s=UP_TIMEOUT_S)
+        self.cli("up", *self._broker_options(), env=env, timeout_s=UP_TIMEOUT_S)
         for node in nodes:
             self._tainted[node] = "armed"
         self.wait_ready()
@@ -367,7 +394,7 @@ class Cluster:
         os.kill(self.pid(node), signal.SIGCONT)
         self._tainted.pop(node, None)
 
-    def knocking(self, node: int) -> int:
+    def unread_connections(self, node: int) -> int:
         """Counts the connections on which this process has sent bytes that the node has not read. Peers do not count."""
         port, mine = self.base_port + node - 1, {each.laddr.port for each in psutil.Process().net_connections("tcp")}
         rows = (line.split() for line in Path("/proc/net/tcp").read_text().splitlines()[1:])

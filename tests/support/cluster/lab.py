@@ -11,7 +11,7 @@ import statistics
 import sys
 import tempfile
 import time
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any, Literal
@@ -27,6 +27,7 @@ from node.command.local.home import Cluster, ClusterNode, Home
 from node.command.local.up import UpOptions, up, why_not_ready
 from node.command.output import Output
 from tests.support.cluster.harness import free_port_range
+from tests.support.waiting import wait
 
 DEADLINE_S = 2.0
 """The default of ``Config.prepare_timeout_s``, which the benchmarks do not change."""
@@ -148,15 +149,6 @@ def lab(
                 if (process := processes.running(node)) is not None:
                     process.send_signal(signal.SIGCONT)
             down(home, output, purge=True)
-
-
-def wait(condition: Callable[[], object], timeout_s: float, what: str, pause_s: float = 0.05) -> float:
-    """Waits until ``condition`` holds, and returns that time. Raises ``AssertionError`` on a timeout."""
-    give_up_at = time.monotonic() + timeout_s
-    while not condition():
-        assert time.monotonic() < give_up_at, f"not within {timeout_s:g} s: {what}"
-        time.sleep(pause_s)
-    return time.monotonic()
 
 
 def spread(values: Sequence[float]) -> dict[str, float]:

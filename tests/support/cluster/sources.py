@@ -55,7 +55,7 @@ class Source:
     """The management API, if the URL's user is an administrator."""
 
     @property
-    def mortal(self) -> bool:
+    def killable(self) -> bool:
         """Whether tests may kill its brokers, and give each node a user of its own by ``gitquorum up``."""
         return self.kind != "url"
 
@@ -73,7 +73,7 @@ class Sources:
     @property
     def users(self) -> Source | None:
         """The source for tests that need an administrator, to create users and inspect queues."""
-        return self.first if self.first and (self.first.mortal or self.first.management) else self.own
+        return self.first if self.first and (self.first.killable or self.first.management) else self.own
 
     def missing(self) -> str:
         """Returns why there is no source, as the reason for skipping a test."""
@@ -84,7 +84,7 @@ class Sources:
         if self.first is None:
             return [f"RabbitMQ: none, tests that need one are skipped ({'; '.join(self.passed_over)})"]
         told = [f"RabbitMQ: {self.first.title}"]
-        if not self.first.mortal:
+        if not self.first.killable:
             what = "" if self.users is self.first else ", look into queues or make users (its user is no administrator)"
             whose = self.own.title if self.own else "none, they are skipped"
             told.append(f"RabbitMQ for tests that kill the broker{what}: {whose}")

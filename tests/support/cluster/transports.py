@@ -24,6 +24,7 @@ from tests.support.cluster.brokers import MEMBERS, Broker
 from tests.support.fakes.fakes import Answering, DirectHandler, DownloadHandler
 from tests.support.values import broker as broker_samples
 from tests.support.values.broker import keyrings, refused
+from tests.support.waiting import until
 
 RINGS = keyrings(*MEMBERS)
 PATIENCE_S = 60.0
@@ -226,7 +227,7 @@ class AmqpCluster:
         self.transports.append(transport)
         correspondent = Correspondent(node, transport, handler)
         await transport.start(correspondent)
-        await until(lambda: transport.up, transport, timeout_s)
+        await until(lambda: transport.up, timeout_s, 0.02)
         return correspondent
 
     async def stop(self) -> None:
@@ -255,12 +256,3 @@ async def seen(broker: Broker, queue: str, enough: Callable[[list[dict[str, Any]
         assert loop.time() < end, f"not within {PATIENCE_S} s, in {queue}: {[each['routing_key'] for each in found]}"
         await asyncio.sleep(0.1)
     return found
-
-
-async def until(condition: Any, what: object, timeout_s: float = PATIENCE_S) -> None:
-    """Waits for a condition. On timeout, fails with ``what`` in the message."""
-    loop = asyncio.get_running_loop()
-    end = loop.time() + timeout_s
-    while not condition():
-        assert loop.time() < end, f"not within {timeout_s} s: {what!r}"
-        await asyncio.sleep(0.02)
