@@ -9,7 +9,7 @@ UP_OPTIONS = $(if $(NODES),--nodes $(NODES)) $(if $(PORT),--base-port $(PORT)) $
 unexport PYTHONDONTWRITEBYTECODE
 
 .DEFAULT_GOAL := help
-.PHONY: help up down status test test-slow test-all test-simulation test-planted test-exhaustive test-accidents test-nemesis test-crash lint format bench lock setup system watchers browser backend clients all-clients clean
+.PHONY: help up down status test test-slow test-all test-simulation test-planted test-exhaustive test-accidents test-nemesis test-crash lint format bench lock setup test-tools system watchers browser backend clients all-clients clean
 
 help: ## this list
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-15s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -27,14 +27,15 @@ status: ## what runs, and which versions where
 WORKERS = 4
 PYTEST = $(PY) -m pytest -n $(WORKERS) --dist loadgroup --no-loadscope-reorder
 
-test: setup watchers browser clients ## set up, run the tests of every kind but the slow ones, in some minutes; it says what it left out
-	$(PYTEST) -m "not slow" $(TESTS)
+SELECT = not slow
+test: setup ## set up as make up does, run all but the slow tests
+	$(PYTEST) -m "$(SELECT)" $(TESTS)
 
 SLOW = slow
-test-slow: setup watchers browser backend all-clients ## set up, run the tests that make test leaves out
+test-slow: test-tools ## install more programs, run the tests that make test leaves out
 	$(PYTEST) -m "$(SLOW)" $(TESTS)
 
-test-all: setup watchers browser backend all-clients ## set up, run every test
+test-all: test-tools ## install more programs, run every test
 	$(PYTEST) $(TESTS)
 
 SCHEDULES = 100000
@@ -73,6 +74,8 @@ bench: setup backend clients ## stock git on a real history, against git http-ba
 	$(PY) -m bench.real $(if $(REPOSITORY),--repository '$(REPOSITORY)')
 
 setup: system .venv/.installed ## git, rabbitmq-server if permitted, .venv with locked dependencies
+
+test-tools: setup watchers browser backend all-clients
 
 system:
 	@tools/system

@@ -14,7 +14,7 @@ from pathlib import Path
 
 from bench.stock_git import git
 from node.command.drill.push import ZERO, commit
-from tests.support.cluster.remote import Remote
+from tests.support.cluster.remote import Branch, Remote
 
 PUSHERS, PUSHES_EACH = 32, 4
 TAGS_AT_ONCE = 2500
@@ -37,17 +37,6 @@ class Server:
 
 
 Case = Callable[[Server], Iterator[Work]]
-
-
-class Branch:
-    def __init__(self, remote: Remote, name: str = "main") -> None:
-        self._remote, self._ref, self._tip = remote, f"refs/heads/{name}", ZERO
-
-    def next_push(self) -> Work:
-        """Creates one small commit now, and returns the work that pushes it."""
-        old = self._tip
-        self._tip, pack = commit(old, os.urandom(20).hex())
-        return partial(self._remote.push, [self._ref], old, self._tip, pack)
 
 
 def create(server: Server) -> Iterator[Work]:

@@ -22,7 +22,8 @@ from collections.abc import Iterator
 from node.command.drill.doubts import CERTAIN, Doubts
 from node.command.drill.load import Lane
 from node.command.drill.push import ZERO, Client, Fate, Pushed, commit
-from tests.support.cluster.lab import DEADLINE_S, Lab, lab, machine, spread, tell
+from tests.support.cluster.harness import DEADLINE_S
+from tests.support.cluster.lab import Lab, lab, machine, spread, tell
 from tests.support.waiting import wait
 
 WAYS = ("before-decision", "before-commit-sent", "at-random")

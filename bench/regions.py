@@ -20,7 +20,7 @@ from functools import partial
 from pathlib import Path
 from statistics import median
 
-from bench.cases import Branch, Server, Work, push_by_git, push_on_the_wire
+from bench.cases import Server, Work, push_by_git, push_on_the_wire
 from bench.compare import measure
 from bench.stock_git import git
 from node.command.client import LOCAL, request
@@ -31,7 +31,7 @@ from tests.longruns.nemesis.outposts import Ledger
 from tests.longruns.regions.deployment import FAR, Deployment, deployment
 from tests.longruns.regions.result import Result
 from tests.support.cluster.lab import machine, spread
-from tests.support.cluster.remote import Remote
+from tests.support.cluster.remote import Branch, Remote
 from tests.support.waiting import wait
 
 ROUND_TRIP_MS = 80

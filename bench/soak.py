@@ -22,11 +22,12 @@ from pathlib import Path
 
 import psutil
 
-from bench.cases import Branch, Server, Work, push_by_git
+from bench.cases import Server, Work, push_by_git
 from bench.compare import server_of
 from bench.stock_git import git
 from node.command.client import request
 from tests.support.cluster.lab import Lab, lab
+from tests.support.cluster.remote import Branch
 
 LIMIT_MIB = 150
 REPOSITORIES = 100

@@ -47,7 +47,7 @@ class Bench:
         assert request(node.url, "PATCH", "/access", body={"pusher": record}).ok
         (folder / "known_hosts").write_text("\n".join(request(node.url, "GET", "/-/ssh").body["known_hosts"]) + "\n")
         http = node.url.replace("://", f"://x:{issue(node.url, 'pusher', 'bench', 'write', 0)['token']}@")
-        self.doors = {"http": http, "ssh": f"ssh://git@127.0.0.1:{self.port}"}
+        self.urls = {"http": http, "ssh": f"ssh://git@127.0.0.1:{self.port}"}
         self.ssh = [*ssh_command(folder).split(), "-T", "-p", str(self.port), "git@127.0.0.1"]
         self.environment = git_environment(GIT_SSH_COMMAND=ssh_command(folder))
         for name in ("large", "small"):
@@ -58,14 +58,14 @@ class Bench:
     def greet(self) -> float:
         return seconds(lambda: run(self.ssh, self.environment, DEVNULL))
 
-    def push(self, door: str = "http") -> float:
+    def push(self, protocol: str = "http") -> float:
         self.small.commit()
-        command = ["git", "push", f"{self.doors[door]}/pusher/small.git", "main"]
+        command = ["git", "push", f"{self.urls[protocol]}/pusher/small.git", "main"]
         return seconds(lambda: run(command, self.environment, DEVNULL, self.small.path))
 
-    def clone(self, door: str) -> float:
+    def clone(self, protocol: str) -> float:
         copy = tempfile.mkdtemp(dir=self.folder)
-        command = ["clone", "--bare", f"{self.doors[door]}/pusher/large.git", copy]
+        command = ["clone", "--bare", f"{self.urls[protocol]}/pusher/large.git", copy]
         took_s = git(*command, cwd=self.folder, timeout_s=600, GIT_SSH_COMMAND=ssh_command(self.folder)).seconds
         shutil.rmtree(copy)
         return took_s
@@ -125,15 +125,15 @@ class Bench:
         pushed = git(
             *quick,
             "push",
-            f"{self.doors['ssh']}/pusher/large.git",
+            f"{self.urls['ssh']}/pusher/large.git",
             "main",
             cwd=large.path,
             timeout_s=600,
             GIT_SSH_COMMAND=ssh_command(self.folder),
         )
         shutil.rmtree(large.path)
-        for door in self.doors:
-            self.clone(door)
+        for protocol in self.urls:
+            self.clone(protocol)
         pairs = [(self.clone("ssh"), self.clone("http")) for _ in range(rounds)]
         beside = [(self.beside("ssh"), self.beside("http")) for _ in range(rounds)]
         return {
@@ -144,10 +144,10 @@ class Bench:
             "push_beside_clones_ratio": median(ssh / http for ssh, http in beside),
         }
 
-    def beside(self, door: str) -> float:
+    def beside(self, protocol: str) -> float:
         """Returns the median time of a small push over HTTP during four clones."""
         with ThreadPoolExecutor(4) as pool:
-            clones, pushes = [pool.submit(self.clone, door) for _ in range(4)], []
+            clones, pushes = [pool.submit(self.clone, protocol) for _ in range(4)], []
             while not any(each.done() for each in clones):
                 pushes.append(self.push())
             for each in clones:

@@ -69,8 +69,7 @@ def table(curve: Curve, run: Run) -> str:
             yield f"{size:,}", *(_number(point.get(figure.key)) for figure in curve.figures)
 
     head, *body = (f"| {' | '.join(row)} |" for row in rows())
-    where = f"Load average {run['load_average'][0]} on {run['cores']} cores."
-    return "\n".join([head, "|---" * (len(curve.figures) + 1) + "|", *body, "", where])
+    return "\n".join([head, "|---" * (len(curve.figures) + 1) + "|", *body])
 
 
 def _number(value: float | None) -> str:

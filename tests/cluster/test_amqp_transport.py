@@ -23,7 +23,7 @@ from node.protocol.messages import Refused
 from node.protocol.model.ids import NodeId, RepoId
 from node.protocol.recovery.epochs import JournalEpoch
 from tests.support.cluster.brokers import ADMIN, ONE, PASSWORDS, THREE, TWO, Broker, broker_definitions
-from tests.support.cluster.transports import PATIENCE_S, AmqpCluster, Correspondent, amqp_cluster, codec, seen, yes
+from tests.support.cluster.transports import PATIENCE_S, AmqpCluster, MessagingNode, amqp_cluster, codec, seen, yes
 from tests.support.values.broker import REPO, claim, prepare, tag_all
 from tests.support.waiting import until
 
@@ -96,12 +96,12 @@ def publish(broker: Broker, user: str, key: str, body: bytes) -> None:
     connection.close()
 
 
-def counters(peer: Correspondent) -> dict[str, int]:
+def counters(peer: MessagingNode) -> dict[str, int]:
     assert isinstance(peer.transport, AmqpTransport)
     return peer.transport.counters
 
 
-def dead_lettered(peer: Correspondent) -> int:
+def dead_lettered(peer: MessagingNode) -> int:
     return counters(peer)["dead lettered"]
 
 
@@ -248,12 +248,12 @@ async def test_lost_connection_is_reopened_and_messages_flow_again(cluster: Amqp
         assert isinstance(await one.ask(TWO, claim()), Refused)
 
 
-def consumer(peer: Correspondent) -> Link:
+def consumer(peer: MessagingNode) -> Link:
     assert isinstance(peer.transport, AmqpTransport)
     return peer.transport._consumer.link
 
 
-def publisher(peer: Correspondent) -> Link:
+def publisher(peer: MessagingNode) -> Link:
     assert isinstance(peer.transport, AmqpTransport)
     return peer.transport._publisher.link
 
@@ -302,7 +302,7 @@ async def test_publisher_stops_when_the_broker_does_not_read(cluster: AmqpCluste
 async def test_unreachable_broker_is_reported_without_the_password() -> None:
     url = f"amqp://node-1:{'geheim'}@127.0.0.1:1/gitquorum"
     transport = AmqpTransport(codec(ONE), url=url, members=[ONE, TWO], inspect_length=10)
-    one = Correspondent(ONE, transport, yes)
+    one = MessagingNode(ONE, transport, yes)
     await transport.start(one)
     await until(lambda: "refused" in transport.detail, PATIENCE_S, 0.02)
     assert not transport.up
@@ -316,7 +316,7 @@ async def test_unreachable_broker_is_reported_without_the_password() -> None:
 async def test_wrong_broker_password_is_reported(broker: Broker) -> None:
     url = broker.url(ONE).replace("password%20of", "wrong")
     transport = AmqpTransport(codec(ONE), url=url, members=[ONE, TWO], inspect_length=10)
-    await transport.start(Correspondent(ONE, transport, yes))
+    await transport.start(MessagingNode(ONE, transport, yes))
     await until(lambda: "ACCESS_REFUSED" in transport.detail or "uthentication" in transport.detail, PATIENCE_S, 0.02)
     await transport.stop()
 

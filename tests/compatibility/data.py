@@ -1,4 +1,4 @@
-"""Has a release write the data fixtures. A feature is used if the release has its command."""
+"""Runs a release to write the data fixtures. It uses each feature for which the release has a command."""
 
 import hashlib
 import json
@@ -168,7 +168,7 @@ def _swept(cluster, work):
 
 
 def _level_2(cluster, work):
-    """A transfer, the trash, a name that is used again, quotas, a token for some refs, and webhooks in other formats."""
+    """Adds a transfer, the trash, a reused name, quotas, a token for some refs, and webhooks in other formats."""
     for name in ("alice/former", "alice/trashed", "alice/.github"):
         _create(cluster, name)
         work.git("push", cluster.remote(1, name), "main~:refs/heads/main", "main~:refs/bugs/1")
@@ -257,7 +257,7 @@ def _leave_node_behind(cluster, work):
 
 
 def _kill_in_a_push(cluster, work):
-    """node-1 dies when it has decided. node-2 has voted, and cannot learn the outcome alone."""
+    """Kills node-1 right after it has decided. node-2 has voted, and cannot learn the outcome alone."""
     cluster.kill(1)
     cluster.cli("start", "1", env={"GITQUORUM_FAULT_POINTS": '["before-commit-sent"]'})
     for node in (1, 2):

@@ -45,7 +45,7 @@ class Installation(Cluster):
     broker: str = "direct"
     python: str = sys.executable
     token: str = ""
-    """Of an admin; empty if the cluster has no accounts."""
+    """An admin's token; empty if the cluster has no accounts."""
     expected: dict = field(default_factory=dict, repr=False)
 
     @property
@@ -54,7 +54,7 @@ class Installation(Cluster):
 
     @cached_property
     def operator_token(self):
-        """It is valid for ten minutes."""
+        """An operator's token, which is valid for ten minutes."""
         return self.cli("token", "operator").out.split()[0]
 
     def cli(self, *arguments, ok=True, timeout_s=TIMEOUT_S, env=None):
@@ -78,7 +78,7 @@ class Installation(Cluster):
         return Response(response.status, response.headers, json.loads(content) if is_json else content)
 
     def read(self, node, path):
-        """The body of a GET. Waits while the node answers 503, as it may while it catches up."""
+        """Returns the body of a GET. Waits while the node answers 503, as it may while it catches up."""
 
         def served():
             response = self.http(node, "GET", path)
@@ -111,12 +111,12 @@ def richest(release):
 
 
 def marked_if_grown(mark):
-    """All releases as test parameters. Those that could grow have far more to check, and get the mark."""
+    """Returns all releases as test parameters. Those with a grown cluster take far longer, and get the mark."""
     return [pytest.param(release, marks=mark if richest(release) == "grown" else ()) for release in RELEASES]
 
 
 def unpack(release, state, folder):
-    """The stopped cluster in ``folder/.gitquorum``. Only its ports are changed, to free ones, unless it has grown."""
+    """Unpacks a stopped cluster into ``folder/.gitquorum``, and gives it free ports unless it has grown."""
     folder.mkdir(parents=True, exist_ok=True)
     run(["tar", "--no-same-owner", "-xpf", "-"], os.environ, folder, stdin=_archive(release, state))
     expected = json.loads((folder / "expected.json").read_text())

@@ -35,7 +35,7 @@ def recorded(release, kind):
 
 
 def declared(python, checkout):
-    """The table of metrics is generated from the source, and a tidy test keeps it current."""
+    """Returns the declared facts. Metrics come from the manual's table, which is generated from the source."""
     facts = set(run([python, "-P", str(HERE / "declared.py")], os.environ, checkout).out.splitlines())
     for name, kind, labels in re.findall(r"^\| `(\w+)` \| (counter|gauge|histogram) \|(.*?)\|", _manual(checkout), re.M):
         facts |= {f"metric {name} is a {kind}", *(f"metric {name} has {label}" for label in re.findall(r"`(\w+)`", labels))}
@@ -120,7 +120,7 @@ def _command(cluster, call, known):
         yield f"exit {ran.code}"
     if "--json" in words and ran.out:
         yield from _fields(ran.json())
-    if words[1] == "up" and "--regions" not in words:  # that one is another cluster
+    if words[1] == "up" and "--regions" not in words:  # --regions starts a separate cluster
         cluster.wait_ready()
 
 
@@ -163,7 +163,7 @@ def _fields(value, path="$"):
 
 
 def missing(earlier, present):
-    """The earlier facts that no longer hold. Whether a field is null depends on the moment, so null matches any type."""
+    """Returns the earlier facts that no longer hold. A field may be null at one time only, so null matches any type."""
     fields = {fact.rpartition(": ")[0] for fact in present}
 
     def holds(fact):

@@ -10,7 +10,7 @@ from tests.support.waiting import wait
 ADDRESS = ("127.0.0.1", 11931)
 ORIGIN = "http://{}:{}".format(*ADDRESS)
 SETTINGS = {"GITQUORUM_HOOK_TARGETS": json.dumps([ORIGIN])}
-"""Nodes without this send nothing, so give it only to those that run within ``receiving``."""
+"""The settings that allow deliveries. Give them only to nodes that run within ``receiving``."""
 
 
 @contextmanager

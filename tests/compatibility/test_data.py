@@ -1,4 +1,4 @@
-"""What a release stored opens in this one, with nothing missing (U1)."""
+"""This release opens the data of every earlier release, with nothing missing (U1)."""
 
 import hashlib
 import json
@@ -181,7 +181,7 @@ def check_quotas(cluster, node):
 
 
 def check_job_token(cluster, node):
-    """It may write only bot/*."""
+    """Checks that the job token can write only bot/*."""
     work, url = clone(cluster, node, "alice/project"), cluster.remote(node, "alice/project", cluster.expected["job_token"])
     assert "[remote rejected]" in work.git("push", url, "main:other", ok=False).err
     work.git("push", url, "main:bot/x")
@@ -234,7 +234,7 @@ def check_large_files(cluster, node):
 
 
 def check_rights(cluster, node):
-    """Bob has alice/project through a group, but not its protected branch. Only alice/again is public."""
+    """Bob may write alice/project through a group, except for its protected branch. Only alice/again is public."""
     bob, work = cluster.expected["bob_token"], clone(cluster, node, "alice/project")
     for token, readable in ((bob, {"project", "again"}), ("", {"again"})):
         for name in ("project", "again", "busy"):
@@ -245,7 +245,7 @@ def check_rights(cluster, node):
 
 
 def check_ssh(cluster, node):
-    """With Bob's key, and the host keys that his client remembers."""
+    """Checks that Bob's key still works, and that the host keys have not changed."""
     port = tomllib.loads((cluster.home / f"node-{node}" / "node.toml").read_text())["ssh_port"]
     (cluster.folder / "key").touch(0o600)
     (cluster.folder / "key").write_text(cluster.expected["bob_key"])
@@ -257,7 +257,7 @@ def check_ssh(cluster, node):
 
 
 def restricted(found, expected):
-    """``found`` without the fields that later releases have added."""
+    """Returns ``found`` without the fields that later releases have added."""
     if isinstance(found, dict) and isinstance(expected, dict):
         return {key: restricted(value, expected[key]) for key, value in found.items() if key in expected}
     if isinstance(found, list) and isinstance(expected, list) and len(found) == len(expected):

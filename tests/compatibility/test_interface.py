@@ -21,7 +21,7 @@ OBSOLETE_EVENTS = {
     "git judges every pack from now on",
     "git refused a plain pack",
 }
-"""Failures of steps that no longer exist."""
+"""Log events that reported failures of steps that no longer exist."""
 
 
 def declared_by(release, kind):

@@ -31,7 +31,7 @@ DISK_BYTES, RESERVE_BYTES = 256 * MIB, 4 * MIB
 ALERTS = {"NodeDown node-3", "NoWriteQuorum", "DiskFilling node-1", "DiskRefuses node-1", "Failing"}
 
 
-class Night:
+class AlertRun:
     """One run. ``lines`` lists the alerts received, each with its delay after the cause."""
 
     def __init__(self, cluster: Cluster, watch: Watched, times: int, one_in: int) -> None:
@@ -82,7 +82,7 @@ class Night:
         self.lines.append(f"{alert}: heard after {heard_at - caused_at:.0f} s: {summary}")
 
 
-def wake(folder: Path, times: int, one_in: int) -> Night:
+def wake(folder: Path, times: int, one_in: int) -> AlertRun:
     cluster = Cluster(folder, "direct", base_port=free_port_range(len(NODES)))
     cluster.cli("init", "--base-port", str(cluster.base_port))
     config = cluster.home / "node-1" / "node.toml"
@@ -90,7 +90,7 @@ def wake(folder: Path, times: int, one_in: int) -> Night:
     with _small_disk(config.with_name("data")), closing(cluster):
         cluster.up()
         with watched(cluster, folder, times) as watch:
-            night = Night(cluster, watch, times, one_in)
+            night = AlertRun(cluster, watch, times, one_in)
             night.run()
     return night
 

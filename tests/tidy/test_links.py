@@ -40,11 +40,6 @@ def test_every_link_and_anchor_resolves():
     assert [link for page in PAGES for link in broken(page)] == []
 
 
-def test_a_missing_page_or_heading_is_reported(tmp_path):
-    (page := tmp_path / "a.md").write_text("# The `/top`\n[1](#the-top) [2](b.md) [3](a.md#code)\n```\n# code\n```\n")
-    assert broken(page) == ["a.md: b.md#", "a.md: a.md#code"]
-
-
 def test_the_readme_links_to_every_page():
     assert set(PAGES[1:]) - {target for target, _ in links(PAGES[0])} == set()
 

@@ -1,4 +1,4 @@
-"""Automated checks of style and consistency. Each tool runs in its own test, and its output is shown on failure."""
+"""Checks that generated documents are current, and that the source tree is consistent. ``make lint`` runs the linters."""
 
 import re
 import subprocess
@@ -9,32 +9,12 @@ from pathlib import Path
 import pytest
 
 ROOT = Path(__file__).parents[2]
-SOURCES = ("node", "broker", "api", "tests", "bench", "docs")
-BIN = Path(sys.executable).parent
 
 
 def run(*command: str) -> None:
     done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, timeout=600, check=False)
     if done.returncode:
         pytest.fail(f"{' '.join(command)}\n{done.stdout[-6000:]}{done.stderr[-2000:]}", pytrace=False)
-
-
-def test_ruff_finds_nothing() -> None:
-    run(sys.executable, "-m", "ruff", "check", *SOURCES)
-
-
-def test_everything_is_formatted() -> None:
-    run(sys.executable, "-m", "ruff", "format", "--check", *SOURCES)
-
-
-@pytest.mark.slow
-@pytest.mark.timeout(600)
-def test_types_are_strict() -> None:
-    run(sys.executable, "-m", "mypy")
-
-
-def test_imports_follow_the_layer_contracts() -> None:
-    run(str(BIN / "lint-imports"))
 
 
 def test_the_table_of_settings_is_up_to_date() -> None:
@@ -86,3 +66,9 @@ def test_top_level_names_have_one_owner() -> None:
 def test_no_test_folder_shadows_a_package() -> None:
     assert (ROOT / "tests" / "__init__.py").exists()
     assert not {"node", "broker", "api"} & {path.name for path in (ROOT / "tests").iterdir()}
+
+
+@pytest.mark.parametrize(("folder", "forbidden"), [("tests", r"bench\b"), ("bench", r"tests\b(?!\.support\b)")])
+def test_benchmarks_and_tests_share_only_the_support_package(folder: str, forbidden: str) -> None:
+    statement = re.compile(rf"^ *(from|import) {forbidden}", re.MULTILINE)
+    assert [str(path) for path in (ROOT / folder).rglob("*.py") if statement.search(path.read_text())] == []

@@ -1,6 +1,6 @@
 """Interrupts the migration at each system call that changes the disk, and checks the next start.
 
-python -m tests.compatibility.migration.steps [N]    N: of the writes of pages, take only every N-th
+python -m tests.compatibility.migration.steps [N]    N: interrupt only every N-th page write
 """
 
 import asyncio

@@ -44,7 +44,7 @@ def test_a_node_on_loopback_stays_open(config, encoding):
     assert config.stat().st_mode & 0o777 == 0o600
 
 
-async def test_an_explicit_choice_and_newer_data_stay_closed(config, monkeypatch):
+async def test_a_node_stays_closed_if_it_is_configured_so_or_has_newer_data(config, monkeypatch):
     monkeypatch.setenv("GITQUORUM_ACCESS", "tokens")
     assert not migrate_settings(config)
     await open_journal(config.with_name("data")).close()
@@ -53,7 +53,7 @@ async def test_an_explicit_choice_and_newer_data_stay_closed(config, monkeypatch
 
 
 @pytest.mark.parametrize("line", ['host = "0.0.0.0"', 'public_url = "https://proxy.example.org"'])
-def test_a_node_on_a_network_changes_nothing_and_prints_lines_that_work(config, line):
+def test_a_node_on_a_network_changes_nothing_and_suggests_settings_that_work(config, line):
     config.write_text(config.read_text().replace('host = "127.0.0.1"', line))
     before = files(config.parent)
     with pytest.raises(JournalRefused) as refused:

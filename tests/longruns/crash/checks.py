@@ -16,11 +16,11 @@ from tests.longruns.crash.values import NAME, B
 from tests.support.in_process.insides import held_packs
 from tests.support.values.git import git, refs_by_git, refs_of
 
-Told = Iterable[Mapping[str, Any]]
+RecordedEvents = Iterable[Mapping[str, Any]]
 REPOSITORIES = [NAME.key, *(RepoId(f"{NAME.key}-{number}") for number in range(1, PUSHES_MAX))]
 
 
-async def promises(node: Subject, told: Told) -> list[str]:
+async def promises(node: Subject, told: RecordedEvents) -> list[str]:
     """Reports acknowledged operations that are missing, and aborted ones that took effect."""
     journal, wrong = node.journal, []
     replica = await node.replica()
@@ -67,7 +67,7 @@ def _accepted(message: Mapping[str, Any], record: Any) -> list[str]:
     return []
 
 
-async def visible(node: Subject, told: Told) -> list[str]:
+async def visible(node: Subject, told: RecordedEvents) -> list[str]:
     """Checks that disk and journal agree, that git finds no errors, and that every ref has its old or its requested value."""
     wrong: list[str] = []
     asked = {(message["ref"], message["oid"]) for message in told if message["kind"] == "asked"}

@@ -24,7 +24,7 @@ pytestmark = [
 ]
 
 
-class Told(list[dict[str, Any]]):
+class RecordedEvents(list[dict[str, Any]]):
     def __call__(self, kind: str, **facts: Any) -> None:
         self.append({"kind": kind, **facts})
 
@@ -80,7 +80,7 @@ async def disk(tmp_path: Path) -> AsyncIterator[Path]:
 
 
 async def test_below_its_watermark_a_node_says_so_votes_no_and_recovers_without_a_restart(disk: Path, tmp_path: Path) -> None:
-    told = Told()
+    told = RecordedEvents()
     packs = [packed(tmp_path / "packs", f"p{n}", size=2000)[0] for n in range(4)]
     node = Subject(disk / "data", (A,), told, None, [], "watermark")
     node.free_bytes_min = 8 * MIB
@@ -111,7 +111,7 @@ async def test_below_its_watermark_a_node_says_so_votes_no_and_recovers_without_
 
 
 async def test_a_voter_below_its_watermark_votes_no_with_the_reason(disk: Path, tmp_path: Path) -> None:
-    told = Told()
+    told = RecordedEvents()
     script = Script("voter", (A, B, C), _learned_creation)
     script.make(tmp_path / "packs")
     node = Subject(disk / "data", (A, B, C), told, script.chain, script.packs, "voter")
@@ -138,7 +138,7 @@ async def test_a_voter_below_its_watermark_votes_no_with_the_reason(disk: Path, 
 
 
 async def test_a_full_disk_refuses_writes_serves_reads_and_goes_on_when_there_is_room(disk: Path, tmp_path: Path) -> None:
-    told = Told()
+    told = RecordedEvents()
     packs = [packed(tmp_path / "packs", f"p{n}", size=30_000)[0] for n in range(60)]
     node = Subject(disk / "data", (A,), told, None, [], "full")
     await node.start()

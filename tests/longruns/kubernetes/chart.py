@@ -32,7 +32,7 @@ def run(*command, **options):
 
 
 class Release:
-    """Pod n listens on 127.0.0.1n."""
+    """Simulates the pods of a release. Pod n listens on 127.0.0.1n."""
 
     def __init__(self, stack, *settings):
         self.stack, self.port = stack, base_port()
@@ -87,7 +87,7 @@ class Release:
         return [each["node_id"] for each in json.loads(self.execute(pod, "node", "list", "--json"))["nodes"]]
 
     def settings(self, *options):
-        """Those of the first pod, or the text of Helm's error."""
+        """Returns the first pod's settings, or Helm's error message."""
         command = ["helm", "template", "git", *self.options, "-s", "templates/configmap.yaml", *options]
         done = subprocess.run(command, capture_output=True, text=True, timeout=60, check=False)
         return done.stderr if done.returncode else tomllib.loads(yaml.safe_load(done.stdout)["data"]["git-0.toml"])
@@ -128,7 +128,7 @@ def grow(release):
 
 
 def shrink_and_grow(release):
-    """The last pod gets a new node, which refuses the volume of the removed one."""
+    """Gives the last pod a new node, and checks that it refuses the removed node's volume."""
     before = release.template
     release.execute(0, "node", "drain", "git-3", "--watch")
     release.execute(0, "node", "remove", "git-3", "--yes")

@@ -42,7 +42,7 @@ class Release:
         plane.run(*GITQUORUM, "init", "--helm", "dev/git")
 
     def helm(self, chart, *settings):
-        """If the chart asks for a command first, runs that and tries again."""
+        """Installs or upgrades the release. If the chart asks for a command first, runs it and tries again."""
         options = ("-f", "git-helm/values.json", *(f"--set={each}" for each in settings), *self.helm_options)
         self.restarted, self.most_down = [], 0
         with tempfile.TemporaryDirectory() as copy:
@@ -57,7 +57,7 @@ class Release:
                 self.plane.run(*command)
 
     def break_pod(self, name):
-        """It stays down until it is replaced, or until ``repair``."""
+        """Takes a pod down until it is replaced, or until ``repair``."""
         self.broken = lambda pod, uid=self._uids[name]: pod["metadata"]["uid"] == uid
         self.watch(0.5)
 

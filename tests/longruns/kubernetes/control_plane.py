@@ -20,7 +20,7 @@ CONTROLLERS = "statefulset,disruption,serviceaccount,garbagecollector,deployment
 
 class ControlPlane:
     def __init__(self, stack, folder):
-        """Its processes end with the stack."""
+        """Starts the processes. They end when ``stack`` closes."""
         self.stack, self.folder = stack, folder
         self._processes = {}
         self.port, self._token = free_port_range(3), secrets.token_hex()

@@ -17,7 +17,7 @@ from tests.longruns.nemesis.field import missing
 from tests.longruns.nemesis.history import History, read
 from tests.longruns.nemesis.linearizability import Verdict, check
 from tests.longruns.nemesis.repository_model import RepositoryModel, calls_of
-from tests.longruns.nemesis.run import Summary, Wish, explained, new_folder, run, write
+from tests.longruns.nemesis.run import RunOptions, Summary, explained, new_folder, run, write
 
 
 def main() -> int:
@@ -26,7 +26,7 @@ def main() -> int:
     parser.add_argument("--seed", type=int, default=None, help="which faults strike, and what clients want (from the clock)")
     parser.add_argument("--faults", default="all", help=f"all, or some of: {', '.join(kind.name for kind in KINDS)}")
     parser.add_argument("--placement", action="store_true", help="five nodes, three copies, and the faults add, drain, remove")
-    parser.add_argument("--regions", action="store_true", help="two more nodes behind 80 ms, and cuts of their region")
+    parser.add_argument("--regions", action="store_true", help="three more nodes behind 80 ms, and cuts of their region")
     parser.add_argument("--outposts", action="store_true", help="--regions, and two repositories with an outpost there")
     parser.add_argument("--pace", type=float, default=1.0, help="multiplies the clients' pauses, to need less processor (1)")
     parser.add_argument("--persons", type=int, default=6, help="clients that speak HTTP by themselves (6)")
@@ -45,7 +45,7 @@ def main() -> int:
         return 2
     seed = options.seed if options.seed is not None else int(time.time())
     folder = new_folder()
-    wish = Wish(
+    run_options = RunOptions(
         folder,
         options.minutes * 60,
         seed,
@@ -64,7 +64,7 @@ def main() -> int:
         sys.stderr.write(f"[{time.monotonic() - began:6.1f}] {line}\n")
 
     try:
-        summary = asyncio.run(_interruptible(wish, say))
+        summary = asyncio.run(_interruptible(run_options, say))
     except BaseException:
         sys.stderr.write(f"the run broke off; its data are in {folder}\n")
         raise
@@ -89,12 +89,12 @@ def judge(file: Path) -> int:
     return int(bad > 0)
 
 
-async def _interruptible(wish: Wish, say: object) -> Summary:
+async def _interruptible(run_options: RunOptions, say: object) -> Summary:
     """Runs the nemesis so that SIGTERM, like Ctrl-C, stops every process that it started."""
     task = asyncio.current_task()
     assert task is not None
     asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, task.cancel)
-    return await run(wish, say)  # type: ignore[arg-type]
+    return await run(run_options, say)  # type: ignore[arg-type]
 
 
 def told(summary: Summary) -> str:

@@ -39,7 +39,7 @@ AROUND_S = 0.1
 
 
 @dataclass(frozen=True)
-class Dose:
+class LoadOptions:
     pushes: int = 10_000
     pushers: int = 8
     readers: int = 16
@@ -55,11 +55,11 @@ class Dose:
     bitmap_objects: int = 50_000
 
 
-class Day:
+class LoadRun:
     """One run on one repository."""
 
-    def __init__(self, cluster: Cluster, dose: Dose) -> None:
-        self.cluster, self.dose, self.name = cluster, dose, cluster.create()
+    def __init__(self, cluster: Cluster, load: LoadOptions) -> None:
+        self.cluster, self.load, self.name = cluster, load, cluster.create()
         self.counts: Counter[str] = Counter()
         self.violations: list[str] = []
         self._upkeep: list[tuple[float, float]] = []
@@ -100,17 +100,17 @@ class Day:
             with closing(self.client(turn)) as client:
                 there = client.push("refs/heads/again", ZERO, tip, pack).fate is Fate.ACKNOWLEDGED
                 self.counts["pushed again"] += there
-                if self.over.wait(0.1 if self.dose.again else None) and there:
+                if self.over.wait(0.1 if self.load.again else None) and there:
                     return
                 client.push("refs/heads/again", tip, ZERO, b"")
 
     def kill(self) -> None:
-        while self.dose.kill_every and not self.over.wait(self.dose.kill_every):
+        while self.load.kill_every and not self.over.wait(self.load.kill_every):
             node = NODES[self.counts["kills"] % len(NODES)]
             self._turns[node] += 1
             self.cluster.kill(node)
             self.counts["kills"] += 1
-            self.over.wait(self.dose.kill_every / 4)
+            self.over.wait(self.load.kill_every / 4)
             self.cluster.start(node)
             wait(self.cluster.ready, 120, "all nodes are ready")
             self._turns[node] += 1
@@ -118,7 +118,7 @@ class Day:
     def sweep(self) -> None:
         """Starts sweeps at a fixed interval, whether or not the previous one has finished."""
         for node in cycle(NODES):
-            if not self.dose.sweep_every or self.over.wait(self.dose.sweep_every):
+            if not self.load.sweep_every or self.over.wait(self.load.sweep_every):
                 return
             with suppress(NodeSilent):
                 self.counts["marks"] += self.cluster.post(node, f"/repos/{self.name}/sweep", {}).status == 200
@@ -141,16 +141,16 @@ class Day:
         return 0 < shown <= PACKS_MAX and len(first) == 2 * shown and all(other == first for other in others)
 
     def run(self) -> dict[str, Any]:
-        dose, began_at = self.dose, time.monotonic()
-        lanes = [Lane([self.client(number)], f"b{number}", dose.pause) for number in range(dose.pushers)]
+        load, began_at = self.load, time.monotonic()
+        lanes = [Lane([self.client(number)], f"b{number}", load.pause) for number in range(load.pushers)]
         lanes[0].once()  # the default branch, which cannot be deleted
-        with ThreadPoolExecutor(dose.readers + 3) as pool:
+        with ThreadPoolExecutor(load.readers + 3) as pool:
             jobs = [pool.submit(job) for job in (self.again, self.kill, self.sweep)]
-            jobs += [pool.submit(self.read, number) for number in range(dose.readers)]
+            jobs += [pool.submit(self.read, number) for number in range(load.readers)]
             try:
                 for lane in lanes:
                     lane.start()
-                while sum(len(lane.acknowledged()) for lane in lanes) < dose.pushes and not jobs[0].done():
+                while sum(len(lane.acknowledged()) for lane in lanes) < load.pushes and not jobs[0].done():
                     time.sleep(0.5)
             finally:
                 self.over.set()
@@ -161,7 +161,7 @@ class Day:
                 job.result()
         ended_at = time.monotonic()
         try:
-            wait(self.tidy, dose.quiet * 2 + dose.keep + 240, "each node has the same few packs", 0.5)
+            wait(self.tidy, load.quiet * 2 + load.keep + 240, "each node has the same few packs", 0.5)
         except AssertionError as late:
             self.violations.append(str(late))
         tidy_s = time.monotonic() - ended_at
@@ -198,8 +198,8 @@ class Day:
                     self.counts[event] += 1
                 elif said.get("level") == "error" or event == "files changed by others":
                     self.violations.append(f"node-{node}: {line[:400]}")
-        faults = ("packs joined", "replaced packs deleted", "pushed again", *["kills"] * bool(self.dose.kill_every))
-        faults += ("packs swept",) * bool(self.dose.sweep_every) + ("clone",) * bool(self.dose.readers)
+        faults = ("packs joined", "replaced packs deleted", "pushed again", *["kills"] * bool(self.load.kill_every))
+        faults += ("packs swept",) * bool(self.load.sweep_every) + ("clone",) * bool(self.load.readers)
         self.violations += [f"never happened: {what}" for what in faults if not self.counts[what]]
 
 
@@ -209,21 +209,21 @@ def _times(pushed: Iterable[Pushed]) -> dict[str, float]:
     return {"count": len(took_ms), **{name: took_ms[int(share * (len(took_ms) - 1))] for name, share in shares.items()}}
 
 
-def busy_day(folder: Path, dose: Dose) -> dict[str, Any]:
-    settings = {"JOIN_PACKS": dose.join_packs, "REPLACED_PACKS_KEEP_S": dose.keep, "JOIN_QUIET_S": dose.quiet}
-    settings["BITMAP_OBJECTS"] = dose.bitmap_objects
+def busy_day(folder: Path, load: LoadOptions) -> dict[str, Any]:
+    settings = {"JOIN_PACKS": load.join_packs, "REPLACED_PACKS_KEEP_S": load.keep, "JOIN_QUIET_S": load.quiet}
+    settings["BITMAP_OBJECTS"] = load.bitmap_objects
     with closing(Cluster(folder, "direct", settings={f"GITQUORUM_{k}": str(v) for k, v in settings.items()})) as cluster:
         cluster.up()
-        return Day(cluster, dose).run()
+        return LoadRun(cluster, load).run()
 
 
 def main() -> int:
     parser = argparse.ArgumentParser(prog="python -m tests.longruns.nemesis.busy_day", description=__doc__)
-    for name, usual in vars(Dose()).items():
+    for name, usual in vars(LoadOptions()).items():
         parser.add_argument(f"--{name.replace('_', '-')}", type=type(usual), default=usual, help=f"({usual})")
-    dose, folder = Dose(**vars(parser.parse_args())), Path(tempfile.mkdtemp(prefix="busy-day-"))
+    load, folder = LoadOptions(**vars(parser.parse_args())), Path(tempfile.mkdtemp(prefix="busy-day-"))
     sys.stderr.write(f"the cluster is in {folder}; it stays there if the run fails\n")
-    result = busy_day(folder, dose)
+    result = busy_day(folder, load)
     sys.stdout.write(json.dumps(result, indent=2) + "\n")
     if not result["violations"]:
         shutil.rmtree(folder)

@@ -29,7 +29,7 @@ _TRANSACTION = re.compile(r"outcome unknown, transaction (\S+?);")
 
 
 @dataclass(frozen=True, slots=True)
-class Told:
+class ParsedResponse:
     """The parsed content of a response."""
 
     outcome: Outcome
@@ -61,7 +61,7 @@ class Recorder:
         repository: str,
         node: int,
         start: float,
-        told: Told,
+        told: ParsedResponse,
         via: str,
         updates: Iterable[Update] = (),
     ) -> Operation:
@@ -143,7 +143,7 @@ class Client:
         node: int,
         method: str,
         path: str,
-        understand: Callable[[int, Mapping[str, str], bytes], Told],
+        understand: Callable[[int, Mapping[str, str], bytes], ParsedResponse],
         *,
         via: str = "rest",
         updates: tuple[Update, ...] = (),
@@ -157,40 +157,40 @@ class Client:
                 if answer.status == 500:
                     self._recorder.odd.append(f"node-{node} {method} {path}: {data[:300]!r}")
         except aiohttp.ClientConnectorError as error:
-            told = Told(Outcome.UNSENT, str(error))
+            told = ParsedResponse(Outcome.UNSENT, str(error))
         except (aiohttp.ClientError, TimeoutError, OSError) as error:
-            told = Told(Outcome.UNKNOWN, f"{type(error).__name__}: {error}")
+            told = ParsedResponse(Outcome.UNKNOWN, f"{type(error).__name__}: {error}")
         except (AssertionError, ValueError, KeyError) as error:
-            told = Told(Outcome.UNKNOWN, f"not understood: {error!r}")
+            told = ParsedResponse(Outcome.UNKNOWN, f"not understood: {error!r}")
             self._recorder.odd.append(f"node-{node} {method} {path}: {error!r}")
         return self._recorder.add(self.name, kind, repository, node, start, told, via, updates)
 
 
-def _refused(status: int, data: bytes) -> Told:
+def _refused(status: int, data: bytes) -> ParsedResponse:
     """Interprets a problem document. Storage failures and internal errors leave the outcome unknown."""
     try:
         document = json.loads(data)
     except ValueError:
-        return Told(Outcome.UNKNOWN, f"{status} {data[:200]!r}")
+        return ParsedResponse(Outcome.UNKNOWN, f"{status} {data[:200]!r}")
     kind = str(document.get("type", "")).rpartition("/")[2]
     reason = f"{status} {kind}: {document.get('detail', '')}"
     if kind == "quorum-not-reached":
-        return Told(Outcome.ABORTED, reason, transaction=document.get("transaction_id"))
+        return ParsedResponse(Outcome.ABORTED, reason, transaction=document.get("transaction_id"))
     if status >= 500 and kind not in ("not-ready", "busy", "read-unavailable", "access-unknown"):
-        return Told(Outcome.UNKNOWN, reason)
-    return Told(Outcome.REJECTED, reason)
+        return ParsedResponse(Outcome.UNKNOWN, reason)
+    return ParsedResponse(Outcome.REJECTED, reason)
 
 
-def _of_rest(status: int, headers: Mapping[str, str], data: bytes) -> Told:
+def _of_rest(status: int, headers: Mapping[str, str], data: bytes) -> ParsedResponse:
     if status in (200, 201):
         body = json.loads(data)
-        return Told(Outcome.COMMITTED, "", body["version"], body["transaction_id"])
+        return ParsedResponse(Outcome.COMMITTED, "", body["version"], body["transaction_id"])
     if status == 202:
-        return Told(Outcome.UNKNOWN, "202", transaction=json.loads(data)["transaction_id"])
+        return ParsedResponse(Outcome.UNKNOWN, "202", transaction=json.loads(data)["transaction_id"])
     return _refused(status, data)
 
 
-def _of_push(status: int, headers: Mapping[str, str], data: bytes) -> Told:
+def _of_push(status: int, headers: Mapping[str, str], data: bytes) -> ParsedResponse:
     if status != 200:
         return _refused(status, data)
     if b"outcome unknown" in (fatal := bands_of(data)[3]):  # a forwarding node has lost the voter
@@ -202,41 +202,47 @@ def _of_push(status: int, headers: Mapping[str, str], data: bytes) -> Told:
     return told_refused(" | ".join([*reasons, *([report.unpack] if report.unpack != "ok" else [])]))
 
 
-def told_committed(remote: str) -> Told:
+def told_committed(remote: str) -> ParsedResponse:
     found = _REMARK.search(remote)
-    return Told(Outcome.COMMITTED, "", int(found[1]), found[2]) if found else Told(Outcome.COMMITTED, "no remark")
+    return (
+        ParsedResponse(Outcome.COMMITTED, "", int(found[1]), found[2])
+        if found
+        else ParsedResponse(Outcome.COMMITTED, "no remark")
+    )
 
 
-def told_refused(reason: str) -> Told:
+def told_refused(reason: str) -> ParsedResponse:
     """Interprets the reason in an ``ng`` line, which git shows to the user."""
     if "outcome unknown" in reason:
         found = _TRANSACTION.search(reason)
-        return Told(Outcome.UNKNOWN, reason, transaction=found[1] if found else None)
+        return ParsedResponse(Outcome.UNKNOWN, reason, transaction=found[1] if found else None)
     if "quorum not reach" in reason:
-        return Told(Outcome.ABORTED, reason)
-    return Told(Outcome.REJECTED, reason)
+        return ParsedResponse(Outcome.ABORTED, reason)
+    return ParsedResponse(Outcome.REJECTED, reason)
 
 
-def _of_refs(status: int, headers: Mapping[str, str], data: bytes) -> Told:
+def _of_refs(status: int, headers: Mapping[str, str], data: bytes) -> ParsedResponse:
     if status != 200:
         return _not_read(status, data)
     body = json.loads(data)
     assert body["next"] is None, "a ref table of one page"
     assert body["version"] == int(headers["X-Gitquorum-Version"])
-    return Told(Outcome.COMMITTED, "", body["version"], value=refs((each["name"], each["oid"]) for each in body["refs"]))
+    return ParsedResponse(
+        Outcome.COMMITTED, "", body["version"], value=refs((each["name"], each["oid"]) for each in body["refs"])
+    )
 
 
-def _of_ls_refs(status: int, headers: Mapping[str, str], data: bytes) -> Told:
+def _of_ls_refs(status: int, headers: Mapping[str, str], data: bytes) -> ParsedResponse:
     if status != 200:
         return _not_read(status, data)
     pairs = (line.decode().split()[:2] for line in packets(data))
     value = refs((ref, oid) for oid, ref in pairs if ref != "HEAD")
-    return Told(Outcome.COMMITTED, "", int(headers["X-Gitquorum-Version"]), value=value)
+    return ParsedResponse(Outcome.COMMITTED, "", int(headers["X-Gitquorum-Version"]), value=value)
 
 
-def _not_read(status: int, data: bytes) -> Told:
+def _not_read(status: int, data: bytes) -> ParsedResponse:
     """Interprets a failed read. Only a 404 for an absent repository counts as an answer."""
     told = _refused(status, data)
     if status == 404 and "repository-absent" in told.reason:
-        return Told(Outcome.COMMITTED, told.reason)
+        return ParsedResponse(Outcome.COMMITTED, told.reason)
     return told

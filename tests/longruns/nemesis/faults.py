@@ -27,7 +27,7 @@ import psutil
 
 from broker.topology import VHOST
 from node.common.fault_points import FaultPoint
-from tests.longruns.nemesis.field import FREE_BYTES_MIN, Field
+from tests.longruns.nemesis.field import FREE_BYTES_MIN, FaultyCluster
 from tests.longruns.nemesis.proxy import BROKER, Link, Way
 from tests.support.cluster.brokers import ADMIN
 
@@ -49,11 +49,11 @@ HISTORY_WAIT_S = 15.0
 class Scene:
     """The cluster and the random generator that a fault works with."""
 
-    field: Field
+    cluster: FaultyCluster
     rng: Random
 
     def node(self) -> int:
-        return self.rng.choice(self.field.members)
+        return self.rng.choice(self.cluster.members)
 
     async def hold(self, low_s: float = HOLD_S[0], high_s: float = HOLD_S[1]) -> None:
         await asyncio.sleep(self.rng.uniform(low_s, high_s))
@@ -64,13 +64,13 @@ Act = Callable[[Scene], Awaitable[int]]
 
 @dataclass(frozen=True)
 class Kind:
-    """One kind of fault. Kinds with a different ``hand`` may run concurrently."""
+    """One kind of fault. Kinds with a different ``group`` may run concurrently."""
 
     name: str
-    hand: str
+    group: str
     act: Act
     needs: str = ""
-    """The feature of ``Field`` that it requires: ``disks`` or ``clocks``."""
+    """The feature of ``FaultyCluster`` that it requires: ``disks`` or ``clocks``."""
     times: int = 2
     """Its weight in the schedule, which is lower if it stops all writes or takes long (a broker may need 30 s to start)."""
 
@@ -85,17 +85,17 @@ async def kill(scene: Scene) -> int:
 
 async def kill_majority(scene: Scene) -> int:
     """Kills two or three nodes at once."""
-    return await _killed(scene, *scene.rng.sample(scene.field.at_home, scene.rng.choice((2, 2, 3))))
+    return await _killed(scene, *scene.rng.sample(scene.cluster.at_home, scene.rng.choice((2, 2, 3))))
 
 
 async def _killed(scene: Scene, *numbers: int) -> int:
-    await scene.field.kill(*numbers)
-    struck = sum(not scene.field.nodes[number].alive for number in numbers)
+    await scene.cluster.kill(*numbers)
+    struck = sum(not scene.cluster.nodes[number].alive for number in numbers)
     await scene.hold(0.2, 4.0)
     for number in numbers:
-        await scene.field.start(number, wait=False)
+        await scene.cluster.start(number, wait=False)
     for number in numbers:
-        await scene.field.ready(number)
+        await scene.cluster.ready(number)
     return struck
 
 
@@ -105,20 +105,20 @@ async def pause(scene: Scene) -> int:
 
 
 async def pause_majority(scene: Scene) -> int:
-    return await _paused(scene, *scene.rng.sample(scene.field.at_home, 2))
+    return await _paused(scene, *scene.rng.sample(scene.cluster.at_home, 2))
 
 
 async def _paused(scene: Scene, *numbers: int) -> int:
-    field = scene.field
+    cluster = scene.cluster
     try:
         for number in numbers:
-            field.pause(number)
+            cluster.pause(number)
         await scene.hold(*SHORT_HOLD_S)  # wait first: a process stops only once it is scheduled
-        processes = [field.nodes[number].process for number in numbers]
+        processes = [cluster.nodes[number].process for number in numbers]
         struck = sum(psutil.Process(each.pid).status() == psutil.STATUS_STOPPED for each in processes if each is not None)
     finally:
         for number in numbers:
-            field.resume(number)
+            cluster.resume(number)
     return struck
 
 
@@ -126,20 +126,20 @@ def dies_at(point: FaultPoint) -> Act:
     """Returns a fault that restarts a node so that it dies at ``point``, on the first push that reaches it."""
 
     async def act(scene: Scene) -> int:
-        number = scene.rng.choice(scene.field.at_home)
-        field, node = scene.field, scene.field.nodes[number]
+        number = scene.rng.choice(scene.cluster.at_home)
+        cluster, node = scene.cluster, scene.cluster.nodes[number]
         said = f"fault {point.value} fired"
         before = node.log().count(said)
-        await field.kill(number)
-        await field.start(number, wait=False, env={"GITQUORUM_FAULT_POINTS": json.dumps([point.value])})
+        await cluster.kill(number)
+        await cluster.start(number, wait=False, env={"GITQUORUM_FAULT_POINTS": json.dumps([point.value])})
         process = node.process
         assert process is not None
         with suppress(subprocess.TimeoutExpired):
             await asyncio.to_thread(process.wait, DEATH_WAIT_S)
         struck = node.log().count(said) - before
-        await field.kill(number)  # a dead node leaves git processes and connections; a live one is still armed
+        await cluster.kill(number)  # a dead node leaves git processes and connections; a live one is still armed
         await scene.hold(0.0, 3.0)
-        await field.start(number)
+        await cluster.start(number)
         return struck
 
     act.__doc__ = f"A node dies at its fault point {point.value}."
@@ -158,16 +158,16 @@ async def disk_full(scene: Scene) -> int:
 
 async def _filled(scene: Scene, leave_bytes: int) -> int:
     number = scene.node()
-    node = scene.field.nodes[number]
+    node = scene.cluster.nodes[number]
     try:
-        await asyncio.to_thread(scene.field.fill, number, leave_bytes)
+        await asyncio.to_thread(scene.cluster.fill, number, leave_bytes)
         struck = int(node.free_bytes() <= leave_bytes + 1024**2)
         await scene.hold()
     finally:
-        scene.field.empty(number)
+        scene.cluster.empty(number)
     if not node.alive:
-        await scene.field.kill(number)
-        await scene.field.start(number)
+        await scene.cluster.kill(number)
+        await scene.cluster.start(number)
     return struck
 
 
@@ -176,16 +176,16 @@ async def clock_jump(scene: Scene) -> int:
     number = scene.node()
     offset_s = scene.rng.choice((-1, 1)) * scene.rng.choice((30, 3600, 86_400))
     try:
-        scene.field.set_clock(number, offset_s)
-        struck = await _offset_shown(scene.field, number, offset_s)
+        scene.cluster.set_clock(number, offset_s)
+        struck = await _offset_shown(scene.cluster, number, offset_s)
         await scene.hold()
     finally:
-        scene.field.set_clock(number, 0)
+        scene.cluster.set_clock(number, 0)
     return struck
 
 
-async def _offset_shown(field: Field, number: int, offset_s: int) -> int:
-    _, health = await field.get(number, "/health")
+async def _offset_shown(cluster: FaultyCluster, number: int, offset_s: int) -> int:
+    _, health = await cluster.get(number, "/health")
     if not health:
         return 0
     shown_s = (datetime.fromisoformat(health["timestamp"]) - datetime.now(UTC)).total_seconds()
@@ -196,9 +196,9 @@ async def wipe(scene: Scene) -> int:
     """Erases a node's disk and restarts it. The node must detect the loss and rejoin before its vote counts."""
     if not (number := await _spare_disk(scene)):
         return 0
-    before = await scene.field.incarnation(number)
-    await scene.field.kill(number)
-    await asyncio.to_thread(scene.field.wipe, number)
+    before = await scene.cluster.incarnation(number)
+    await scene.cluster.kill(number)
+    await asyncio.to_thread(scene.cluster.wipe, number)
     await scene.hold(0.0, 3.0)
     return await _rejoined(scene, number, before)
 
@@ -207,17 +207,17 @@ async def restore(scene: Scene) -> int:
     """Restarts a node from an older copy of its data, so that its peers have seen a later state of it."""
     if not (number := await _spare_disk(scene)):
         return 0
-    field = scene.field
-    await field.kill(number)
-    await asyncio.to_thread(field.keep_copy, number)
-    await field.start(number)
-    before, had = await field.incarnation(number), await field.versions(number)
+    cluster = scene.cluster
+    await cluster.kill(number)
+    await asyncio.to_thread(cluster.keep_copy, number)
+    await cluster.start(number)
+    before, had = await cluster.incarnation(number), await cluster.versions(number)
     await scene.hold(4.0, 10.0)
-    has = await field.versions(number)
-    await field.kill(number)
-    await asyncio.to_thread(field.restore_copy, number)
+    has = await cluster.versions(number)
+    await cluster.kill(number)
+    await asyncio.to_thread(cluster.restore_copy, number)
     if not _moved(had, has):  # perhaps nothing was lost: it may come back as it is
-        await field.start(number)
+        await cluster.start(number)
         return 0
     return await _rejoined(scene, number, before)
 
@@ -227,19 +227,19 @@ async def vanish(scene: Scene) -> int:
     if nothing had happened, even if it is killed at the same moment."""
     if not (number := await _spare_disk(scene)):
         return 0
-    field = scene.field
+    cluster = scene.cluster
     part = scene.rng.choice(("", ".journal"))
     copied, killed = scene.rng.random() < 0.5, scene.rng.random() < 0.3
-    before, had = await field.incarnation(number), await field.versions(number)
+    before, had = await cluster.incarnation(number), await cluster.versions(number)
     if copied:
-        await asyncio.to_thread(field.copy_running, number)
+        await asyncio.to_thread(cluster.copy_running, number)
         await scene.hold(1.0, 4.0)
-    has = await field.versions(number)
-    await asyncio.to_thread(field.vanish, number, part, copied=copied)
+    has = await cluster.versions(number)
+    await asyncio.to_thread(cluster.vanish, number, part, copied=copied)
     if killed:
-        await field.kill(number)
+        await cluster.kill(number)
         if copied and not _moved(had, has):  # the copy may lack nothing: then the node may come back as it is
-            await field.start(number)
+            await cluster.start(number)
             return 0
         return await _rejoined(scene, number, before)
     return await _back(scene, number, before)
@@ -248,7 +248,7 @@ async def vanish(scene: Scene) -> int:
 async def _spare_disk(scene: Scene) -> int:
     """Picks a node whose disk may be destroyed, or 0. Like an operator, it waits until the others have all history (K10)."""
     number = scene.node()
-    return 0 if await scene.field.lacking_history(set(scene.field.members) - {number}, HISTORY_WAIT_S) else number
+    return 0 if await scene.cluster.lacking_history(set(scene.cluster.members) - {number}, HISTORY_WAIT_S) else number
 
 
 def _moved(had: dict[str, int], has: dict[str, int]) -> bool:
@@ -257,7 +257,7 @@ def _moved(had: dict[str, int], has: dict[str, int]) -> bool:
 
 
 async def _rejoined(scene: Scene, number: int, before: int) -> int:
-    await scene.field.start(number, wait=False)
+    await scene.cluster.start(number, wait=False)
     return await _back(scene, number, before)
 
 
@@ -265,11 +265,11 @@ async def _back(scene: Scene, number: int, before: int) -> int:
     """Waits until the node has rejoined with a new incarnation, and returns 1. Until then no other node may lose data."""
     give_up_at = time.monotonic() + REJOIN_TIMEOUT_S
     while time.monotonic() < give_up_at:
-        if (await scene.field.get(number, "/readyz"))[0] == 200 and await scene.field.incarnation(number) > before:
+        if (await scene.cluster.get(number, "/readyz"))[0] == 200 and await scene.cluster.incarnation(number) > before:
             return 1
         await asyncio.sleep(0.3)
     raise RuntimeError(
-        f"node-{number} has not rejoined within {REJOIN_TIMEOUT_S:g} s: {(await scene.field.get(number, '/health'))[1]}"
+        f"node-{number} has not rejoined within {REJOIN_TIMEOUT_S:g} s: {(await scene.cluster.get(number, '/health'))[1]}"
     )
 
 
@@ -277,20 +277,20 @@ async def flip(scene: Scene) -> int:
     """Flips a bit in a pack, an index, a loose object or a ref of a running node. An immediate check must find the damage, and
     the repository must be repaired from the other nodes."""
     number = scene.node()
-    names = [name for name in await scene.field.versions(number) if name.startswith("steady/")]
+    names = [name for name in await scene.cluster.versions(number) if name.startswith("steady/")]
     if not names:
         return 0
     name = scene.rng.choice(sorted(names))
     flipped = await asyncio.to_thread(_flip, scene, number, name)
     if not flipped:
         return 0
-    _, first = await scene.field.get(number, f"/repair/{name}")
+    _, first = await scene.cluster.get(number, f"/repair/{name}")
     struck = int(bool(first) and bool(first.get("found")))
     give_up_at = time.monotonic() + REPAIR_TIMEOUT_S
     while time.monotonic() < give_up_at:
-        await scene.field.post(number, f"/repair/{name}")
-        status, left = await scene.field.get(number, f"/repair/{name}")
-        if (status == 200 and not left["found"]) or (status == 404 and scene.field.listed):  # it has moved away
+        await scene.cluster.post(number, f"/repair/{name}")
+        status, left = await scene.cluster.get(number, f"/repair/{name}")
+        if (status == 200 and not left["found"]) or (status == 404 and scene.cluster.listed):  # it has moved away
             return struck
         await asyncio.sleep(1)
     raise RuntimeError(f"node-{number} has not repaired {name} ({flipped}) within {REPAIR_TIMEOUT_S:g} s: {left}")
@@ -298,7 +298,7 @@ async def flip(scene: Scene) -> int:
 
 def _flip(scene: Scene, number: int, name: str) -> str:
     """Flips a random bit in the repository. Returns its location, or "" if no file was available."""
-    bare = scene.field.nodes[number].place.data / f"{name}.git"
+    bare = scene.cluster.nodes[number].place.data / f"{name}.git"
     files = [path for path in bare.rglob("*") if path.is_file() and _damageable(bare, path.relative_to(bare))]
     with suppress(FileNotFoundError, IndexError, ValueError):  # it was just replaced or moved, or is empty
         path = scene.rng.choice(sorted(files))
@@ -325,11 +325,11 @@ async def damage_under_readers(scene: Scene) -> int:
     """Corrupts, empties or removes part of a repository while git clients clone it from that node. The clients' requests alone
     must trigger the repair, and a clone must eventually succeed."""
     number = scene.node()
-    names = [name for name in await scene.field.versions(number) if name.startswith("steady/")]
+    names = [name for name in await scene.cluster.versions(number) if name.startswith("steady/")]
     if not names:
         return 0
     name = scene.rng.choice(sorted(names))
-    before = await scene.field.get(number, "/scrub")
+    before = await scene.cluster.get(number, "/scrub")
     reading = [asyncio.create_task(_clone(scene, number, name)) for _ in range(READERS)]
     try:
         await asyncio.sleep(scene.rng.uniform(0.0, 0.3))
@@ -344,7 +344,7 @@ async def damage_under_readers(scene: Scene) -> int:
             await asyncio.sleep(0.2)
     finally:
         await asyncio.gather(*reading)
-    after = await scene.field.get(number, "/scrub")
+    after = await scene.cluster.get(number, "/scrub")
     # A node restarted by another fault resets its count, and a file that a push has rewritten is no longer damaged.
     return int(before[0] == after[0] == 200 and after[1]["repaired"] > before[1]["repaired"])
 
@@ -352,8 +352,8 @@ async def damage_under_readers(scene: Scene) -> int:
 async def _clone(scene: Scene, number: int, name: str) -> bool:
     """Clones with stock git, and returns whether that succeeded."""
     with tempfile.TemporaryDirectory(prefix="nemesis-clone-") as folder:
-        shown = (f"--config=http.extraHeader={header}: {value}" for header, value in scene.field.authorization.items())
-        command = ("git", "clone", "--quiet", "--bare", *shown, f"{scene.field.nodes[number].url}/{name}.git", folder)
+        shown = (f"--config=http.extraHeader={header}: {value}" for header, value in scene.cluster.authorization.items())
+        command = ("git", "clone", "--quiet", "--bare", *shown, f"{scene.cluster.nodes[number].url}/{name}.git", folder)
         process = await asyncio.create_subprocess_exec(*command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
         try:
             async with asyncio.timeout(CLONE_TIMEOUT_S):
@@ -368,7 +368,7 @@ async def _clone(scene: Scene, number: int, name: str) -> bool:
 
 def _damage(scene: Scene, number: int, name: str) -> str:
     """Damages the repository in a random way, and returns a description."""
-    bare = scene.field.nodes[number].place.data / f"{name}.git"
+    bare = scene.cluster.nodes[number].place.data / f"{name}.git"
     how = scene.rng.choice(("flipped", "emptied", "removed", "folder removed"))
     if how == "flipped":
         return f"a flip in {_flip(scene, number, name)}"
@@ -392,33 +392,33 @@ def _damage(scene: Scene, number: int, name: str) -> str:
 
 async def broker_kill(scene: Scene) -> int:
     """Kills the broker with SIGKILL, so that it loses whatever was not on disk."""
-    await scene.field.broker_kill()
+    await scene.cluster.broker_kill()
     return await _started_again(scene)
 
 
 async def broker_stop(scene: Scene) -> int:
     """Stops the broker cleanly and restarts it."""
-    await scene.field.broker_stop()
+    await scene.cluster.broker_stop()
     return await _started_again(scene)
 
 
 async def _started_again(scene: Scene) -> int:
-    struck = int(scene.field.rabbit.endpoints() is None)
+    struck = int(scene.cluster.rabbit.endpoints() is None)
     await scene.hold(0.0, 3.0)
-    await scene.field.broker_start()
+    await scene.cluster.broker_start()
     return struck
 
 
 async def broker_pause(scene: Scene) -> int:
     """Pauses the broker with SIGSTOP. Connections stay open, but no messages move."""
-    at = scene.field.rabbit.endpoints()
+    at = scene.cluster.rabbit.endpoints()
     assert at is not None, "the broker runs"
     try:
-        scene.field.broker_signal(signal.SIGSTOP)
+        scene.cluster.broker_signal(signal.SIGSTOP)
         await scene.hold()
         struck = int(psutil.Process(at.pid).status() == psutil.STATUS_STOPPED)
     finally:
-        scene.field.broker_signal(signal.SIGCONT)
+        scene.cluster.broker_signal(signal.SIGCONT)
     return struck
 
 
@@ -432,23 +432,23 @@ async def broker_alarm(scene: Scene) -> int:
     )
     struck = 0
     try:
-        await scene.field.ctl(*on)
+        await scene.cluster.ctl(*on)
         give_up_at = time.monotonic() + ALARM_WAIT_S
         while not struck and time.monotonic() < give_up_at:
             await asyncio.sleep(0.5)
-            struck = int(any(node.get(shown) for node in await scene.field.api("nodes")))
+            struck = int(any(node.get(shown) for node in await scene.cluster.api("nodes")))
         await scene.hold()
     finally:
-        await scene.field.ctl(*off)
+        await scene.cluster.ctl(*off)
     return struck
 
 
 async def queue_delete(scene: Scene) -> int:
     """Deletes a node's two queues, which the node must declare again."""
     struck = 0
-    for path in scene.field.queues(scene.node()):
+    for path in scene.cluster.queues(scene.node()):
         with suppress(HTTPError, URLError):
-            await scene.field.api(path, "DELETE")
+            await scene.cluster.api(path, "DELETE")
             struck += 1
     await scene.hold()
     return struck
@@ -458,22 +458,22 @@ async def queue_purge(scene: Scene) -> int:
     """Purges the queues of a node that has stopped reading, and returns the number of messages. The node's connection is broken
     first, so that messages already sent to it are requeued too."""
     number = scene.node()
-    link = scene.field.network.link(f"node-{number}", BROKER)
+    link = scene.cluster.network.link(f"node-{number}", BROKER)
     try:
         link.cut(Way.BACK)
         await scene.hold(2.0, 5.0)
         await link.refuse()
         await asyncio.sleep(0.5)
-        return await asyncio.to_thread(_purge, scene.field, number)
+        return await asyncio.to_thread(_purge, scene.cluster, number)
     finally:
         link.mend()
         await link.listen()
 
 
-def _purge(field: Field, number: int) -> int:
-    at = field.rabbit.endpoints()
+def _purge(cluster: FaultyCluster, number: int) -> int:
+    at = cluster.rabbit.endpoints()
     assert at is not None, "the broker runs"
-    url = f"amqp://{ADMIN}:{quote(field.passwords[ADMIN])}@127.0.0.1:{at.amqp_port}/{quote(VHOST, safe='')}"
+    url = f"amqp://{ADMIN}:{quote(cluster.passwords[ADMIN])}@127.0.0.1:{at.amqp_port}/{quote(VHOST, safe='')}"
     found = 0
     with closing(pika.BlockingConnection(pika.URLParameters(url))) as connection:
         channel = connection.channel()
@@ -510,25 +510,25 @@ async def _cut(scene: Scene, links: list[Link], *ways: Way) -> int:
 async def isolate(scene: Scene) -> int:
     """Cuts one node off from all peers and from the broker, in both directions."""
     name, *others = _shuffled(scene)
-    return await _cut(scene, scene.field.network.between(name, name, *others, BROKER), *Way)
+    return await _cut(scene, scene.cluster.network.between(name, name, *others, BROKER), *Way)
 
 
 async def cut_pair(scene: Scene) -> int:
     """Two nodes do not reach each other; the others reach both."""
     one, other, *_ = _shuffled(scene)
-    return await _cut(scene, scene.field.network.between(one, other), *Way)
+    return await _cut(scene, scene.cluster.network.between(one, other), *Way)
 
 
 async def cut_broker(scene: Scene) -> int:
     """One node, or two, cannot reach the broker."""
     names = _shuffled(scene)[: scene.rng.choice((1, 2))]
-    return await _cut(scene, [scene.field.network.link(name, BROKER) for name in names], *Way)
+    return await _cut(scene, [scene.cluster.network.link(name, BROKER) for name in names], *Way)
 
 
 async def one_way(scene: Scene) -> int:
     """Blocks either everything that one node sends or everything that it receives."""
     name, *others = _shuffled(scene)
-    links = scene.field.network.between(name, name, *others, BROKER)
+    links = scene.cluster.network.between(name, name, *others, BROKER)
     deaf = scene.rng.random() < 0.5
     before = sum(link.counts["held"] for link in links)
     async with _mended(links):
@@ -541,12 +541,12 @@ async def one_way(scene: Scene) -> int:
 async def delay(scene: Scene) -> int:
     """Delays all traffic between one node and its peers."""
     name, *others = _shuffled(scene)
-    return await _delayed(scene, scene.field.network.between(name, name, *others), scene.rng.uniform(0.02, 1.0))
+    return await _delayed(scene, scene.cluster.network.between(name, name, *others), scene.rng.uniform(0.02, 1.0))
 
 
 async def delay_broker(scene: Scene) -> int:
     """Delays all traffic to and from the broker."""
-    links = [link for link in scene.field.network.links if link.asked == BROKER]
+    links = [link for link in scene.cluster.network.links if link.asked == BROKER]
     return await _delayed(scene, links, scene.rng.uniform(0.01, 0.5))
 
 
@@ -561,7 +561,7 @@ async def _delayed(scene: Scene, links: list[Link], seconds: float) -> int:
 
 async def reset(scene: Scene) -> int:
     """Connections between nodes, and to the broker, break again and again."""
-    network = scene.field.network
+    network = scene.cluster.network
     before = network.count("reset")
     for _ in range(scene.rng.randrange(3, 12)):
         scene.rng.choice([link for link in network.links if link.busy] or network.links).reset()
@@ -570,7 +570,7 @@ async def reset(scene: Scene) -> int:
 
 
 def _shuffled(scene: Scene) -> list[str]:
-    names = [f"node-{number}" for number in scene.field.members]
+    names = [f"node-{number}" for number in scene.cluster.members]
     scene.rng.shuffle(names)
     return names
 

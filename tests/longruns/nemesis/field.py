@@ -122,7 +122,7 @@ class Node:
 
 
 @dataclass
-class Field:
+class FaultyCluster:
     """Controls the cluster's processes, disks, clocks and network for the faults, between ``open`` and ``close``."""
 
     folder: Path
@@ -150,7 +150,7 @@ class Field:
         self.draining = 0
         self.urls: dict[int, str] = {}
         self.ssh_urls: dict[int, str] = {}
-        self.hands = {hand: asyncio.Lock() for hand in ("nodes", "wires", "members")}
+        self.fault_groups = {group: asyncio.Lock() for group in ("nodes", "wires", "members")}
         """A lock for each group of faults, held while one of its faults runs."""
         self.network = Network((f"node-{each}" for each in self.members), (f"node-{each}" for each in self.far))
         self.rabbit = PrivateRabbitmq(self.folder / "broker")
@@ -198,12 +198,12 @@ class Field:
     async def _admit(self) -> None:
         """Creates an account with a token and a key. It retries, because new nodes may not trust each other yet."""
         record = {"kind": "user", "admin": True, "keys": {"desk": {"key": new_key(self.folder / "id")}}}
-        wish = {"for": "ada", "name": "all", "may": "all", "days": None, "rotate": True}
+        body = {"for": "ada", "name": "all", "may": "all", "days": None, "rotate": True}
         async with asyncio.timeout(READY_TIMEOUT_S):
             while not self.token:
                 await asyncio.sleep(0.5)
                 await self.ask(1, "PATCH", "/access", {}, {"ada": record})
-                status, made = await self.post(1, "/tokens", wish)
+                status, made = await self.post(1, "/tokens", body)
                 self.token = made["token"] if status == 201 else ""
         host_keys = read_host_keys(self.nodes[1].place.folder / "ssh.key")
         (self.folder / "known_hosts").write_text("".join(f"* {key.public}\n" for key in host_keys))

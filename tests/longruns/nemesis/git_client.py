@@ -4,7 +4,7 @@ import asyncio
 import re
 from pathlib import Path
 
-from tests.longruns.nemesis.clients import Recorder, Told, told_committed, told_refused
+from tests.longruns.nemesis.clients import ParsedResponse, Recorder, told_committed, told_refused
 from tests.longruns.nemesis.history import ZERO, Kind, Operation, Outcome, Update, refs
 from tests.support.cluster.harness import GIT, git, git_environment, refs_of
 from tests.support.values.ssh import ssh_command
@@ -35,11 +35,11 @@ class GitClient:
         start = self._recorder.now()
         code, out, err = await self._git("ls-remote", self._url(node, repository))
         if code == 0:
-            told = Told(Outcome.COMMITTED, value=refs(refs_of(out)))
+            told = ParsedResponse(Outcome.COMMITTED, value=refs(refs_of(out)))
         elif "not found" in err:
-            told = Told(Outcome.COMMITTED, "not found")
+            told = ParsedResponse(Outcome.COMMITTED, "not found")
         else:
-            told = Told(Outcome.UNKNOWN, err[-300:])
+            told = ParsedResponse(Outcome.UNKNOWN, err[-300:])
         return self._recorder.add(self.name, Kind.READ, repository, node, start, told, self._via)
 
     async def push(self, node: int, repository: str, ref: str) -> Operation | None:
@@ -91,12 +91,12 @@ class GitClient:
         return process.returncode or 0, out.decode("utf-8", "replace"), err.decode("utf-8", "replace")
 
 
-def _told(code: int, out: str, err: str) -> Told:
+def _told(code: int, out: str, err: str) -> ParsedResponse:
     if code == 0:
         return told_committed(err)
     refused = _REFUSED.search(out)
     if refused:
         return told_refused(refused[1])
     if ("Failed to connect" in err and "RPC failed" not in err) or "ssh: connect to host" in err:
-        return Told(Outcome.UNSENT, err[-300:])
-    return Told(Outcome.UNKNOWN, err[-300:])
+        return ParsedResponse(Outcome.UNSENT, err[-300:])
+    return ParsedResponse(Outcome.UNKNOWN, err[-300:])

@@ -113,9 +113,9 @@ class Run:
         for name in (*self.names, *SECRET):
             self._cluster.create(name)
         bob = {"Authorization": f"Bearer {self._ask('POST', '/tokens', {'for': 'bob', 'name': 'x', 'may': 'all'})['token']}"}
-        url, wish = self._cluster.node(1).url, {"name": "ci", "repos": ["acme/*"]}
-        assert request(url, "POST", "/hooks", body={**wish, "url": trap}, headers=bob).status == 422
-        self._judge.secret = request(url, "POST", "/hooks", body={**wish, "url": receiver}, headers=bob).body["secret"]
+        url, hook = self._cluster.node(1).url, {"name": "ci", "repos": ["acme/*"]}
+        assert request(url, "POST", "/hooks", body={**hook, "url": trap}, headers=bob).status == 422
+        self._judge.secret = request(url, "POST", "/hooks", body={**hook, "url": receiver}, headers=bob).body["secret"]
         patch = {"acme": {"members": {"bob": None}}, "hook:trap": {"url": trap, "repos": ["*"], "by": "operator", "since": 0}}
         self._ask("PATCH", "/access", patch | {name: {"grants": {"bob": "read"}} for name in self.names})
 

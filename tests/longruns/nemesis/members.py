@@ -4,7 +4,7 @@ import asyncio
 import time
 
 from tests.longruns.nemesis.faults import Kind, Scene
-from tests.longruns.nemesis.field import NUMBERS_MAX, PLACED_NODES, Field
+from tests.longruns.nemesis.field import NUMBERS_MAX, PLACED_NODES, FaultyCluster
 
 CHANGE_S = 180.0
 """How long other faults may delay a change of the list."""
@@ -14,58 +14,58 @@ DRAIN_S = 30.0
 
 async def add(scene: Scene) -> int:
     """A new machine joins. Other faults may strike it as soon as it serves."""
-    field = scene.field
-    if len(field.at_home) > len(PLACED_NODES) or len(field.nodes) == NUMBERS_MAX:
+    cluster = scene.cluster
+    if len(cluster.at_home) > len(PLACED_NODES) or len(cluster.nodes) == NUMBERS_MAX:
         return 0
-    node = await field.new_machine()
-    await _insist(scene, "POST", "/-/nodes", {"node_id": node.name, "url": field.listed_url(node), "public_key": node.key})
-    await field.ready(node.number)
-    field.enlist(node.number)
-    if field.far:  # the listed address bypasses the inter-region link; their new settings use it
-        async with field.hands["nodes"]:
-            await field.restart(*field.far)
+    node = await cluster.new_machine()
+    await _insist(scene, "POST", "/-/nodes", {"node_id": node.name, "url": cluster.listed_url(node), "public_key": node.key})
+    await cluster.ready(node.number)
+    cluster.enlist(node.number)
+    if cluster.far:  # the listed address bypasses the inter-region link; their new settings use it
+        async with cluster.fault_groups["nodes"]:
+            await cluster.restart(*cluster.far)
     return 1
 
 
 async def drain(scene: Scene) -> int:
-    """A node begins to hand over its repositories. One time in four, the operator then stops that."""
-    field = scene.field
-    if field.draining or len(field.at_home) < len(PLACED_NODES):
+    """A node begins to group over its repositories. One time in four, the operator then stops that."""
+    cluster = scene.cluster
+    if cluster.draining or len(cluster.at_home) < len(PLACED_NODES):
         return 0
-    field.draining = scene.rng.choice(field.at_home)
-    path = f"/-/nodes/node-{field.draining}"
+    cluster.draining = scene.rng.choice(cluster.at_home)
+    path = f"/-/nodes/node-{cluster.draining}"
     await _insist(scene, "PATCH", path, {"draining": True})
     if scene.rng.random() < 0.25:
         await scene.hold()
         await _insist(scene, "PATCH", path, {"draining": False})
-        field.draining = 0
+        cluster.draining = 0
     return 1
 
 
 async def remove(scene: Scene) -> int:
     """The draining node is removed, and killed for good as soon as the cluster allows it."""
-    field, give_up_at = scene.field, time.monotonic() + DRAIN_S
-    while field.draining and time.monotonic() < give_up_at:
-        async with field.hands["nodes"]:  # or another fault would wait for its return
+    cluster, give_up_at = scene.cluster, time.monotonic() + DRAIN_S
+    while cluster.draining and time.monotonic() < give_up_at:
+        async with cluster.fault_groups["nodes"]:  # or another fault would wait for its return
             if await _removed(scene):
-                await field.retire(field.draining)
-                field.draining = 0
+                await cluster.retire(cluster.draining)
+                cluster.draining = 0
                 return 1
         await asyncio.sleep(1.0)
     return 0
 
 
 async def _removed(scene: Scene) -> bool:
-    field = scene.field
-    field.sign_without(field.draining)
-    return await _insist(scene, "DELETE", f"/-/nodes/node-{field.draining}", None, (200, 404, 409)) != 409
+    cluster = scene.cluster
+    cluster.sign_without(cluster.draining)
+    return await _insist(scene, "DELETE", f"/-/nodes/node-{cluster.draining}", None, (200, 404, 409)) != 409
 
 
 async def _insist(scene: Scene, method: str, path: str, body: object, final: tuple[int, ...] = (200, 202)) -> int:
-    field, give_up_at = scene.field, time.monotonic() + CHANGE_S
+    cluster, give_up_at = scene.cluster, time.monotonic() + CHANGE_S
     while True:
-        through = scene.rng.choice([number for number in field.members if number != field.draining])
-        status, answer = await field.ask(through, method, path, {}, body)
+        through = scene.rng.choice([number for number in cluster.members if number != cluster.draining])
+        status, answer = await cluster.ask(through, method, path, {}, body)
         if status in final:
             return status
         if status == 500 or time.monotonic() > give_up_at:
@@ -73,11 +73,11 @@ async def _insist(scene: Scene, method: str, path: str, body: object, final: tup
         await asyncio.sleep(0.5)
 
 
-async def unfinished_moves(field: Field) -> list[str]:
+async def unfinished_moves(cluster: FaultyCluster) -> list[str]:
     """After the faults: waits until every repository has its voters, and no others."""
     give_up_at = time.monotonic() + CHANGE_S
     while True:
-        status, listed = await field.get(field.members[0], "/-/nodes")
+        status, listed = await cluster.get(cluster.members[0], "/-/nodes")
         well = status == 200 and all(each["reachable"] and each["state"] != "joining" for each in listed["nodes"])
         if well and listed["settled"] and not listed["under_replicated"]:
             return []

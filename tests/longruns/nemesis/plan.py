@@ -1,6 +1,6 @@
 """Chooses the order of faults from a seed. The choice is reproducible, but the timing is not.
 
-Two groups of faults ("hands") run concurrently, one on nodes and disks and one on the broker and network, so that a node may
+Two groups of faults run concurrently, one on nodes and disks and one on the broker and network, so that a node may
 die during a partition. Each goes through a shuffled list of its kinds and then reshuffles it, so even a short run covers every
 kind. With placement, a third group changes the members.
 """
@@ -13,7 +13,7 @@ from dataclasses import dataclass, field
 from random import Random
 
 from tests.longruns.nemesis.faults import KINDS, Kind, Scene
-from tests.longruns.nemesis.field import Field
+from tests.longruns.nemesis.field import FaultyCluster
 from tests.longruns.nemesis.members import MEMBER_KINDS
 from tests.longruns.nemesis.regions import REGION_KINDS
 
@@ -40,16 +40,16 @@ class Tally:
         return [kind.name for kind in kinds if not self.fired[kind.name]]
 
 
-def chosen(names: Sequence[str], place: Field) -> tuple[list[Kind], list[str]]:
+def chosen(names: Sequence[str], cluster: FaultyCluster) -> tuple[list[Kind], list[str]]:
     """Returns the requested kinds that are possible on this machine, and the reasons why the others are not."""
-    known = (*KINDS, *MEMBER_KINDS * place.placed, *REGION_KINDS * place.regions)
+    known = (*KINDS, *MEMBER_KINDS * cluster.placed, *REGION_KINDS * cluster.regions)
     wanted = [kind for kind in known if "all" in names or kind.name in names]
     unknown = set(names) - {"all"} - {kind.name for kind in known}
     if unknown:
         raise ValueError(f"no such fault: {', '.join(sorted(unknown))}; there are {', '.join(kind.name for kind in known)}")
     reasons = {
-        "disks": "" if place.disks else "needs root, mkfs.ext4 and loop devices",
-        "clocks": "" if place.clocks else "needs a C compiler, for wall_clock.c",
+        "disks": "" if cluster.disks else "needs root, mkfs.ext4 and loop devices",
+        "clocks": "" if cluster.clocks else "needs a C compiler, for wall_clock.c",
     }
     possible = [kind for kind in wanted if not reasons.get(kind.needs)]
     return possible, [f"{kind.name}: {reasons[kind.needs]}" for kind in wanted if kind not in possible]
@@ -63,26 +63,26 @@ def deck(rng: Random, kinds: Sequence[Kind]) -> Iterator[Kind]:
 
 
 async def strike(
-    hand: str, kinds: Sequence[Kind], place: Field, seed: int, until: float, tally: Tally, say: Callable[[str], None]
+    group: str, kinds: Sequence[Kind], cluster: FaultyCluster, seed: int, until: float, tally: Tally, say: Callable[[str], None]
 ) -> None:
     """Runs faults one at a time, each repaired before the next, until the ``time.monotonic`` deadline. Then continues for a
     while with only the kinds that have not taken effect yet."""
-    mine = [kind for kind in kinds if kind.hand == hand]
+    mine = [kind for kind in kinds if kind.group == group]
     if not mine:
         return
-    rng = Random(f"{seed}/hand/{hand}")
+    rng = Random(f"{seed}/hand/{group}")
     for kind in deck(rng, mine):
         if time.monotonic() >= until:
             if not tally.silent(mine) or time.monotonic() >= until + EXTRA_S:
                 return
             if tally.fired[kind.name]:
                 continue
-        await asyncio.sleep(rng.uniform(*(MEMBERS_PAUSE_S if hand == "members" else PAUSE_S)))
+        await asyncio.sleep(rng.uniform(*(MEMBERS_PAUSE_S if group == "members" else PAUSE_S)))
         began = time.monotonic()
         tally.tried[kind.name] += 1
         try:
-            async with place.hands[hand]:
-                effect = await kind.act(Scene(place, Random(f"{seed}/{kind.name}/{tally.tried[kind.name]}")))
+            async with cluster.fault_groups[group]:
+                effect = await kind.act(Scene(cluster, Random(f"{seed}/{kind.name}/{tally.tried[kind.name]}")))
         except RuntimeError as error:  # the cluster did not recover; the history so far is still checked
             tally.broken.append(f"{kind.name}: {error}")
             say(tally.broken[-1])

@@ -20,17 +20,17 @@ async def cut_region_one_way(scene: Scene) -> int:
 
 async def kill_region(scene: Scene) -> int:
     """All nodes of the second region die at once."""
-    field = scene.field
-    await field.kill(*field.far)
-    struck = sum(not field.nodes[number].alive for number in field.far)
+    cluster = scene.cluster
+    await cluster.kill(*cluster.far)
+    struck = sum(not cluster.nodes[number].alive for number in cluster.far)
     await scene.hold()
-    await field.restart(*field.far)
+    await cluster.restart(*cluster.far)
     return struck
 
 
 async def _cut(scene: Scene, *, to_home: bool, from_home: bool) -> int:
     """Returns how much was held back. Half of the time, the connections do not survive."""
-    network = scene.field.network
+    network = scene.cluster.network
     links = [link for link in network.links if network.crosses(link.asker, link.asked)]
     before = network.count("held")
     try:

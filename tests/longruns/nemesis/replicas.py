@@ -21,7 +21,7 @@ from node.protocol.model.handover import Handover
 from node.protocol.model.ids import Ballot, Digest, NodeId, Position, RepoId
 from node.protocol.model.quorum import VoterSet
 from tests.longruns.nemesis.chains import Change
-from tests.longruns.nemesis.field import REPLICAS, Field, number_of
+from tests.longruns.nemesis.field import REPLICAS, FaultyCluster, number_of
 from tests.longruns.nemesis.history import ZERO, Operation, Outcome
 from tests.support.cluster.harness import GIT, git_environment, refs_of
 
@@ -52,7 +52,7 @@ class Replica:
 
 
 @dataclass
-class Look:
+class FinalChecks:
     """The results of the final checks. ``corrupt`` holds descriptions of the damage."""
 
     replicas: dict[str, dict[int, Replica]] = field(default_factory=dict)
@@ -65,7 +65,7 @@ class Look:
     read_replicas: int = 0
 
 
-async def settled(field_: Field, repositories: Iterable[str]) -> list[str]:
+async def settled(cluster: FaultyCluster, repositories: Iterable[str]) -> list[str]:
     """Waits until all replicas of each repository are current. Returns the state of those that time out."""
     give_up_at = time.monotonic() + SETTLED_TIMEOUT_S
     left = list(repositories)
@@ -73,7 +73,7 @@ async def settled(field_: Field, repositories: Iterable[str]) -> list[str]:
     while left and time.monotonic() < give_up_at:
         still = []
         for name in left:
-            found = [(await field_.get(number, f"/repos/{name}/replicas", **LOCAL))[1] or {} for number in field_.members]
+            found = [(await cluster.get(number, f"/repos/{name}/replicas", **LOCAL))[1] or {} for number in cluster.members]
             stand[name] = [
                 [(each["node_id"], each["state"], each["version"], each["applied"]) for each in one.get("replicas", [])]
                 for one in found
@@ -84,22 +84,22 @@ async def settled(field_: Field, repositories: Iterable[str]) -> list[str]:
         if left:
             await asyncio.sleep(0.5)
     behind = [f"{name} is not current everywhere after {SETTLED_TIMEOUT_S:g} s: {stand[name]}" for name in left]
-    lacking = await field_.lacking_history(field_.members, HISTORY_TIMEOUT_S)
+    lacking = await cluster.lacking_history(cluster.members, HISTORY_TIMEOUT_S)
     return behind + [f"node-{number} lacks history after {HISTORY_TIMEOUT_S:g} s" for number in lacking]
 
 
-async def look(field_: Field, repositories: Iterable[str]) -> Look:
+async def look(cluster: FaultyCluster, repositories: Iterable[str]) -> FinalChecks:
     """Fetches and compares the replicas of every running node."""
-    seen = Look()
-    keys = {node.name: [node.key] for node in field_.nodes.values()}
+    seen = FinalChecks()
+    keys = {node.name: [node.key] for node in cluster.nodes.values()}
     for name in repositories:
-        status, where = await field_.get(field_.members[0], f"/repos/{name}/voters")
+        status, where = await cluster.get(cluster.members[0], f"/repos/{name}/voters")
         if status != 200 or len(where["voters"]) != REPLICAS or where["voters"] != where["target"]:
             seen.unequal.append(f"{name} is not where it belongs: {where}")
         if status != 200:
             continue
         seen.folders[name] = f"{where['id']}.git"
-        replicas = {number: await _replica(field_, number, name) for number in map(number_of, where["voters"])}
+        replicas = {number: await _replica(cluster, number, name) for number in map(number_of, where["voters"])}
         seen.replicas[name] = {number: each for number, each in replicas.items() if each is not None}
         if missing := [number for number, each in replicas.items() if each is None]:
             seen.unequal.append(f"{name} is not served by {missing}")
@@ -113,14 +113,14 @@ async def look(field_: Field, repositories: Iterable[str]) -> Look:
     return seen
 
 
-async def _replica(field_: Field, number: int, name: str) -> Replica | None:
-    status, shown = await field_.get(number, f"/repos/{name}", **LOCAL)
+async def _replica(cluster: FaultyCluster, number: int, name: str) -> Replica | None:
+    status, shown = await cluster.get(number, f"/repos/{name}", **LOCAL)
     if status != 200:
         return None
-    _, table = await field_.get(number, f"/repos/{name}/refs?limit=1000", **LOCAL)
+    _, table = await cluster.get(number, f"/repos/{name}/refs?limit=1000", **LOCAL)
     found: list[dict[str, Any]] = []
     while True:
-        status, page = await field_.get(number, f"/repos/{name}/history?since={len(found)}&limit=200", **LOCAL)
+        status, page = await cluster.get(number, f"/repos/{name}/history?since={len(found)}&limit=200", **LOCAL)
         if status != 200:
             return None
         found += page["changes"]
@@ -140,7 +140,9 @@ async def _replica(field_: Field, number: int, name: str) -> Replica | None:
 # ---------------------------------------------------------------- certificates
 
 
-def _certified(seen: Look, keys: Mapping[str, Sequence[str]], name: str, number: int, replica: Replica, last: VoterSet) -> None:
+def _certified(
+    seen: FinalChecks, keys: Mapping[str, Sequence[str]], name: str, number: int, replica: Replica, last: VoterSet
+) -> None:
     """Verifies certificates offline with only public keys, using OpenSSL, whereas nodes use libsodium. A change that was
     learned by inference has no certificate until one is needed."""
     voters = next((each.old for each in replica.handovers.values()), last)
@@ -194,22 +196,22 @@ def _certificate(data: Mapping[str, Any]) -> Certificate:
 # ---------------------------------------------------------------- disks
 
 
-def look_at_disks(field_: Field, seen: Look, acknowledged: Mapping[str, set[str]]) -> None:
+def look_at_disks(cluster: FaultyCluster, seen: FinalChecks, acknowledged: Mapping[str, set[str]]) -> None:
     """Checks the disks of stopped nodes. The ``acknowledged`` oids, and all objects that they reach, must be readable."""
     for name, replicas in seen.replicas.items():
         for number, replica in replicas.items():
-            bare = field_.nodes[number].place.data / seen.folders[name]
+            bare = cluster.nodes[number].place.data / seen.folders[name]
             seen.corrupt += [
                 f"{name} on node-{number}: {what}" for what in _flaws(bare, replica, acknowledged.get(name, set()))
             ]
             seen.objects += len(acknowledged.get(name, ()))
-        if field_.far and replicas:
-            _look_at_read_replicas(field_, seen, name, acknowledged.get(name, set()))
+        if cluster.far and replicas:
+            _look_at_read_replicas(cluster, seen, name, acknowledged.get(name, set()))
 
 
-def _look_at_read_replicas(field_: Field, seen: Look, name: str, acknowledged: set[str]) -> None:
+def _look_at_read_replicas(cluster: FaultyCluster, seen: FinalChecks, name: str, acknowledged: set[str]) -> None:
     """Each repository has been read in the second region since its last change, so a copy there must equal the voters'."""
-    folders = {number: field_.nodes[number].place.data / seen.folders[name] for number in field_.far}
+    folders = {number: cluster.nodes[number].place.data / seen.folders[name] for number in cluster.far}
     voter = next(iter(seen.replicas[name].values()))
     flaws = {number: list(_flaws(bare, voter, acknowledged)) for number, bare in folders.items() if bare.is_dir()}
     seen.read_replicas += len(flaws)

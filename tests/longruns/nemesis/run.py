@@ -14,14 +14,14 @@ from typing import Any
 from tests.longruns.nemesis import replicas
 from tests.longruns.nemesis.chains import Fault, Violation, check_chains, check_histories
 from tests.longruns.nemesis.clients import Client, Recorder
-from tests.longruns.nemesis.field import FAR, Field
+from tests.longruns.nemesis.field import FAR, FaultyCluster
 from tests.longruns.nemesis.history import History, Kind, Operation, Outcome
 from tests.longruns.nemesis.linearizability import CONFIGURATIONS_MAX, Finding, Verdict, check
 from tests.longruns.nemesis.members import unfinished_moves
 from tests.longruns.nemesis.outposts import Ledger
 from tests.longruns.nemesis.plan import Tally, chosen, strike
 from tests.longruns.nemesis.repository_model import RepositoryModel, calls_of
-from tests.longruns.nemesis.workload import GitUser, Person, Town, sweep, write_branches
+from tests.longruns.nemesis.workload import GitUser, Person, Repositories, sweep, write_branches
 
 PROGRESS_S = 15.0
 OURS = (
@@ -98,7 +98,7 @@ class Summary:
 
 
 @dataclass(frozen=True)
-class Wish:
+class RunOptions:
     """The options of a run."""
 
     folder: Path
@@ -120,65 +120,67 @@ class Wish:
         return not ((self.placement or self.regions) and name.startswith("churn/"))
 
 
-async def run(wish: Wish, say: Say) -> Summary:
+async def run(options: RunOptions, say: Say) -> Summary:
     """Performs a run. All processes that it started have stopped when it returns or raises."""
-    settings = FEWER_BITMAPS if wish.pace > 1 else {}
-    place = Field(wish.folder, closed=bool(wish.ssh_users), placed=wish.placement, regions=wish.regions, settings=settings)
-    kinds, impossible = chosen(wish.faults, place)
-    summary = Summary(wish.seed, _git_commit(), faults_not_possible=impossible)
+    settings = FEWER_BITMAPS if options.pace > 1 else {}
+    cluster = FaultyCluster(
+        options.folder, closed=bool(options.ssh_users), placed=options.placement, regions=options.regions, settings=settings
+    )
+    kinds, impossible = chosen(options.faults, cluster)
+    summary = Summary(options.seed, _git_commit(), faults_not_possible=impossible)
     for each in impossible:
         say(f"not possible here: {each}")
-    recorder = Recorder(History(wish.folder / "history.jsonl"))
+    recorder = Recorder(History(options.folder / "history.jsonl"))
     tally = Tally()
-    town = Town()
+    repositories = Repositories()
     try:
-        say(f"seed {wish.seed}, {wish.seconds:g} s, {len(kinds)} kinds of faults, data in {wish.folder}")
-        await place.open()
-        recorder.authorization = place.authorization
-        say(f"{len(place.members)} nodes and a broker run")
-        if place.regions:
-            summary.bad += await unfinished_moves(place)
-        ledgers = await _make_outposts(place) if wish.outposts else []
+        say(f"seed {options.seed}, {options.seconds:g} s, {len(kinds)} kinds of faults, data in {options.folder}")
+        await cluster.open()
+        recorder.authorization = cluster.authorization
+        say(f"{len(cluster.members)} nodes and a broker run")
+        if cluster.regions:
+            summary.bad += await unfinished_moves(cluster)
+        ledgers = await _make_outposts(cluster) if options.outposts else []
         began = time.monotonic()
-        await _storm(wish, place, kinds, town, ledgers, recorder, tally, say)
+        await _storm(options, cluster, kinds, repositories, ledgers, recorder, tally, say)
         summary.seconds = round(time.monotonic() - began, 1)
         say("peace: everything is mended")
-        await _log_tail(place, town, recorder)
-        names = [each.name for each in town.all]
-        unsettled = await unfinished_moves(place) if place.listed else []
+        await _log_tail(cluster, repositories, recorder)
+        names = [each.name for each in repositories.all]
+        unsettled = await unfinished_moves(cluster) if cluster.listed else []
         for ledger in ledgers:
-            await _judge_outpost(summary, place, ledger)
-        unsettled += await replicas.settled(place, names)
-        for number in await place.without_broker(replicas.SETTLED_TIMEOUT_S):
+            await _judge_outpost(summary, cluster, ledger)
+        unsettled += await replicas.settled(cluster, names)
+        for number in await cluster.without_broker(replicas.SETTLED_TIMEOUT_S):
             summary.bad.append(f"node-{number} has not returned to the broker")
-        seen = await replicas.look(place, names)
-        for number in place.members:
-            if code := await place.stop(number):
+        seen = await replicas.look(cluster, names)
+        for number in cluster.members:
+            if code := await cluster.stop(number):
                 summary.bad.append(f"node-{number} ended with {code} after SIGTERM")
         histories = recorder.history.by_repository()
         needed = {
             name: replicas.acknowledged(histories.get(name, []), next(iter(each.values())).changes)
             for name, each in seen.replicas.items()
-            if each and wish.has_one_history(name)
+            if each and options.has_one_history(name)
         }
         say("judging: disks")
-        await asyncio.to_thread(replicas.look_at_disks, place, seen, needed)
+        await asyncio.to_thread(replicas.look_at_disks, cluster, seen, needed)
     finally:
-        if place.session is not None:
-            await place.session.close()
-        await place.close()
+        if cluster.session is not None:
+            await cluster.session.close()
+        await cluster.close()
     say("judging: histories")
     _count(summary, recorder, tally, kinds)
-    _judge(summary, wish, recorder, seen, unsettled)
-    if place.regions:
-        _judge_regions(summary, place, recorder, seen)
-    for number, node in place.nodes.items():
+    _judge(summary, options, recorder, seen, unsettled)
+    if cluster.regions:
+        _judge_regions(summary, cluster, recorder, seen)
+    for number, node in cluster.nodes.items():
         for line in node.log().splitlines():
             if '"level":"error"' in line.replace(" ", "") or "Traceback" in line:
                 summary.bad += [f"node-{number} logged: {line[:400]}"] if _is_ours(line) else []
-    said = "".join(node.log() for node in place.nodes.values())
+    said = "".join(node.log() for node in cluster.nodes.values())
     summary.upkeep = {event: said.count(f'"{event}"') for event in MAINTENANCE}
-    due = [event for event, seconds in MAINTENANCE.items() if wish.seconds >= seconds * max(1.0, wish.pace)]
+    due = [event for event, seconds in MAINTENANCE.items() if options.seconds >= seconds * max(1.0, options.pace)]
     summary.bad += [f"never: {event}" for event in due if not summary.upkeep[event]]
     return summary
 
@@ -192,48 +194,48 @@ def _is_ours(line: str) -> bool:
     return uncaught or any(event in line for event in OURS)
 
 
-async def _make_outposts(place: Field) -> list[Ledger]:
+async def _make_outposts(cluster: FaultyCluster) -> list[Ledger]:
     for name, (writes, policy) in OUTPOSTS.items():
-        await place.insist("POST", "/repos", {"repo_id": name}, (201, 409))
-        await place.insist("PUT", f"/repos/{name}/outposts/{FAR}", {"writes": writes, "policy": policy})
-    return [Ledger(name, place.authorization) for name in OUTPOSTS]
+        await cluster.insist("POST", "/repos", {"repo_id": name}, (201, 409))
+        await cluster.insist("PUT", f"/repos/{name}/outposts/{FAR}", {"writes": writes, "policy": policy})
+    return [Ledger(name, cluster.authorization) for name in OUTPOSTS]
 
 
 async def _storm(
-    wish: Wish,
-    place: Field,
+    options: RunOptions,
+    cluster: FaultyCluster,
     kinds: Sequence[Any],
-    town: Town,
+    repositories: Repositories,
     ledgers: Sequence[Ledger],
     recorder: Recorder,
     tally: Tally,
     say: Say,
 ) -> None:
     """Runs clients and faults concurrently. Afterwards no request is in flight, and all faults are repaired."""
-    urls, over_ssh = place.urls, place.ssh_urls
-    persons = [Person(number, wish.seed, urls, town, recorder) for number in range(wish.persons + 1)]
+    urls, over_ssh = cluster.urls, cluster.ssh_urls
+    persons = [Person(number, options.seed, urls, repositories, recorder) for number in range(options.persons + 1)]
     users = [
-        GitUser(number, wish.seed, door, town, recorder, wish.folder / f"git-{number}.git")
-        for number, door in enumerate([urls] * wish.git_users + [over_ssh] * wish.ssh_users, start=1)
+        GitUser(number, options.seed, remotes, repositories, recorder, options.folder / f"git-{number}.git")
+        for number, remotes in enumerate([urls] * options.git_users + [over_ssh] * options.ssh_users, start=1)
     ]
     for user in users:
         await asyncio.to_thread(user.client.open)
     enough = asyncio.Event()
-    until = time.monotonic() + wish.seconds
+    until = time.monotonic() + options.seconds
     try:
         async with asyncio.TaskGroup() as group:
             for person in persons:
-                group.create_task(person.live(enough, wish.pace))
+                group.create_task(person.live(enough, options.pace))
             for user in users:
-                group.create_task(user.live(enough, wish.pace))
-            writers = [group.create_task(write_branches(place, each, wish.seed, enough, wish.pace)) for each in ledgers]
-            group.create_task(sweep(place, town, wish.seed, enough, wish.pace))
+                group.create_task(user.live(enough, options.pace))
+            writers = [group.create_task(write_branches(cluster, each, options.seed, enough, options.pace)) for each in ledgers]
+            group.create_task(sweep(cluster, repositories, options.seed, enough, options.pace))
             progress = group.create_task(_progress(recorder, tally, say))
-            async with asyncio.TaskGroup() as hands:
-                for hand in place.hands:
-                    hands.create_task(strike(hand, kinds, place, wish.seed, until, tally, say))
-                hands.create_task(asyncio.sleep(wish.seconds))
-            await _mend(place)
+            async with asyncio.TaskGroup() as fault_groups:
+                for name in cluster.fault_groups:
+                    fault_groups.create_task(strike(name, kinds, cluster, options.seed, until, tally, say))
+                fault_groups.create_task(asyncio.sleep(options.seconds))
+            await _mend(cluster)
             await asyncio.sleep(3)  # allow some writes without faults
             progress.cancel()
             enough.set()
@@ -243,17 +245,17 @@ async def _storm(
             await person.client.close()
 
 
-async def _mend(place: Field) -> None:
+async def _mend(cluster: FaultyCluster) -> None:
     """Repairs anything that a fault left broken. This is a safeguard, since each fault cleans up after itself."""
-    place.network.mend()
-    if place.rabbit.endpoints() is None:
-        await place.broker_start()
-    for number in place.members:
-        node = place.nodes[number]
+    cluster.network.mend()
+    if cluster.rabbit.endpoints() is None:
+        await cluster.broker_start()
+    for number in cluster.members:
+        node = cluster.nodes[number]
         if node.paused:
-            place.resume(number)
+            cluster.resume(number)
         if not node.alive:
-            await place.start(number)
+            await cluster.start(number)
 
 
 async def _progress(recorder: Recorder, tally: Tally, say: Say) -> None:
@@ -265,13 +267,13 @@ async def _progress(recorder: Recorder, tally: Tally, say: Say) -> None:
         say(f"{recorder.now():.0f} s: {reads} reads; writes: {told}; {sum(tally.fired.values())} faults")
 
 
-async def _log_tail(place: Field, town: Town, recorder: Recorder) -> None:
+async def _log_tail(cluster: FaultyCluster, repositories: Repositories, recorder: Recorder) -> None:
     """Reads each repository once more on every node. Deleted ones are recreated first, so that their history is visible."""
-    client = Client("last", place.urls, recorder)
+    client = Client("last", cluster.urls, recorder)
     try:
-        for count, repository in enumerate(town.all):
+        for count, repository in enumerate(repositories.all):
             for attempt in range(30):
-                node = place.members[(count + attempt) % len(place.members)]
+                node = cluster.members[(count + attempt) % len(cluster.members)]
                 read = await client.read(node, repository.name)
                 if read.outcome is Outcome.COMMITTED and read.value is not None:
                     break
@@ -279,8 +281,8 @@ async def _log_tail(place: Field, town: Town, recorder: Recorder) -> None:
                     await client.create(node, repository.name)
                 else:
                     await asyncio.sleep(0.5)
-        for repository in town.all:
-            for node in place.members:
+        for repository in repositories.all:
+            for node in cluster.members:
                 await client.read(node, repository.name)
     finally:
         await client.close()
@@ -317,14 +319,16 @@ def _count(summary: Summary, recorder: Recorder, tally: Tally, kinds: Sequence[A
     summary.bad += [f"odd answer: {each}" for each in recorder.odd[:20]]
 
 
-def _judge(summary: Summary, wish: Wish, recorder: Recorder, seen: replicas.Look, unsettled: Sequence[str]) -> None:
+def _judge(
+    summary: Summary, options: RunOptions, recorder: Recorder, seen: replicas.FinalChecks, unsettled: Sequence[str]
+) -> None:
     by_repository = recorder.history.by_repository()
     summary.repositories = len(by_repository)
     violations: list[Violation] = []
     for name, operations in by_repository.items():
         histories = {number: each.changes for number, each in seen.replicas.get(name, {}).items()}
-        violations += check_chains(operations, histories) if wish.has_one_history(name) else check_histories(histories)
-        finding = check(RepositoryModel(), calls_of(operations), wish.configurations_max)
+        violations += check_chains(operations, histories) if options.has_one_history(name) else check_histories(histories)
+        finding = check(RepositoryModel(), calls_of(operations), options.configurations_max)
         summary.configurations_most = max(summary.configurations_most, finding.configurations)
         summary.non_linearizable += finding.verdict is Verdict.NOT_LINEARIZABLE
         summary.undecided += finding.verdict is Verdict.UNDECIDED
@@ -341,20 +345,22 @@ def _judge(summary: Summary, wish: Wish, recorder: Recorder, seen: replicas.Look
         summary.bad.append("no repository was handed over")
     summary.objects_read = seen.objects
     summary.bad += [*map(str, violations), *seen.unequal, *seen.corrupt, *unsettled]
-    if not summary.acknowledged or not summary.reads or (wish.ssh_users and not summary.acknowledged_over_ssh):
+    if not summary.acknowledged or not summary.reads or (options.ssh_users and not summary.acknowledged_over_ssh):
         summary.bad.append("nothing was acknowledged, or nothing read: this run shows nothing")
 
 
-def _judge_regions(summary: Summary, place: Field, recorder: Recorder, seen: replicas.Look) -> None:
+def _judge_regions(summary: Summary, cluster: FaultyCluster, recorder: Recorder, seen: replicas.FinalChecks) -> None:
     operations = recorder.history.operations
-    summary.far_reads = sum(o.kind is Kind.READ and o.outcome is Outcome.COMMITTED and o.node in place.far for o in operations)
+    summary.far_reads = sum(
+        o.kind is Kind.READ and o.outcome is Outcome.COMMITTED and o.node in cluster.far for o in operations
+    )
     summary.read_replicas = seen.read_replicas
     if not summary.far_reads or not summary.read_replicas:
         summary.bad.append("the second region has served no read, or has no copy: this run shows nothing about it")
 
 
-async def _judge_outpost(summary: Summary, place: Field, ledger: Ledger) -> None:
-    summary.bad += await ledger.unmet(place.urls[place.at_home[0]], place.urls[place.far[0]])
+async def _judge_outpost(summary: Summary, cluster: FaultyCluster, ledger: Ledger) -> None:
+    summary.bad += await ledger.unmet(cluster.urls[cluster.at_home[0]], cluster.urls[cluster.far[0]])
     summary.outposts[ledger.repository] = dict(ledger.counts)
     if not ledger.counts["outpost"] and (OUTPOSTS[ledger.repository][0] == "always" or summary.seconds >= 900):
         summary.bad.append(f"the outpost of {ledger.repository} has taken no push")

@@ -4,14 +4,14 @@ from pathlib import Path
 
 import pytest
 
-from tests.longruns.nemesis.busy_day import Dose, busy_day
+from tests.longruns.nemesis.busy_day import LoadOptions, busy_day
 
 
 @pytest.mark.cluster
 @pytest.mark.slow
 @pytest.mark.long
 def test_no_clone_fails_while_packs_are_joined_and_swept(tmp_path: Path) -> None:
-    dose = Dose(
+    dose = LoadOptions(
         pushes=120,
         pushers=3,
         readers=3,

@@ -6,7 +6,7 @@ import shutil
 import pytest
 
 from tests.longruns.nemesis.field import missing
-from tests.longruns.nemesis.run import Wish, new_folder, run
+from tests.longruns.nemesis.run import RunOptions, new_folder, run
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow, pytest.mark.timeout(600)]
 
@@ -19,7 +19,7 @@ async def test_nothing_is_lost_under_a_handful_of_faults() -> None:
         pytest.skip(why)
     folder = new_folder()
     said: list[str] = []
-    summary = await run(Wish(folder, SECONDS, seed=7, faults=FAULTS), said.append)
+    summary = await run(RunOptions(folder, SECONDS, seed=7, faults=FAULTS), said.append)
     print("\n".join(said), json.dumps(summary.json(), indent=2), sep="\n")  # noqa: T201  # pytest shows it with a failure
     assert summary.good, f"data kept in {folder}:\n" + "\n".join(summary.bad)
     shutil.rmtree(folder)

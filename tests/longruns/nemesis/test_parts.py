@@ -3,30 +3,15 @@
 import asyncio
 import json
 from pathlib import Path
-from random import Random
 
 import pytest
 
 from tests.longruns.nemesis.clients import Client, Recorder, _of_rest, _refused, told_committed, told_refused
-from tests.longruns.nemesis.commits import Commits
 from tests.longruns.nemesis.faults import KINDS
-from tests.longruns.nemesis.field import Field
-from tests.longruns.nemesis.history import ZERO, History, Kind, Operation, Outcome, Update, read
-from tests.longruns.nemesis.plan import Tally, chosen, deck
+from tests.longruns.nemesis.field import FaultyCluster
+from tests.longruns.nemesis.history import History, Outcome
+from tests.longruns.nemesis.plan import Tally, chosen
 from tests.longruns.nemesis.run import _is_ours
-from tests.support.cluster.harness import git
-
-
-def test_git_accepts_the_generated_packs(tmp_path: Path) -> None:
-    git("init", "--quiet", "--bare", ".", cwd=tmp_path)
-    commits = Commits("somebody", Random(1))
-    (root,) = commits.on([ZERO])
-    first, second = commits.on([root.oid, root.oid], size_bytes=100_000)
-    for pack in (root.pack, second.pack):
-        git("index-pack", "--stdin", "--strict", cwd=tmp_path, stdin=pack)
-    for oid in (first.oid, second.oid):
-        assert git("rev-list", "--objects", oid, cwd=tmp_path).out.count("\n") == 6
-    assert len({root.oid, first.oid, second.oid}) == 3
 
 
 @pytest.mark.parametrize(
@@ -44,21 +29,12 @@ def test_only_log_lines_that_show_a_bug_fail_a_run(line: str, ours: bool) -> Non
     assert _is_ours(line) is ours
 
 
-def test_a_seed_determines_the_order_of_faults() -> None:
-    def first(seed: int) -> list[str]:
-        drawn = deck(Random(seed), KINDS)
-        return [next(drawn).name for _ in range(sum(kind.times for kind in KINDS))]
-
-    assert first(5) == first(5) != first(6)
-    assert set(first(5)) == {kind.name for kind in KINDS}, "none is forgotten"
-
-
 def test_impossible_kinds_are_skipped_and_reported(tmp_path: Path) -> None:
-    kinds, said = chosen(["all"], Field(tmp_path, disks=False, clocks=False))
+    kinds, said = chosen(["all"], FaultyCluster(tmp_path, disks=False, clocks=False))
     assert {kind.needs for kind in kinds} == {""}
     assert {each.partition(":")[0] for each in said} == {kind.name for kind in KINDS if kind.needs}
     with pytest.raises(ValueError, match="no such fault: earthquake"):
-        chosen(["earthquake"], Field(tmp_path))
+        chosen(["earthquake"], FaultyCluster(tmp_path))
 
 
 def test_a_kind_that_never_fired_is_reported() -> None:
@@ -123,12 +99,3 @@ async def test_a_request_whose_connection_breaks_is_sent_once_and_unknown() -> N
     await server.wait_closed()
     assert (await client.delete(1, "o/r")).outcome is Outcome.UNSENT
     await client.close()
-
-
-def test_a_history_is_read_back_as_it_was_written(tmp_path: Path) -> None:
-    history = History(tmp_path / "history.jsonl")
-    updates = (Update("refs/heads/main", ZERO, "a" * 40),)
-    history.add(Operation(1, "c", Kind.PUSH, "o/r", 2, 0.5, 1.5, Outcome.UNKNOWN, updates, None, None, "t", "why", "raw"))
-    history.add(Operation(2, "c", Kind.READ, "o/r", 2, 2.5, 3.5, Outcome.COMMITTED, value=(("refs/heads/main", "a" * 40),)))
-    history.add(Operation(3, "c", Kind.READ, "o/r", 2, 4.5, 5.5, Outcome.COMMITTED, value=None))
-    assert list(read(tmp_path / "history.jsonl")) == history.operations

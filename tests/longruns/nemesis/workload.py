@@ -15,7 +15,7 @@ from random import Random
 
 from tests.longruns.nemesis.clients import Client, Recorder
 from tests.longruns.nemesis.commits import Commits
-from tests.longruns.nemesis.field import Field
+from tests.longruns.nemesis.field import FaultyCluster
 from tests.longruns.nemesis.git_client import GitClient
 from tests.longruns.nemesis.git_session import GitSession
 from tests.longruns.nemesis.history import ZERO, Kind, Operation, Outcome, Update
@@ -72,7 +72,7 @@ class Repository:
                         del self.latest[update.ref]
 
 
-class Town:
+class Repositories:
     """All repositories of a run."""
 
     def __init__(self) -> None:
@@ -110,9 +110,9 @@ class Town:
 class Person:
     """An HTTP client that chooses random operations. Number 0 has the long-lived repository to itself."""
 
-    def __init__(self, number: int, seed: int, urls: Mapping[int, str], town: Town, recorder: Recorder) -> None:
+    def __init__(self, number: int, seed: int, urls: Mapping[int, str], repositories: Repositories, recorder: Recorder) -> None:
         self._rng = Random(f"{seed}/person/{number}")
-        self._visit = partial(town.visit, self._rng) if number else town.visit_old
+        self._visit = partial(repositories.visit, self._rng) if number else repositories.visit_old
         self._urls = urls
         self._commits = Commits(f"person-{number} of {seed}", self._rng)
         self.client = Client(f"person-{number}", urls, recorder)
@@ -159,15 +159,17 @@ class Person:
 class GitUser:
     """A client that uses stock git."""
 
-    def __init__(self, number: int, seed: int, urls: dict[int, str], town: Town, recorder: Recorder, folder: Path) -> None:
+    def __init__(
+        self, number: int, seed: int, urls: dict[int, str], repositories: Repositories, recorder: Recorder, folder: Path
+    ) -> None:
         self._rng = Random(f"{seed}/git/{number}")
-        self._town = town
+        self._repositories = repositories
         self._urls = urls
         self.client = GitClient(f"git-{number}", urls, recorder, folder)
 
     async def live(self, until: asyncio.Event, pace: float = 1.0) -> None:
         while not until.is_set():
-            repository = self._town.visit(self._rng)
+            repository = self._repositories.visit(self._rng)
             node = self._rng.choice(tuple(self._urls))
             if self._rng.random() < 0.4:
                 done: Operation | None = await self.client.read(node, repository.name)
@@ -178,20 +180,24 @@ class GitUser:
             await asyncio.sleep(pace * self._rng.uniform(*PAUSE_S))
 
 
-async def write_branches(place: Field, ledger: Ledger, seed: int, until: asyncio.Event, pace: float = 1.0) -> list[str]:
+async def write_branches(
+    cluster: FaultyCluster, ledger: Ledger, seed: int, until: asyncio.Event, pace: float = 1.0
+) -> list[str]:
     """Pushes to a repository with an outpost, as often in one region as in the other. Returns the answers with status 500."""
     rng = Random(f"{seed}/{ledger.repository}")
-    async with GitSession(place.authorization, BRANCH_TIMEOUT_S) as session:
+    async with GitSession(cluster.authorization, BRANCH_TIMEOUT_S) as session:
         while not (until.is_set() or asyncio.current_task().cancelling()):  # aiohttp may turn that into a timeout
-            node = rng.choice(rng.choice((place.at_home, place.far)))
-            await ledger.extend(session, place.urls[node], f"refs/heads/b{rng.randrange(BRANCHES)}")
+            node = rng.choice(rng.choice((cluster.at_home, cluster.far)))
+            await ledger.extend(session, cluster.urls[node], f"refs/heads/b{rng.randrange(BRANCHES)}")
             await asyncio.sleep(pace * rng.uniform(*BRANCH_PAUSE_S))
     return session.internal_errors
 
 
-async def sweep(place: Field, town: Town, seed: int, until: asyncio.Event, pace: float = 1.0) -> None:
+async def sweep(cluster: FaultyCluster, repositories: Repositories, seed: int, until: asyncio.Event, pace: float = 1.0) -> None:
     """Sweeps (K3) without ``now``, which keeps all that a ref has reached, so every acknowledged push can be checked later."""
     rng = Random(f"{seed}/sweep")
     while not until.is_set():
-        await place.post(rng.choice(place.members), f"/repos/{rng.choice([*town.living, town.old]).name}/sweep", {})
+        await cluster.post(
+            rng.choice(cluster.members), f"/repos/{rng.choice([*repositories.living, repositories.old]).name}/sweep", {}
+        )
         await asyncio.sleep(pace * rng.uniform(*SWEEP_PAUSE_S))

@@ -30,10 +30,9 @@ from dataclasses import asdict, dataclass, field
 from pathlib import Path
 from typing import Any
 
-from bench.cases import Branch
 from node.command.client import request
 from tests.support.cluster.harness import NODES, Cluster, Work, git
-from tests.support.cluster.remote import Remote
+from tests.support.cluster.remote import Branch, Remote
 from tests.support.values.history import long_history
 from tests.support.waiting import wait
 

@@ -1,7 +1,7 @@
-"""A three-node cluster for benchmarks. It kills nodes and the broker by process ID, and pushes without running git.
+"""A cluster of any size for benchmarks and long runs. It calls the functions behind ``gitquorum up`` and ``start`` directly and
+pushes without running git, so that its times are the nodes' own. Other tests use the command, through ``harness.Cluster``.
 
-Everything is in a temporary folder and on free loopback ports; leaving the context ends every process. The figures of
-``docs/performance.md`` are printed by the other modules of this folder, each by ``.venv/bin/python -m bench.NAME [--json]``.
+Everything is in a temporary folder and on free loopback ports; leaving the context ends every process.
 """
 
 import json
@@ -28,9 +28,6 @@ from node.command.local.up import UpOptions, up, why_not_ready
 from node.command.output import Output
 from tests.support.cluster.harness import free_port_range
 from tests.support.waiting import wait
-
-DEADLINE_S = 2.0
-"""The default of ``Config.prepare_timeout_s``, which the benchmarks do not change."""
 
 PUSH_TIMEOUT_S = 10.0
 

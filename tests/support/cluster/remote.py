@@ -1,13 +1,15 @@
 """The requests of ``git push`` and ``git ls-remote`` without git's processes, so that their time is the server's."""
 
-from collections.abc import Mapping, Sequence
+import os
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import closing
 from dataclasses import dataclass
+from functools import partial
 from http.client import HTTPConnection
 from urllib.parse import urlsplit
 
 from api.git.pkt import FLUSH_PKT, pkt
-from node.command.drill.push import CAPABILITIES, Fate, meaning
+from node.command.drill.push import CAPABILITIES, ZERO, Fate, commit, meaning
 
 TIMEOUT_S = 120
 
@@ -42,6 +44,19 @@ class Remote:
             kind = {"Content-Type": f"application/x-{service}-request"}
             connection.request("POST", f"{parts.path}/{service}", body, {**headers, **kind})
             return _answer(connection)
+
+
+class Branch:
+    """A branch that grows by one commit with each push."""
+
+    def __init__(self, remote: Remote, name: str = "main") -> None:
+        self._remote, self._ref, self._tip = remote, f"refs/heads/{name}", ZERO
+
+    def next_push(self) -> Callable[[], None]:
+        """Creates one small commit now, and returns a function that pushes it."""
+        old = self._tip
+        self._tip, pack = commit(old, os.urandom(20).hex())
+        return partial(self._remote.push, [self._ref], old, self._tip, pack)
 
 
 def _answer(connection: HTTPConnection) -> bytes:

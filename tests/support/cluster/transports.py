@@ -51,7 +51,7 @@ async def nothing(sender: NodeId, message: object) -> None:
     return None
 
 
-class Correspondent:
+class MessagingNode:
     """A node reduced to messaging. It answers requests with its handler, and waits for the replies to its own.
 
     Like a real node, it answers all messages of a delivery together, in the next iteration of the event loop."""
@@ -137,7 +137,7 @@ class DirectCluster:
         direct: DirectHandler = pong,
         download: DownloadHandler = nothing,
         listens: bool = True,
-    ) -> Correspondent:
+    ) -> MessagingNode:
         used = its_codec or codec(node)
         self.peers[node] = HttpPeers(used, self.urls)
         transport = DirectTransport(used, self.peers[node])
@@ -145,9 +145,9 @@ class DirectCluster:
         self.servers[node] = DirectServer(used, Answering(direct, download), transport=transport)
         if listens:
             await self.listen(node)
-        correspondent = Correspondent(node, transport, handler)
-        await transport.start(correspondent)
-        return correspondent
+        started = MessagingNode(node, transport, handler)
+        await transport.start(started)
+        return started
 
     async def listen(self, node: NodeId) -> None:
         async def replicate(request: web.Request) -> web.StreamResponse:
@@ -213,7 +213,7 @@ class AmqpCluster:
         inspect_length: int = 1000,
         url: str | None = None,
         timeout_s: float = PATIENCE_S,
-    ) -> Correspondent:
+    ) -> MessagingNode:
         """Starts a node's transport. ``url`` overrides the broker's URL for this node's user."""
         used = its_codec or codec(node)
         self.codecs[node] = used
@@ -225,10 +225,10 @@ class AmqpCluster:
             queue_type=self.queue_type,
         )
         self.transports.append(transport)
-        correspondent = Correspondent(node, transport, handler)
-        await transport.start(correspondent)
+        started = MessagingNode(node, transport, handler)
+        await transport.start(started)
         await until(lambda: transport.up, timeout_s, 0.02)
-        return correspondent
+        return started
 
     async def stop(self) -> None:
         await asyncio.gather(*(transport.stop() for transport in self.transports))
