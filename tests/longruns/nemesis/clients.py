@@ -15,14 +15,11 @@ from typing import Any
 import aiohttp
 
 from api.git.pkt import pkt
+from tests.longruns.nemesis.git_session import PUSH_CAPABILITIES, TIMEOUT_S
 from tests.longruns.nemesis.history import History, Kind, Operation, Outcome, Update, Value, refs
 from tests.support.wire import PUSH_TYPE, bands_of, packets, push_body, report_of
 
-TIMEOUT_S = 15.0
-"""The client's timeout. Writes are answered within 2.6 s and reads within 5 s, unless the node is paused or down."""
-
 LOCAL = {"X-Gitquorum-Consistency": "local"}
-PUSH_CAPABILITIES = "report-status side-band-64k atomic object-format=sha1 agent=nemesis/1"
 
 _REMARK = re.compile(r"gitquorum: version (\d+) committed on \d+/\d+ \(quorum \d+\) tx (\S+)")
 _TRANSACTION = re.compile(r"outcome unknown, transaction (\S+?);")

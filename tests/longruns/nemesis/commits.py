@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from itertools import count
 from random import Random
 
-from tests.longruns.nemesis.history import ZERO
+from tests.support.wire import ZERO
 
 _TYPES = {"commit": 1, "tree": 2, "blob": 3}
 _WHO = b"Ada <ada@example.org> 1700000000 +0000"

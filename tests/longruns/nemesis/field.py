@@ -37,6 +37,7 @@ from tests.longruns.nemesis.proxy import BROKER, Network
 from tests.support.cluster.brokers import ADMIN, rabbitmqctl
 from tests.support.cluster.harness import free_port_range
 from tests.support.cluster.management import Management, word
+from tests.support.cluster.wall_clock import WALL_CLOCK, compiler
 from tests.support.values.ssh import new_key
 
 MAINTENANCE = {
@@ -62,7 +63,6 @@ DISK_BYTES = 4 * 1024**3
 """The size of a node's file system. Its image is sparse, so only written data takes space."""
 FREE_BYTES_MIN = 256 * 1024**2
 """The default of ``Config.free_bytes_min``, which the nodes keep."""
-WALL_CLOCK = Path(__file__).with_name("wall_clock.c")
 
 
 def missing() -> str:
@@ -73,11 +73,6 @@ def missing() -> str:
 def own_disks() -> bool:
     """Whether each node can have a file system of its own."""
     return os.geteuid() == 0 and bool(shutil.which("mkfs.ext4")) and Path("/dev/loop-control").exists()
-
-
-def compiler() -> str | None:
-    """Returns a C compiler for ``wall_clock.c``, if there is one."""
-    return shutil.which("cc") or shutil.which("gcc")
 
 
 @dataclass

@@ -6,9 +6,12 @@ from dataclasses import dataclass
 import aiohttp
 
 from api.git.pkt import pkt
-from tests.longruns.nemesis.clients import PUSH_CAPABILITIES, TIMEOUT_S
 from tests.longruns.nemesis.commits import Commit
 from tests.support.wire import PUSH_TYPE, Report, packets, push_body, report_of
+
+TIMEOUT_S = 15.0
+"""The client's timeout. Writes are answered within 2.6 s and reads within 5 s, unless the node is paused or down."""
+PUSH_CAPABILITIES = "report-status side-band-64k atomic object-format=sha1 agent=nemesis/1"
 
 FAILURES = (aiohttp.ClientError, OSError, AssertionError)
 """No answer, a status other than 200, or an answer that breaks off."""

@@ -28,7 +28,7 @@ async def add(scene: Scene) -> int:
 
 
 async def drain(scene: Scene) -> int:
-    """A node begins to group over its repositories. One time in four, the operator then stops that."""
+    """A node begins to hand over its repositories. One time in four, the operator then stops that."""
     cluster = scene.cluster
     if cluster.draining or len(cluster.at_home) < len(PLACED_NODES):
         return 0

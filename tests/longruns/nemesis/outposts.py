@@ -14,8 +14,8 @@ from random import Random
 
 from tests.longruns.nemesis.commits import Commits
 from tests.longruns.nemesis.git_session import FAILURES, GitSession
-from tests.longruns.nemesis.history import ZERO
 from tests.support.cluster.harness import git
+from tests.support.wire import ZERO
 
 MEET_TIMEOUT_S = 180.0
 TAKEN_BY_OUTPOST = "taken by the outpost"

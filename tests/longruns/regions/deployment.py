@@ -19,9 +19,9 @@ from node.command.local.home import ClusterNode, Home
 from node.command.local.init import init
 from node.command.local.up import UpOptions, up
 from node.command.output import Output
-from tests.longruns.nemesis.field import WALL_CLOCK, compiler
 from tests.support.cluster.harness import PATIENCE_S, UP_TIMEOUT_S, Ran, free_port_range, run
 from tests.support.cluster.lab import Lab
+from tests.support.cluster.wall_clock import WALL_CLOCK, compiler
 from tests.support.waiting import wait
 
 HOME, FAR = "us", "eu"

@@ -1,0 +1,1 @@
+"""Tests of what git, SSH, REST and other clients see of a cluster."""

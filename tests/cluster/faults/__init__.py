@@ -1,0 +1,1 @@
+"""Tests of clusters whose nodes, disks or broker fail."""

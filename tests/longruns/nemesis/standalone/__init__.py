@@ -1,0 +1,1 @@
+"""Smaller fault runs, each for one feature and with its own cluster."""

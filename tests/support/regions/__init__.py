@@ -1,0 +1,1 @@
+"""A cluster in two regions, and lightweight git clients for it."""
