@@ -12,9 +12,9 @@ from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 
-from bench.stock_git import git
 from node.command.drill.push import ZERO, commit
 from tests.support.cluster.remote import Branch, Remote
+from tests.support.cluster.stock_git import git
 
 PUSHERS, PUSHES_EACH = 32, 4
 TAGS_AT_ONCE = 2500

@@ -17,7 +17,6 @@ from unittest.mock import patch
 
 import msgspec
 
-from bench.stock_git import git
 from node.access.records import User
 from node.access.tokens import Token, new_secret, sha256_of
 from node.command.client import NodeSilent, get, request
@@ -25,6 +24,7 @@ from node.command.local.home import Home
 from node.command.local.init import init
 from tests.support.cluster.harness import free_port_range
 from tests.support.cluster.lab import Lab, lab, spread
+from tests.support.cluster.stock_git import git
 from tests.support.values.certificates import certify
 from tests.support.waiting import wait
 

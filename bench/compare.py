@@ -19,10 +19,10 @@ from statistics import median
 from typing import TypeVar
 
 from bench.cases import PUSHERS, WRITES, Server, Work, reads
-from bench.stock_git import git
 from node.command.client import request
 from tests.support.cluster.backend import http_backend
 from tests.support.cluster.lab import Lab, lab, machine
+from tests.support.cluster.stock_git import git
 
 PLAIN, MIRRORED, DEGRADED = "http-backend", "mirrored", "one-dead"
 BROKERS = {"rabbitmq": "local", "direct": "direct", DEGRADED: "local"}

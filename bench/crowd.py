@@ -31,11 +31,11 @@ from urllib.parse import urlsplit
 import psutil
 
 from api.git.pkt import pkt
-from bench.stock_git import git
 from node.command.cluster.selfcheck import git_environment
 from node.command.local import processes
 from tests.support.cluster.backend import http_backend
 from tests.support.cluster.lab import lab, machine, tell
+from tests.support.cluster.stock_git import git
 
 CLONE_S = 900
 PAUSE_S = 0.3

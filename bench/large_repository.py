@@ -3,7 +3,7 @@
 import random
 from collections.abc import Sequence
 
-from tests.browser.people import History
+from tests.support.cluster.people import History
 
 COMMITS, FILES, BRANCHES = 20_000, 5_000, 200
 LONG_FILE, LONG_LINES, LINES = "part-0/long.py", 2_000, 60

@@ -27,9 +27,9 @@ from bench import large_repository
 from bench.large_repository import LONG_FILE
 from node.command.drill.push import ZERO, Fate, commit
 from node.command.local import processes
-from tests.browser.people import Person
 from tests.support.cluster.harness import git
 from tests.support.cluster.lab import Lab, lab, machine, tell
+from tests.support.cluster.people import Person
 from tests.support.waiting import wait
 
 LARGE, SMALL = "ada/large", "ada/small"

@@ -22,16 +22,16 @@ from statistics import median
 
 from bench.cases import Server, Work, push_by_git, push_on_the_wire
 from bench.compare import measure
-from bench.stock_git import git
 from node.command.client import LOCAL, request
 from node.command.local import link, processes, regions
 from node.command.local.home import ClusterNode
-from tests.longruns.nemesis.git_session import GitSession
-from tests.longruns.nemesis.outposts import Ledger
-from tests.longruns.regions.deployment import FAR, Deployment, deployment
-from tests.longruns.regions.result import Result
 from tests.support.cluster.lab import machine, spread
 from tests.support.cluster.remote import Branch, Remote
+from tests.support.cluster.stock_git import git
+from tests.support.regions.deployment import FAR, Deployment, deployment
+from tests.support.regions.git_session import GitSession
+from tests.support.regions.ledger import Ledger
+from tests.support.regions.result import Result
 from tests.support.waiting import wait
 
 ROUND_TRIP_MS = 80

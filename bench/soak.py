@@ -24,10 +24,10 @@ import psutil
 
 from bench.cases import Server, Work, push_by_git
 from bench.compare import server_of
-from bench.stock_git import git
 from node.command.client import request
 from tests.support.cluster.lab import Lab, lab
 from tests.support.cluster.remote import Branch
+from tests.support.cluster.stock_git import git
 
 LIMIT_MIB = 150
 REPOSITORIES = 100

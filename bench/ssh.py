@@ -19,13 +19,13 @@ from statistics import median
 from subprocess import DEVNULL, PIPE, Popen
 from threading import Event
 
-from bench.stock_git import run
 from node.command.access.tokens import issue
 from node.command.client import request
 from node.command.local import processes
 from node.command.local.home import SSH_ABOVE
 from tests.support.cluster.harness import Work, git, git_environment
 from tests.support.cluster.lab import Lab, lab, machine, spread, tell
+from tests.support.cluster.stock_git import run
 from tests.support.values.ssh import new_key, ssh_command
 from tests.support.waiting import wait
 

@@ -20,8 +20,8 @@ sys.path.insert(0, str(ROOT))
 from playwright.sync_api import Page  # noqa: E402
 
 from tests.browser.chromium import CHROMIUM, chromium, tab  # noqa: E402
-from tests.browser.people import History, Person, edit  # noqa: E402
 from tests.support.cluster.lab import Lab, lab  # noqa: E402
+from tests.support.cluster.people import History, Person, edit  # noqa: E402
 from tests.support.waiting import wait  # noqa: E402
 
 IMAGES = ROOT / "docs" / "images"

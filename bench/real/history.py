@@ -7,8 +7,8 @@ from collections.abc import Sequence
 from pathlib import Path
 from random import Random
 
-from bench.stock_git import run
 from node.command.cluster.selfcheck import git_environment
+from tests.support.cluster.stock_git import run
 from tests.support.values.ssh import ssh_command
 
 TIMEOUT_S = 1800

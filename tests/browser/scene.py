@@ -4,8 +4,8 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from node.command.client import request
-from tests.browser.people import History, Person, edit
 from tests.support.cluster.lab import Lab
+from tests.support.cluster.people import History, Person, edit
 
 SCRIPT = "<img src=x onerror=alert(1)>\"'><script>alert(2)<script>"
 BIDI = "access\u202e\u2066txt.exe"

@@ -27,9 +27,9 @@ JUDGED, DECIDED = 'phase_seconds_count{phase="judge"}', 'phase_seconds_count{pha
 ELSEWHERE = {
     "tests/unit/telemetry/test_readings.py": """access_age_seconds alarms behind_seconds certificate_end_timestamp_seconds
         disk_failed doubt_seconds gate_refused_total gate_waiting repository_bytes""",
-    "tests/cluster/test_metrics.py": "dropped_total",
+    "tests/cluster/operations/test_metrics.py": "dropped_total",
     "tests/unit/membership/test_upgrade.py": "level",
-    "tests/cluster/test_lfs.py": "lfs_missing",
+    "tests/cluster/clients/test_lfs.py": "lfs_missing",
     "tests/unit/replica/test_snapshots.py": "history_whole",
     "tests/unit/maintenance/test_rebalancer.py": "under_replicated moves_pending handovers_total moved_bytes_total",
     "tests/unit/maintenance/test_read_replicas.py": "read_replicas",
@@ -37,7 +37,7 @@ ELSEWHERE = {
     "tests/unit/peers/test_clocks.py": "clock_skew_seconds",
     "tests/unit/node/test_logs.py": "fault_timestamp_seconds",
     "tests/unit/maintenance/test_pack_scheduler.py": "packs_total packs_saved_bytes_total",
-    "tests/cluster/test_hooks.py": "hook_events_total hook_oldest_seconds",
+    "tests/cluster/clients/test_hooks.py": "hook_events_total hook_oldest_seconds",
     "tests/unit/maintenance/test_history_compaction.py": "history_saved_bytes_total",
 }
 """Metrics that need other settings or faults, keyed by the test file that covers them."""

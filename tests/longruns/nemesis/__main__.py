@@ -12,11 +12,11 @@ import sys
 import time
 from pathlib import Path
 
+from tests.longruns.nemesis.checks.linearizability import Verdict, check
+from tests.longruns.nemesis.checks.repository_model import RepositoryModel, calls_of
 from tests.longruns.nemesis.faults import KINDS
-from tests.longruns.nemesis.field import missing
+from tests.longruns.nemesis.faulty_cluster import missing
 from tests.longruns.nemesis.history import History, read
-from tests.longruns.nemesis.linearizability import Verdict, check
-from tests.longruns.nemesis.repository_model import RepositoryModel, calls_of
 from tests.longruns.nemesis.run import RunOptions, Summary, explained, new_folder, run, write
 
 

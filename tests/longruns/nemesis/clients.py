@@ -15,8 +15,8 @@ from typing import Any
 import aiohttp
 
 from api.git.pkt import pkt
-from tests.longruns.nemesis.git_session import PUSH_CAPABILITIES, TIMEOUT_S
 from tests.longruns.nemesis.history import History, Kind, Operation, Outcome, Update, Value, refs
+from tests.support.regions.git_session import PUSH_CAPABILITIES, TIMEOUT_S
 from tests.support.wire import PUSH_TYPE, bands_of, packets, push_body, report_of
 
 LOCAL = {"X-Gitquorum-Consistency": "local"}

@@ -27,7 +27,7 @@ import psutil
 
 from broker.topology import VHOST
 from node.common.fault_points import FaultPoint
-from tests.longruns.nemesis.field import FREE_BYTES_MIN, FaultyCluster
+from tests.longruns.nemesis.faulty_cluster import FREE_BYTES_MIN, FaultyCluster
 from tests.longruns.nemesis.proxy import BROKER, Link, Way
 from tests.support.cluster.brokers import ADMIN
 

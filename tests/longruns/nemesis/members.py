@@ -4,7 +4,7 @@ import asyncio
 import time
 
 from tests.longruns.nemesis.faults import Kind, Scene
-from tests.longruns.nemesis.field import NUMBERS_MAX, PLACED_NODES, FaultyCluster
+from tests.longruns.nemesis.faulty_cluster import NUMBERS_MAX, PLACED_NODES, FaultyCluster
 
 CHANGE_S = 180.0
 """How long other faults may delay a change of the list."""

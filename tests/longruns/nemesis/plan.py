@@ -13,7 +13,7 @@ from dataclasses import dataclass, field
 from random import Random
 
 from tests.longruns.nemesis.faults import KINDS, Kind, Scene
-from tests.longruns.nemesis.field import FaultyCluster
+from tests.longruns.nemesis.faulty_cluster import FaultyCluster
 from tests.longruns.nemesis.members import MEMBER_KINDS
 from tests.longruns.nemesis.regions import REGION_KINDS
 

@@ -11,17 +11,17 @@ from dataclasses import asdict, dataclass, field
 from pathlib import Path
 from typing import Any
 
-from tests.longruns.nemesis import replicas
-from tests.longruns.nemesis.chains import Fault, Violation, check_chains, check_histories
+from tests.longruns.nemesis.checks import replicas
+from tests.longruns.nemesis.checks.chains import Fault, Violation, check_chains, check_histories
+from tests.longruns.nemesis.checks.linearizability import CONFIGURATIONS_MAX, Finding, Verdict, check
+from tests.longruns.nemesis.checks.repository_model import RepositoryModel, calls_of
 from tests.longruns.nemesis.clients import Client, Recorder
-from tests.longruns.nemesis.field import FAR, FaultyCluster
+from tests.longruns.nemesis.faulty_cluster import FAR, FaultyCluster
 from tests.longruns.nemesis.history import History, Kind, Operation, Outcome
-from tests.longruns.nemesis.linearizability import CONFIGURATIONS_MAX, Finding, Verdict, check
 from tests.longruns.nemesis.members import unfinished_moves
-from tests.longruns.nemesis.outposts import Ledger
 from tests.longruns.nemesis.plan import Tally, chosen, strike
-from tests.longruns.nemesis.repository_model import RepositoryModel, calls_of
 from tests.longruns.nemesis.workload import GitUser, Person, Repositories, sweep, write_branches
+from tests.support.regions.ledger import Ledger
 
 PROGRESS_S = 15.0
 OURS = (

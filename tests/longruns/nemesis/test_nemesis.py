@@ -5,7 +5,7 @@ import shutil
 
 import pytest
 
-from tests.longruns.nemesis.field import missing
+from tests.longruns.nemesis.faulty_cluster import missing
 from tests.longruns.nemesis.run import RunOptions, new_folder, run
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow, pytest.mark.timeout(600)]

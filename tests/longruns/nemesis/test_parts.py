@@ -8,7 +8,7 @@ import pytest
 
 from tests.longruns.nemesis.clients import Client, Recorder, _of_rest, _refused, told_committed, told_refused
 from tests.longruns.nemesis.faults import KINDS
-from tests.longruns.nemesis.field import FaultyCluster
+from tests.longruns.nemesis.faulty_cluster import FaultyCluster
 from tests.longruns.nemesis.history import History, Outcome
 from tests.longruns.nemesis.plan import Tally, chosen
 from tests.longruns.nemesis.run import _is_ours

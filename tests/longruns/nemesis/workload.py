@@ -14,12 +14,12 @@ from pathlib import Path
 from random import Random
 
 from tests.longruns.nemesis.clients import Client, Recorder
-from tests.longruns.nemesis.commits import Commits
-from tests.longruns.nemesis.field import FaultyCluster
+from tests.longruns.nemesis.faulty_cluster import FaultyCluster
 from tests.longruns.nemesis.git_client import GitClient
-from tests.longruns.nemesis.git_session import GitSession
 from tests.longruns.nemesis.history import ZERO, Kind, Operation, Outcome, Update
-from tests.longruns.nemesis.outposts import Ledger
+from tests.support.regions.commits import Commits
+from tests.support.regions.git_session import GitSession
+from tests.support.regions.ledger import Ledger
 
 REFS = ("refs/heads/main", "refs/heads/dev", "refs/tags/t", "refs/exps/ab/trial", "refs/meta/config")
 NAME_PREFIXES = ("r", ".r", "_r")

@@ -8,11 +8,11 @@ import json
 import sys
 
 from tests.longruns.regions.bounded import bounded
-from tests.longruns.regions.deployment import deployment
 from tests.longruns.regions.outposts import outposts
 from tests.longruns.regions.pairs import pairs
 from tests.longruns.regions.recovery import recovery
-from tests.longruns.regions.result import Result
+from tests.support.regions.deployment import deployment
+from tests.support.regions.result import Result
 
 PARTS = {
     "pairs": lambda cluster, given: pairs(cluster, given.pairs, given.clients),

@@ -12,12 +12,12 @@ from datetime import UTC, datetime
 
 from node.command.client import NodeSilent, request
 from node.command.local.home import ClusterNode
-from tests.longruns.nemesis.git_session import FAILURES, GitSession
 from tests.longruns.nemesis.history import ZERO
 from tests.longruns.regions.chain import Chain
-from tests.longruns.regions.deployment import Deployment
-from tests.longruns.regions.result import Result
 from tests.support.cluster.harness import PATIENCE_S
+from tests.support.regions.deployment import Deployment
+from tests.support.regions.git_session import FAILURES, GitSession
+from tests.support.regions.result import Result
 from tests.support.waiting import wait
 
 HOUR_S = 3600

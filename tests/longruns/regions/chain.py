@@ -3,9 +3,9 @@
 import time
 from random import Random
 
-from tests.longruns.nemesis.commits import Commit, Commits
-from tests.longruns.nemesis.git_session import FAILURES, GitSession
 from tests.longruns.nemesis.history import ZERO
+from tests.support.regions.commits import Commit, Commits
+from tests.support.regions.git_session import FAILURES, GitSession
 
 
 class Chain:

@@ -12,11 +12,11 @@ from pathlib import Path
 
 from node.command.client import get
 from node.command.local.home import ClusterNode
-from tests.longruns.nemesis.git_session import GitSession
-from tests.longruns.nemesis.outposts import MEET_TIMEOUT_S, Ledger
-from tests.longruns.regions.deployment import Deployment
-from tests.longruns.regions.result import Result
 from tests.support.cluster.harness import git
+from tests.support.regions.deployment import Deployment
+from tests.support.regions.git_session import GitSession
+from tests.support.regions.ledger import MEET_TIMEOUT_S, Ledger
+from tests.support.regions.result import Result
 
 POLICIES = ("keep-both", "last-writer-wins", "manual")
 PUSH_TIMEOUT_S = 8.0

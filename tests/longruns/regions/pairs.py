@@ -4,10 +4,10 @@ import asyncio
 import random
 from collections import Counter
 
-from tests.longruns.nemesis.git_session import FAILURES, GitSession
 from tests.longruns.regions.chain import Chain
-from tests.longruns.regions.deployment import Deployment
-from tests.longruns.regions.result import Result
+from tests.support.regions.deployment import Deployment
+from tests.support.regions.git_session import FAILURES, GitSession
+from tests.support.regions.result import Result
 
 REPOSITORIES = 4
 

@@ -9,12 +9,12 @@ import random
 from collections.abc import Mapping
 
 from node.command.local import processes
-from tests.longruns.nemesis.git_session import GitSession
 from tests.longruns.nemesis.history import ZERO
 from tests.longruns.regions.chain import Chain
-from tests.longruns.regions.deployment import Deployment, cli
-from tests.longruns.regions.result import Result
 from tests.support.cluster.lab import Lab, lab
+from tests.support.regions.deployment import Deployment, cli
+from tests.support.regions.git_session import GitSession
+from tests.support.regions.result import Result
 
 REPOSITORIES, BRANCHES = 3, 2
 PAUSE_S = 0.02

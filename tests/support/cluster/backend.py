@@ -9,9 +9,9 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
-from bench.stock_git import git
 from node.command.cluster.selfcheck import git_environment
 from node.command.local.sockets import connects, free_ports
+from tests.support.cluster.stock_git import git
 from tests.support.waiting import wait
 
 PASSWORD = "bench"

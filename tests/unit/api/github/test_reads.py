@@ -1,4 +1,4 @@
-"""Tests reads through ``/api/v3``. tests/cluster/test_github.py covers the usual cases with a real client."""
+"""Tests reads through ``/api/v3``. tests/cluster/clients/test_github.py covers the usual cases with a real client."""
 
 import re
 from base64 import b64decode

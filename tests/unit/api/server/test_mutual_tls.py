@@ -1,4 +1,4 @@
-"""Mutual TLS between nodes, on the port that clients use too. Real nodes use it in ``cluster/test_machines.py``."""
+"""Mutual TLS between nodes, on the port that clients use too. Real nodes use it in ``cluster/operations/test_machines.py``."""
 
 import asyncio
 import ssl

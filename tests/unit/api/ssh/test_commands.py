@@ -1,4 +1,4 @@
-"""Fetch, push and archive over SSH: what differs from HTTP. ``tests/cluster/test_git_features.py`` runs over both."""
+"""Fetch, push and archive over SSH: what differs from HTTP. ``tests/cluster/clients/test_git_features.py`` runs over both."""
 
 import asyncio
 import os

@@ -13,12 +13,12 @@ from node.command.client import LOCAL, get, request
 from node.command.local.home import SSH_ABOVE
 from node.command.output import Output
 from tests.longruns.regions.bounded import bounded
-from tests.longruns.regions.deployment import FAR, deployment
 from tests.longruns.regions.outposts import outposts
 from tests.longruns.regions.pairs import pairs
 from tests.longruns.regions.recovery import recovery
 from tests.support.cluster.harness import PATIENCE_S, Work, git
 from tests.support.cluster.wall_clock import compiler
+from tests.support.regions.deployment import FAR, deployment
 from tests.support.values.lfs import FILTER, file_of
 from tests.support.values.ssh import need, new_key, ssh_command
 from tests.support.waiting import wait

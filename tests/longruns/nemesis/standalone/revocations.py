@@ -1,6 +1,6 @@
 """Revokes tokens while nodes are cut off, frozen and killed. After ``access_max_age_s``, no node may accept them.
 
-    python -m tests.longruns.nemesis.revocations --count 1000 --seed 1 --json
+    python -m tests.longruns.nemesis.standalone.revocations --count 1000 --seed 1 --json
 
 Each client creates a token, uses it, revokes it, and keeps trying to read and push with it on every node. A request is judged
 by its start time. ``served_after_s`` reports how long revoked tokens still worked, which shows that the test can detect this.
@@ -152,7 +152,7 @@ def disturb(cluster: Lab, seen: Seen, seed: int, over: threading.Event) -> None:
 
 
 def main() -> int:
-    parser = argparse.ArgumentParser(prog="python -m tests.longruns.nemesis.revocations", description=__doc__)
+    parser = argparse.ArgumentParser(prog="python -m tests.longruns.nemesis.standalone.revocations", description=__doc__)
     parser.add_argument("--count", type=int, default=1000, help="revocations (1000)")
     parser.add_argument("--seed", type=int, default=1)
     parser.add_argument("--json", action="store_true")

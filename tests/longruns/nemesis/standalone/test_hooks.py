@@ -1,4 +1,4 @@
-"""Webhooks under faults; ``python -m tests.longruns.nemesis.hooks`` does a thousand pushes."""
+"""Webhooks under faults; ``python -m tests.longruns.nemesis.standalone.hooks`` does a thousand pushes."""
 
 import json
 import subprocess
@@ -10,7 +10,7 @@ import pytest
 @pytest.mark.slow
 def test_a_receiver_learns_every_ref_and_no_secret_whatever_fails() -> None:
     small = ["--pushes", "60", "--repositories", "6", "--kills", "1", "--away", "2", "--within", "60", "--json"]
-    command = [sys.executable, "-m", "tests.longruns.nemesis.hooks", *small]
+    command = [sys.executable, "-m", "tests.longruns.nemesis.standalone.hooks", *small]
     done = subprocess.run(command, capture_output=True, text=True, check=False, timeout=280)
     assert done.returncode == 0, done.stdout + done.stderr
     result = json.loads(done.stdout)

@@ -1,6 +1,6 @@
 """Pushes go on while a webhook's receiver fails, hangs and is away, and while the sending node is killed. No event is lost.
 
-    python -m tests.longruns.nemesis.hooks --pushes 1000 --repositories 50 --kills 10 --away 60 --json
+    python -m tests.longruns.nemesis.standalone.hooks --pushes 1000 --repositories 50 --kills 10 --away 60 --json
 
 Bob's hook names all repositories of a group, which he leaves. He keeps a grant on each, but not on some secret ones that are
 pushed to as well. The receiver redirects some events to a trap. The nodes have the trap as their proxy, and an imported hook
@@ -229,7 +229,7 @@ def run(options: argparse.Namespace) -> dict[str, Any]:
 
 
 def main() -> int:
-    parser = argparse.ArgumentParser(prog="python -m tests.longruns.nemesis.hooks", description=__doc__)
+    parser = argparse.ArgumentParser(prog="python -m tests.longruns.nemesis.standalone.hooks", description=__doc__)
     for name, default in {"pushes": 1000, "repositories": 50, "kills": 10, "seed": 1}.items():
         parser.add_argument(f"--{name}", type=int, default=default, help=f"({default})")
     parser.add_argument("--away", type=float, default=60, help="seconds for which the receiver is away (60)")

@@ -12,9 +12,9 @@ from collections.abc import Mapping
 from pathlib import Path
 from random import Random
 
-from tests.longruns.nemesis.commits import Commits
-from tests.longruns.nemesis.git_session import FAILURES, GitSession
 from tests.support.cluster.harness import git
+from tests.support.regions.commits import Commits
+from tests.support.regions.git_session import FAILURES, GitSession
 from tests.support.wire import ZERO
 
 MEET_TIMEOUT_S = 180.0

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 import aiohttp
 
 from api.git.pkt import pkt
-from tests.longruns.nemesis.commits import Commit
+from tests.support.regions.commits import Commit
 from tests.support.wire import PUSH_TYPE, Report, packets, push_body, report_of
 
 TIMEOUT_S = 15.0

@@ -16,7 +16,7 @@ import pytest_asyncio
 from broker.kinds import BY_MESSAGE, TRANSPORT_REPLIES, TRANSPORT_REQUESTS
 from broker.topology import DEAD_QUEUE, INSPECT_QUEUE
 from node.protocol.messages import Commit
-from tests.cluster.test_inspect import Management
+from tests.cluster.transports.test_inspect import Management
 from tests.support.asyncapi_check import validator
 from tests.support.cluster.brokers import ONE, TWO, Broker
 from tests.support.cluster.harness import Cluster, Work

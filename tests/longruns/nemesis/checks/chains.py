@@ -11,8 +11,8 @@ from dataclasses import dataclass
 from enum import Enum
 from typing import Any
 
+from tests.longruns.nemesis.checks.repository_model import pushed
 from tests.longruns.nemesis.history import Kind, Operation, Outcome, Update, Value, shown
-from tests.longruns.nemesis.repository_model import pushed
 
 MAINTENANCE = ("pack", "mark", "sweep", "handover", "label")
 """Kinds of changes that move no ref, and are no client's operation."""

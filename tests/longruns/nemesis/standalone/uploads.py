@@ -1,6 +1,6 @@
 """Uploads large files while nodes are killed. After each 200 a quorum of disks has the file, so any one may be lost.
 
-    python -m tests.longruns.nemesis.uploads [--uploads 200] [--mb 50] [--kill-every 8] [--seed 1] [--bucket]
+    python -m tests.longruns.nemesis.standalone.uploads [--uploads 200] [--mb 50] [--kill-every 8] [--seed 1] [--bucket]
 
 Every third kill also takes the node's disk, once no node lacks a file (L6). In the end every node has to serve every file that
 was acknowledged. With ``GITQUORUM_LFS_STORE`` and the other settings of a bucket in the environment, the files go there.
@@ -104,7 +104,7 @@ class Run:
 
 
 def main() -> int:
-    parser = argparse.ArgumentParser(prog="python -m tests.longruns.nemesis.uploads", description=__doc__)
+    parser = argparse.ArgumentParser(prog="python -m tests.longruns.nemesis.standalone.uploads", description=__doc__)
     parser.add_argument("--uploads", type=int, default=200)
     parser.add_argument("--mb", type=float, default=50, help="of the largest file")
     parser.add_argument("--kill-every", type=float, default=8, metavar="SECONDS")

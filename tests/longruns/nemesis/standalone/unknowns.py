@@ -1,4 +1,5 @@
-"""``python -m tests.longruns.nemesis.unknowns --count 100``: checks that every ``unknown`` outcome is resolved, and correctly.
+"""``python -m tests.longruns.nemesis.standalone.unknowns --count 100``: checks that every ``unknown`` outcome is resolved, and
+correctly.
 
 In each round one node takes a push to each of a few repositories, and tells the clients ``unknown``, because its peers are
 

@@ -5,8 +5,8 @@ from dataclasses import replace
 
 import pytest
 
-from tests.longruns.nemesis.bad_histories import parse
-from tests.longruns.nemesis.chains import Change, Fault, Request, check_chains, replay
+from tests.longruns.nemesis.checks.bad_histories import parse
+from tests.longruns.nemesis.checks.chains import Change, Fault, Request, check_chains, replay
 from tests.longruns.nemesis.history import ZERO, Operation, Update
 
 

@@ -6,7 +6,7 @@ import pytest
 
 from node.command.drill.push import ZERO, Client, Fate, commit
 from node.telemetry.spans import trace_id
-from tests.cluster.test_metrics import scraped
+from tests.cluster.operations.test_metrics import scraped
 from tests.support.cluster.harness import Cluster, Work
 from tests.support.fakes.otlp import attributes, receiver
 from tests.support.waiting import wait

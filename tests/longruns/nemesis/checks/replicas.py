@@ -20,8 +20,8 @@ from node.protocol.model.certificate import Certificate, SignedVote
 from node.protocol.model.handover import Handover
 from node.protocol.model.ids import Ballot, Digest, NodeId, Position, RepoId
 from node.protocol.model.quorum import VoterSet
-from tests.longruns.nemesis.chains import Change
-from tests.longruns.nemesis.field import REPLICAS, FaultyCluster, number_of
+from tests.longruns.nemesis.checks.chains import Change
+from tests.longruns.nemesis.faulty_cluster import REPLICAS, FaultyCluster, number_of
 from tests.longruns.nemesis.history import ZERO, Operation, Outcome
 from tests.support.cluster.harness import GIT, git_environment, refs_of
 

@@ -1,7 +1,8 @@
 """Fixed histories that no correct server can produce, each with its reason, and valid ones that look wrong.
 
 Each line has the form ``client start–end what = answer``, with letters as values.
-``tests/longruns/nemesis/test_linearizability.py`` requires the checker to reject every bad history and accept every good one.
+``tests/longruns/nemesis/checks/test_linearizability.py`` requires the checker to reject every bad history and accept every good
+one.
 """
 
 import re

@@ -12,7 +12,7 @@ import pytest
 
 from node.command.client import NodeSilent, get
 from tests import ROOT
-from tests.cluster.test_machines import Machines
+from tests.cluster.operations.test_machines import Machines
 from tests.support.cluster.harness import git
 from tests.support.fakes.command_cluster import base_port
 from tests.support.waiting import wait

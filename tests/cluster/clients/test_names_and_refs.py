@@ -5,7 +5,7 @@ import os
 
 import pytest
 
-from tests.cluster.test_lfs import cloned, track
+from tests.cluster.clients.test_lfs import cloned, track
 from tests.support.cluster.harness import git, refs_of
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow]

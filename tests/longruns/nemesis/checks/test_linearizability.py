@@ -10,10 +10,10 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from tests.longruns.nemesis.bad_histories import BAD, GOOD, Written, parse
+from tests.longruns.nemesis.checks.bad_histories import BAD, GOOD, Written, parse
+from tests.longruns.nemesis.checks.linearizability import Call, Verdict, check, check_each
+from tests.longruns.nemesis.checks.repository_model import RepositoryModel, calls_of, pushed
 from tests.longruns.nemesis.history import ZERO, Kind, Operation, Outcome, Update
-from tests.longruns.nemesis.linearizability import Call, Verdict, check, check_each
-from tests.longruns.nemesis.repository_model import RepositoryModel, calls_of, pushed
 
 MODEL = RepositoryModel()
 

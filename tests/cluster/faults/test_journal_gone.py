@@ -12,7 +12,7 @@ from threading import Event, Thread
 
 import pytest
 
-from tests.cluster.test_rejoining import REJOIN_S, data, incarnation, standing, whole
+from tests.cluster.faults.test_rejoining import REJOIN_S, data, incarnation, standing, whole
 from tests.support.cluster.harness import NODES, PATIENCE_S, Cluster, Work
 from tests.support.waiting import wait
 

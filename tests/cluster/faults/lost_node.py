@@ -1,6 +1,6 @@
 """One real node of six is killed for good under load. Its repositories get three copies again, without a command.
 
-python -m tests.cluster.lost_node [--repositories 60]
+python -m tests.cluster.faults.lost_node [--repositories 60]
 """
 
 import argparse

@@ -1,7 +1,7 @@
 """A load test: clients push, clone and fetch continuously, while nodes are killed and packs are repacked and swept.
 
-    python -m tests.longruns.nemesis.busy_day --pushes 10000 --kill-every 120 --sweep-every 30      the settings of a real
-    cluster python -m tests.longruns.nemesis.busy_day --pushes 500 --repack-packs 8 --keep 1 --quiet 2
+    python -m tests.longruns.nemesis.standalone.busy_day --pushes 10000 --kill-every 120 --sweep-every 30      the settings of a
+    real cluster python -m tests.longruns.nemesis.standalone.busy_day --pushes 500 --repack-packs 8 --keep 1 --quiet 2
 
 One more client deletes a branch and pushes it again, always with the same pack (K4). No reader may fail, unless its node was
 killed meanwhile. In the end each node has at most 20 packs, equal by checksum, and no other files beside them.
@@ -218,7 +218,7 @@ def busy_day(folder: Path, load: LoadOptions) -> dict[str, Any]:
 
 
 def main() -> int:
-    parser = argparse.ArgumentParser(prog="python -m tests.longruns.nemesis.busy_day", description=__doc__)
+    parser = argparse.ArgumentParser(prog="python -m tests.longruns.nemesis.standalone.busy_day", description=__doc__)
     for name, usual in vars(LoadOptions()).items():
         parser.add_argument(f"--{name.replace('_', '-')}", type=type(usual), default=usual, help=f"({usual})")
     load, folder = LoadOptions(**vars(parser.parse_args())), Path(tempfile.mkdtemp(prefix="busy-day-"))

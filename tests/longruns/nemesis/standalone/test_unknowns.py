@@ -1,4 +1,5 @@
-"""Tests unknown outcomes whose node then loses its disk. ``python -m tests.longruns.nemesis.unknowns`` runs a hundred."""
+"""Tests unknown outcomes whose node then loses its disk. ``python -m tests.longruns.nemesis.standalone.unknowns`` runs a
+hundred."""
 
 import json
 import subprocess
@@ -10,7 +11,7 @@ import pytest
 @pytest.mark.slow
 @pytest.mark.long
 def test_every_unknown_outcome_is_resolved_correctly_after_a_disk_loss() -> None:
-    command = [sys.executable, "-m", "tests.longruns.nemesis.unknowns", "--count", "3", "--together", "2"]
+    command = [sys.executable, "-m", "tests.longruns.nemesis.standalone.unknowns", "--count", "3", "--together", "2"]
     done = subprocess.run(command, capture_output=True, text=True, check=False, timeout=280)
     assert done.returncode == 0, done.stdout + done.stderr
     result = json.loads(done.stdout)

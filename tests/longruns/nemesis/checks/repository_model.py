@@ -7,8 +7,8 @@ explained. A refusal is never a violation: the server may refuse for its own rea
 import math
 from collections.abc import Iterable, Sequence
 
+from tests.longruns.nemesis.checks.linearizability import Call
 from tests.longruns.nemesis.history import ZERO, Kind, Operation, Outcome, Refs, Update, Value
-from tests.longruns.nemesis.linearizability import Call
 
 
 class RepositoryModel:

@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.longruns.nemesis.busy_day import LoadOptions, busy_day
+from tests.longruns.nemesis.standalone.busy_day import LoadOptions, busy_day
 
 
 @pytest.mark.cluster
