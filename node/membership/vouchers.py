@@ -32,6 +32,9 @@ class Voucher(msgspec.Struct, frozen=True):
     node: NodeId
     url: str = ""
     public_keys: tuple[str, ...] = ()
+    joining_in: int = 0
+    """The version of the list of nodes, if ``node`` was still joining. Its admission may since have been cancelled without a
+    trace, so the voucher counts only if the issuer's list is older."""
 
 
 class Vouchers:
@@ -47,16 +50,16 @@ class Vouchers:
     def issue(self, peer: NodeId) -> bytes | Unset:
         """Returns the voucher for the answer to a peer's heartbeat, if this node could forget that peer.
 
-        A node that is still joining gets none, because its admission may yet be cancelled without a trace.
+        A joining node gets one too, so that it has its voucher before it becomes active.
         """
         nodes = self._context.nodes
         founders = nodes.current.founders
         # An operator may have added a later node to a founder's ``members``, and that file can be rolled back too.
         remembered = nodes.configured(peer) and (peer in founders or self._context.config.me not in founders)
-        if remembered or nodes.state(peer) in (None, "joining", "removed") or not self._identity.founders:
+        if remembered or nodes.state(peer) in (None, "removed") or not self._identity.founders:
             return UNSET
-        record = nodes.records[peer]
-        return self._seal(Voucher(self._identity.founders, peer, record.url, record.public_keys))
+        record, joining_in = nodes.records[peer], nodes.version if nodes.state(peer) == "joining" else 0
+        return self._seal(Voucher(self._identity.founders, peer, record.url, record.public_keys, joining_in))
 
     async def check(self, sealed: bytes) -> bytes | None:
         """Handles a voucher from an unauthenticated sender. Returns ``None`` unless this node signed it."""
@@ -65,6 +68,7 @@ class Vouchers:
             return None
         if (
             voucher.node not in context.nodes.records
+            and not 0 < voucher.joining_in <= context.nodes.version
             and await self._identity.compare(voucher.node, voucher.founders, context.clock.now())
             and await self._rolled_back(FORGOTTEN)
         ):
@@ -81,7 +85,7 @@ class Vouchers:
             await asyncio.sleep(context.config.heartbeat_s)
             if self._identity.problem:
                 await self._identity.save()
-            if self._identity.vouchers:
+            if self._identity.vouchers and context.nodes.state(context.config.me) != "joining":
                 unheard = context.peers.others.difference(context.peers.heartbeats.heard)
                 await asyncio.gather(*map(self._remind, sorted(unheard.intersection(self._identity.vouchers))))
 

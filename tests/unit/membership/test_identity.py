@@ -274,6 +274,7 @@ async def test_a_cancelled_admission_fences_nobody():
         await cluster.settle(5)
         await cluster[A].service.nodes.remove("operator", node)
         await cluster.settle(10)
+        assert await cluster[A].runtime.serving.on_voucher(context(cluster[node].runtime).peers.identity.vouchers[A])
         assert {cluster[each].runtime.nodes.members for each in (A, C)} == {(A, B, C)}
         assert (state(cluster[A]).standing, state(cluster[A]).incarnation) == ("member", 1)
 
