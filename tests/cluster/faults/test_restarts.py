@@ -56,11 +56,10 @@ def test_an_up_that_adds_nodes_is_finished_by_the_next_one(tmp_path, wanted):
     with ExitStack() as stack, acting_with(CredentialStore(home)):
         stack.callback(down, home, Recorder())
         for _ in killed_at_each_step(run, prepare=prepare, files=False):
-            first, second = home.load().nodes[0], home.folder / "node-2"
-            if (second / "log").exists() and processes.running(home.load().node("2")):
+            if (home.folder / "node-2" / "log").exists() and processes.running(home.load().node("2")):
                 wait_ready((home.load().node("2"),), 30, "/livez")
             run()
-            assert [each["state"] for each in nodes.survey(first.url)["nodes"]] == ["active", "active"]
+            assert [each["state"] for each in nodes.survey(home.load().nodes[0].url)["nodes"]] == ["active", "active"]
 
 
 @pytest.mark.alone
