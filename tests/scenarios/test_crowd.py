@@ -87,6 +87,7 @@ class Crowd:
             self._think(client, pushed + committed)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("nodes", "clients", "hop_s"), [(3, 2, 0.02), (3, 9, 0.002), (3, 9, 0.02), (5, 10, 0.02)])
 def test_no_push_is_refused_and_none_waits_for_many_turns(nodes: int, clients: int, hop_s: float) -> None:
     crowd = Crowd(nodes, clients, hop_s).run()

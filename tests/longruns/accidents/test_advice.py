@@ -16,6 +16,8 @@ from tests.longruns.accidents.accidents import FULL, Accidents
 from tests.longruns.accidents.ledger import Ledger
 from tests.longruns.accidents.seed import local_cluster
 
+pytestmark = pytest.mark.slow
+
 WEB = "acme/web"
 
 

@@ -10,7 +10,7 @@ from tests.simulation.compiled.rewrite import SUPPORT, rewritten
 from tests.simulation.schedule import HANDOVER_SEEDS, REGION_SEEDS
 
 ROOT = Path(__file__).parents[3]
-FOLDERS = ("node/protocol", "tests/scenarios", "tests/simulation")
+FOLDERS = ("node/protocol", "tests/simulation")
 """They are copied whole. The modules in them that a schedule imports are compiled."""
 INTERPRETED = ("__init__.py", "unset.py")
 

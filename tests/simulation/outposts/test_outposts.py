@@ -13,6 +13,7 @@ from tests.simulation.planted.planting import replaced, rewritten
 LAST = "last-writer-wins"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("policy", "count", "jobs"), [("keep-both", 1, 2), ("manual", 1, 2), (LAST, 2, 1)])
 def test_no_commit_is_lost_no_move_is_repeated_and_the_ends_converge(policy, count, jobs):
     counts = Explorer(Bound(policy, count, jobs, moves=2)).run()
@@ -86,6 +87,7 @@ BUGS = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("bug", BUGS)
 def test_removing_any_rule_breaks_an_invariant(bug):
     invariant, bound, patch = BUGS[bug]

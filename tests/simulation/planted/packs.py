@@ -154,7 +154,7 @@ PACKS = (
         "snapshot_before_its_packs",
         "K9",
         "the packs of a snapshot are staged first",
-        (rewritten(Learner, "_take", ("if node.get(needs, ()):", "if False:")),),
+        (rewritten(Learner, "_install", ("if node.get(needs, ()):", "if False:")),),
         profile="packs",
     ),
     Mutation(

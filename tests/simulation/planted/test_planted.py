@@ -9,7 +9,7 @@ from tests.simulation.planted.directed import SCENARIOS, play
 from tests.simulation.planted.planting import Mutation
 from tests.simulation.planted.search import BOUND, SEEDS, run_schedule, search
 
-LONG = (pytest.mark.slow, pytest.mark.long)
+LONG = (pytest.mark.slow, pytest.mark.long, pytest.mark.timeout(3600))
 """For a bug that has neither a scenario nor a recorded seed."""
 
 

@@ -26,7 +26,7 @@ def signed(kind: StatementKind, node: NodeId, **changed: object) -> SignedVote:
 @pytest.mark.parametrize(
     ("certificate", "words"),
     [
-        (replace(GOOD, votes=GOOD.votes[:1]), "holds 1 votes"),
+        (replace(GOOD, votes=GOOD.votes[:1]), "has 1 votes"),
         (replace(GOOD, votes=(GOOD.votes[0], GOOD.votes[0])), "counts a vote twice"),
         (replace(GOOD, votes=(*GOOD.votes[:1], replace(GOOD.votes[1], node=NodeId("node-9")))), "of a non-voter"),
         (replace(GOOD, quorum=1), "not a majority"),

@@ -34,11 +34,11 @@ def after(register, kind, **fields):
     return register.applied(formed(register, kind, **fields))
 
 
-def told(*commands):
+def outcomes_of(*commands):
     script = Script()
     for command in (*commands, "run 1"):
         script.do(command)
-    return {txn: outcomes[-1] for txn, outcomes in script.world.laws.told.items()}
+    return {txn: outcomes[-1] for txn, outcomes in script.sim.invariants.outcomes.items()}
 
 
 def test_level_1_keeps_its_digests_and_fields():
@@ -107,17 +107,17 @@ def test_a_numeric_quorum_stays_possible_for_any_voters():
 
 
 def test_a_push_queued_behind_a_handover_continues_on_a_remaining_voter():
-    push = told("placed 4 3", "handover node-1 h1 1 2 4", "push node-1 t1 main - a")["t1"]
+    push = outcomes_of("placed 4 3", "handover node-1 h1 1 2 4", "push node-1 t1 main - a")["t1"]
     assert push.position.version == 3
     assert [report.node for report in push.votes] == ["node-1", "node-2", "node-4"]
 
 
 def test_a_push_queued_behind_a_handover_is_returned_by_a_replaced_voter():
-    push = told("placed 4 3", "handover node-3 h1 1 2 4", "push node-3 t1 main - a")["t1"]
+    push = outcomes_of("placed 4 3", "handover node-3 h1 1 2 4", "push node-3 t1 main - a")["t1"]
     assert (push.kind, push.moved) == (OutcomeKind.ABORTED, True)
 
 
 def test_pushes_go_on_if_the_new_voters_are_not_ready():
-    outcomes = told("placed 3 1", "cut node-1", "handover node-1 h1 1 2 3", "push node-1 t1 main - a")
+    outcomes = outcomes_of("placed 3 1", "cut node-1", "handover node-1 h1 1 2 3", "push node-1 t1 main - a")
     assert outcomes["h1"].reason == "too few of the new voters have caught up (1/2); nothing was sent"
     assert outcomes["t1"].position.version == 2
