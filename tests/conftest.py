@@ -27,7 +27,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption(
         "--rewrite-transcripts", action="store_true", help="write what happens now into tests/scenarios/*.txt; read the diff"
     )
-    parser.addoption("--seed", default="0", help="one schedule of the simulation; or of the random sweeps")
+    parser.addoption("--seed", default="0", help="the seed of the random sweeps")
 
 
 def pytest_configure() -> None:
