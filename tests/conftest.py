@@ -25,7 +25,9 @@ _notes: dict[str, None] = {}
 
 def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption(
-        "--rewrite-transcripts", action="store_true", help="write what happens now into tests/scenarios/*.txt; read the diff"
+        "--rewrite-transcripts",
+        action="store_true",
+        help="write what happens now into tests/simulation/scenarios/*.txt; read the diff",
     )
     parser.addoption("--seed", default="0", help="the seed of the random sweeps")
 

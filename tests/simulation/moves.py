@@ -5,10 +5,10 @@ from random import Random
 
 from node.protocol.model.change import ChangeKind, Label
 from node.protocol.model.ids import NodeId, TxnId
-from tests.scenarios.cluster_node import Node
-from tests.scenarios.simulator import Simulator
 from tests.simulation.faults import Fault
 from tests.simulation.random_conditions import RandomConditions
+from tests.simulation.scenarios.cluster_node import Node
+from tests.simulation.scenarios.simulator import Simulator
 
 
 class Moves:

@@ -13,13 +13,13 @@ from node.protocol.effects import Decide, Effect, Reply, Send, Write
 from node.protocol.events import Written
 from node.protocol.messages import Abort, Claim, Commit, Prepare, Promise, Vote, VoteKind
 from node.protocol.model.ids import NodeId, TxnId
-from tests.scenarios.cluster_node import Node
-from tests.scenarios.conditions import Conditions, Lie
-from tests.scenarios.conditions import Fault as DiskFault
-from tests.scenarios.disk import Pending
-from tests.scenarios.envelope import Envelope, Message
-from tests.scenarios.simulator import Simulator
 from tests.simulation.faults import Fault, Profile
+from tests.simulation.scenarios.cluster_node import Node
+from tests.simulation.scenarios.conditions import Conditions, Lie
+from tests.simulation.scenarios.conditions import Fault as DiskFault
+from tests.simulation.scenarios.disk import Pending
+from tests.simulation.scenarios.envelope import Envelope, Message
+from tests.simulation.scenarios.simulator import Simulator
 
 Pair = tuple[NodeId, NodeId]
 

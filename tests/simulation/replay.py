@@ -8,7 +8,7 @@ import hashlib
 import sys
 
 from node.protocol.model.ids import NodeId
-from tests.scenarios.invariants import Broken
+from tests.simulation.scenarios.invariants import Broken
 from tests.simulation.schedule import Schedule
 
 

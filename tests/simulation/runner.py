@@ -12,10 +12,10 @@ from collections import Counter
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
 
-from tests.scenarios.conditions import Occasion
-from tests.scenarios.invariants import Broken
-from tests.scenarios.simulator import Simulator
 from tests.simulation.faults import Fault
+from tests.simulation.scenarios.conditions import Occasion
+from tests.simulation.scenarios.invariants import Broken
+from tests.simulation.scenarios.simulator import Simulator
 from tests.simulation.schedule import Schedule
 
 BLOCK = 100

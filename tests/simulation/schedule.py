@@ -1,10 +1,10 @@
 """One random schedule: a cluster, some seconds of seeded faults, then a phase without faults, and the checks at its end.
 
 Everything random comes from ``random.Random(seed)``, so a seed determines the schedule, in any process and with any
-PYTHONHASHSEED. The machines are the real ones; disks, clocks and the network are ``tests/scenarios`` with
-``random_conditions.py``. The invariants (``tests/scenarios/invariants.py``) are checked at every step. In the calm phase there
-are no new faults (late messages still arrive), but a minority may stay dead. Then everything must settle, all voters must
-become equal, and every node must be able to write and read.
+PYTHONHASHSEED. The machines are the real ones; disks, clocks and the network are ``tests/simulation/scenarios`` with
+``random_conditions.py``. The invariants (``tests/simulation/scenarios/invariants.py``) are checked at every step. In the calm
+phase there are no new faults (late messages still arrive), but a minority may stay dead. Then everything must settle, all
+voters must become equal, and every node must be able to write and read.
 """
 
 from collections import Counter
@@ -23,15 +23,15 @@ from node.protocol.model.register import Register
 from node.protocol.reads.barrier import moved
 from node.protocol.recovery.epochs import MemberRecord, MemberState
 from node.protocol.timing import Timing
-from tests.scenarios.cluster_node import PATIENCE_S, Node
-from tests.scenarios.conditions import Occasion
-from tests.scenarios.disk import Disk, new_epoch
-from tests.scenarios.invariants import Broken
-from tests.scenarios.simulator import Simulator
-from tests.scenarios.values import FILES, REPOSITORY, creation, file, pack, update
 from tests.simulation.faults import PROFILES, Fault, Profile
 from tests.simulation.moves import Moves
 from tests.simulation.random_conditions import RandomConditions
+from tests.simulation.scenarios.cluster_node import PATIENCE_S, Node
+from tests.simulation.scenarios.conditions import Occasion
+from tests.simulation.scenarios.disk import Disk, new_epoch
+from tests.simulation.scenarios.invariants import Broken
+from tests.simulation.scenarios.simulator import Simulator
+from tests.simulation.scenarios.values import FILES, REPOSITORY, creation, file, pack, update
 
 CALM_S = 20.0
 """Within this time of calm everything must settle."""

@@ -24,7 +24,7 @@ from node.protocol.model.certificate import Certificate
 from node.protocol.model.change import Change
 from node.protocol.model.ids import NodeId, Position, RefName
 from node.protocol.recovery.incarnations import Incarnations
-from tests.scenarios.values import REPOSITORY, founding_certificate
+from tests.simulation.scenarios.values import REPOSITORY, founding_certificate
 from tests.support.values.machines import BASE, RECORD, REGISTER, TIMING, VOTERS, A, B, ballot, change
 
 

@@ -1,8 +1,8 @@
 """The history variables: the record of past events that the invariants need, which belongs to no node.
 
-The invariants are those of ``tests/scenarios/invariants.py``, on immutable values: one history; nothing that is certainly
-aborted is committed; nothing is answered twice; a push whose client got "committed" is in history, and one whose client got
-"aborted" is not. Invariants about disks and reads use the nodes: ``views.py``.
+The invariants are those of ``tests/simulation/scenarios/invariants.py``, on immutable values: one history; nothing that is
+certainly aborted is committed; nothing is answered twice; a push whose client got "committed" is in history, and one whose
+client got "aborted" is not. Invariants about disks and reads use the nodes: ``views.py``.
 """
 
 from collections.abc import Iterable
@@ -11,9 +11,9 @@ from dataclasses import dataclass, replace
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.model.ids import Digest, TxnId
 from node.protocol.model.quorum import VoterSet
-from tests.scenarios.invariants import Broken
-from tests.scenarios.values import stem
 from tests.simulation.exhaustive.actions import Aborted, Answered, Committed, Decided, Fact
+from tests.simulation.scenarios.invariants import Broken
+from tests.simulation.scenarios.values import stem
 
 
 @dataclass(frozen=True, slots=True)

@@ -97,11 +97,11 @@ from node.protocol.recovery.rejoin import Answered, Ask, Begin, Clear, Keep, Kep
 from node.protocol.recovery.snapshot import proved
 from node.protocol.replica import Replica, machines
 from node.protocol.timing import Timing
-from tests.scenarios.invariants import Broken
-from tests.scenarios.values import REPOSITORY, file, genuine, pack, sign, update
 from tests.simulation.exhaustive import actions
 from tests.simulation.exhaustive.copying import FAR, NOW, Keys, copied
 from tests.simulation.exhaustive.timers import fire, fire_at
+from tests.simulation.scenarios.invariants import Broken
+from tests.simulation.scenarios.values import REPOSITORY, file, genuine, pack, sign, update
 
 TIMING = Timing(hold_s=0.0, turn_s=0.0, grace_s=0.0)
 """No delays: holding a claim back is like a slow network (C7), and waiting for more votes only postpones an answer."""

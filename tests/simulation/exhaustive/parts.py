@@ -14,14 +14,14 @@ from node.protocol.model.ids import NodeId, TxnId
 from node.protocol.model.quorum import VoterSet
 from node.protocol.model.register import Register
 from node.protocol.recovery.snapshot import Snapshot
-from tests.scenarios.invariants import Broken
-from tests.scenarios.values import REPOSITORY, creation, founding_certificate
 from tests.simulation.exhaustive import actions
 from tests.simulation.exhaustive.bounds import Bound
 from tests.simulation.exhaustive.copying import Keys
 from tests.simulation.exhaustive.local import Local, Step
 from tests.simulation.exhaustive.timers import pending, pending_at
 from tests.simulation.exhaustive.views import View, view_of
+from tests.simulation.scenarios.invariants import Broken
+from tests.simulation.scenarios.values import REPOSITORY, creation, founding_certificate
 
 
 @dataclass(slots=True)

@@ -21,13 +21,13 @@ from bisect import insort
 from itertools import chain
 from struct import Struct
 
-from tests.scenarios.invariants import Broken
 from tests.simulation.exhaustive import actions
 from tests.simulation.exhaustive.bounds import Bound, Budget
 from tests.simulation.exhaustive.history_variables import HistoryVariables
 from tests.simulation.exhaustive.parts import Parts
 from tests.simulation.exhaustive.pruning import Pruner
 from tests.simulation.exhaustive.views import check
+from tests.simulation.scenarios.invariants import Broken
 
 Net = tuple[int, ...]
 """The messages on their way, by number, sorted. Without ``Bound.copies`` a message may be in it twice."""

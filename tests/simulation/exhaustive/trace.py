@@ -4,10 +4,10 @@ from collections.abc import Iterator, Sequence
 
 from node.protocol.consensus.acceptor import Op
 from node.protocol.messages import AcceptorPage, AcceptorRecords, Enrol, Enrolment
-from tests.scenarios.descriptions import describe, describe_op, describe_record
 from tests.simulation.exhaustive import actions
 from tests.simulation.exhaustive.settling import Settling
 from tests.simulation.exhaustive.space import Move, Next, Space
+from tests.simulation.scenarios.descriptions import describe, describe_op, describe_record
 
 
 def format_trace(space: Space, path: Sequence[int]) -> Iterator[str]:

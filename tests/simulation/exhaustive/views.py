@@ -15,9 +15,9 @@ from node.protocol.model.ids import Digest, NodeId
 from node.protocol.model.quorum import VoterSet
 from node.protocol.reads import barrier as reads
 from node.protocol.recovery.incarnations import Incarnations, merged
-from tests.scenarios.invariants import Broken
 from tests.simulation.exhaustive.history_variables import HistoryVariables
 from tests.simulation.exhaustive.local import Local
+from tests.simulation.scenarios.invariants import Broken
 
 
 @dataclass(frozen=True, slots=True)

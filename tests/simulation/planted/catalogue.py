@@ -3,7 +3,7 @@
 Each is a small change to the text of one method (``planting.py``). ``search.py`` measures how many schedules it takes until an invariant
 is broken. If a mutation names a scenario, that one breaks first. Some mutations change a test cluster instead of the core. Their
 rule is kept by ``node/replica/host.py``, ``node/replica/reads.py``, ``node/membership/membership.py``,
-``node/membership/restore.py`` or the journal, whose part ``tests/scenarios`` plays.
+``node/membership/restore.py`` or the journal, whose part ``tests/simulation/scenarios`` plays.
 """
 # ruff: noqa: E501 - the text of a method is not wrapped
 
@@ -22,16 +22,16 @@ from node.protocol.reads.barrier import Barrier
 from node.protocol.recovery import rejoin
 from node.protocol.recovery.epochs import JournalEpoch
 from node.protocol.recovery.rejoin import Rejoin
-from tests.scenarios import reader
-from tests.scenarios.cluster_node import Node
-from tests.scenarios.learner import Learner
-from tests.scenarios.membership import Membership
-from tests.scenarios.reader import Reader
 from tests.simulation.planted.handovers import HANDOVERS
 from tests.simulation.planted.packs import PACKS
 from tests.simulation.planted.planting import Mutation, Patch, replaced, rewritten
 from tests.simulation.planted.regions import REGIONS
 from tests.simulation.random_conditions import RandomConditions
+from tests.simulation.scenarios import reader
+from tests.simulation.scenarios.cluster_node import Node
+from tests.simulation.scenarios.learner import Learner
+from tests.simulation.scenarios.membership import Membership
+from tests.simulation.scenarios.reader import Reader
 
 _REFUSES = "if self.ballot < record.promised or self.ballot < record.accepted_ballot:"
 

@@ -2,16 +2,16 @@
 it.
 
 Some rules are nearly always covered by others, so random schedules need too many tries: two rules must fail to help at the same
-moment, or five voters and one order of messages are needed. The commands are those of ``tests/scenarios/script.py``. A scenario
-fails if an invariant is broken, if at its end (or at ``settled``) a voter that is up is in doubt, closed, or at another
-position than the others, or if a push that is named by ``answered`` is not committed yet.
+moment, or five voters and one order of messages are needed. The commands are those of ``tests/simulation/scenarios/script.py``.
+A scenario fails if an invariant is broken, if at its end (or at ``settled``) a voter that is up is in doubt, closed, or at
+another position than the others, or if a push that is named by ``answered`` is not committed yet.
 """
 
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.model.ids import TxnId
-from tests.scenarios.invariants import Broken
-from tests.scenarios.script import Script
-from tests.scenarios.simulator import Simulator
+from tests.simulation.scenarios.invariants import Broken
+from tests.simulation.scenarios.script import Script
+from tests.simulation.scenarios.simulator import Simulator
 
 SCENARIOS: dict[str, str] = {
     # node-1 aborts t1, which node-3 has accepted: only node-1's disk has the abort. It loses its round, claims again, and finds

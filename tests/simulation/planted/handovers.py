@@ -11,12 +11,12 @@ from node.protocol.model.quorum import VoterSet
 from node.protocol.model.register import Register
 from node.protocol.reads.barrier import Barrier
 from node.protocol.recovery import rejoin_repository, snapshot
-from tests.scenarios.disk import Disk
-from tests.scenarios.invariants import Invariants
-from tests.scenarios.membership import Membership
-from tests.scenarios.mover import Mover
-from tests.scenarios.simulator import Simulator
 from tests.simulation.planted.planting import Mutation, replaced, rewritten
+from tests.simulation.scenarios.disk import Disk
+from tests.simulation.scenarios.invariants import Invariants
+from tests.simulation.scenarios.membership import Membership
+from tests.simulation.scenarios.mover import Mover
+from tests.simulation.scenarios.simulator import Simulator
 
 _WHOLE = "not all(self._answers(voter) and voter.disk.is_whole(register.position.version) for voter in voters)"
 

@@ -7,10 +7,10 @@ from node.protocol.consensus.voter import Voter
 from node.protocol.model.register import Register
 from node.protocol.recovery import catch_up, snapshot
 from node.protocol.replica import Replica
-from tests.scenarios.backfill import Backfill
-from tests.scenarios.cluster_node import Node
-from tests.scenarios.learner import Learner
 from tests.simulation.planted.planting import Mutation, replaced, rewritten
+from tests.simulation.scenarios.backfill import Backfill
+from tests.simulation.scenarios.cluster_node import Node
+from tests.simulation.scenarios.learner import Learner
 
 _RAISED = "record.at(self.change.position)"
 

@@ -2,9 +2,9 @@
 
 from node.protocol.reads.barrier import Barrier
 from node.protocol.reads.staleness import Confirmation, Instant
-from tests.scenarios.bounded import BoundedReader
-from tests.scenarios.reader import Reader
 from tests.simulation.planted.planting import Mutation, replaced, rewritten
+from tests.simulation.scenarios.bounded import BoundedReader
+from tests.simulation.scenarios.reader import Reader
 from tests.simulation.schedule import Schedule
 
 

@@ -9,11 +9,11 @@ import time
 from dataclasses import dataclass
 from pathlib import Path
 
-from tests.scenarios.invariants import Broken
 from tests.simulation.faults import PROFILES
 from tests.simulation.planted.catalogue import CATALOGUE
 from tests.simulation.planted.directed import play
 from tests.simulation.planted.planting import Mutation
+from tests.simulation.scenarios.invariants import Broken
 from tests.simulation.schedule import Schedule
 
 SEEDS_FILE = Path(__file__).with_name("seeds.json")

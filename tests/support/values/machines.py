@@ -12,7 +12,7 @@ from node.protocol.model.ids import Ballot, NodeId, Position, TxnId
 from node.protocol.model.quorum import VoterSet
 from node.protocol.model.register import Register
 from node.protocol.timing import Timing
-from tests.scenarios.values import REPOSITORY, creation, pack, update
+from tests.simulation.scenarios.values import REPOSITORY, creation, pack, update
 
 A, B, C = NodeId("node-1"), NodeId("node-2"), NodeId("node-3")
 VOTERS = VoterSet.of((A, B, C))

@@ -11,7 +11,7 @@ from node.access.rules import identify
 from node.access.snapshot import Snapshot
 from node.protocol.model.change import RefUpdate
 from node.protocol.model.ids import RefName, RepoId
-from tests.scenarios.values import oid
+from tests.simulation.scenarios.values import oid
 from tests.support.values.access import NOW, access, group, shows, tokens, user
 
 MAIN = RefName("refs/heads/main")

@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 from node.protocol.consensus.acceptor import Accepted, AcceptOp, AcceptorRecord, CommitOp, Op, PromiseOp, RejoinOp, WriteVerdict
 from node.protocol.model.change import Change
 from node.protocol.model.ids import NO_BALLOT, ORIGIN, Digest, Position
-from tests.scenarios.values import REPOSITORY
+from tests.simulation.scenarios.values import REPOSITORY
 from tests.support.values.machines import BASE, CREATION, RECORD, A, B, C, ballot, change
 
 ONE = change("t1")

@@ -5,7 +5,7 @@ import pytest
 from node.protocol.messages import Status
 from node.protocol.model.ids import NO_BALLOT, Ballot, Digest, Position
 from node.protocol.reads.barrier import Barrier, barrier
-from tests.scenarios.values import REPOSITORY
+from tests.simulation.scenarios.values import REPOSITORY
 from tests.support.values.machines import VOTERS, A, B, ballot
 
 

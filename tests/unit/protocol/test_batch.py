@@ -11,7 +11,7 @@ from node.protocol.messages import INLINE_TOTAL_BYTES_MAX
 from node.protocol.model.change import REQUESTS_PER_CHANGE_MAX, Change, ChangeKind, RefUpdate, Request
 from node.protocol.model.ids import NodeId, RefName, TxnId
 from node.protocol.model.register import Register
-from tests.scenarios.values import REPOSITORY, oid, update
+from tests.simulation.scenarios.values import REPOSITORY, oid, update
 from tests.support.values.machines import REGISTER, VOTERS, submitted
 
 

@@ -8,7 +8,7 @@ from node.protocol.messages import HistoryEntry, HistoryPage
 from node.protocol.model.certificate import Certificate
 from node.protocol.model.change import Change
 from node.protocol.recovery.catch_up import HistoryRefused, steps
-from tests.scenarios.values import REPOSITORY, founding_certificate, genuine
+from tests.simulation.scenarios.values import REPOSITORY, founding_certificate, genuine
 from tests.support.values.machines import BASE, VOTERS, change
 
 ONE = change("t1", packed=True)

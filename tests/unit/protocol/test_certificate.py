@@ -7,7 +7,7 @@ import pytest
 from node.protocol.model.certificate import Certificate, SignedVote, Statement, StatementKind
 from node.protocol.model.ids import NodeId, RepoId
 from node.protocol.model.quorum import VoterSet
-from tests.scenarios.values import founding_certificate, genuine, sign
+from tests.simulation.scenarios.values import founding_certificate, genuine, sign
 from tests.support.values.machines import VOTERS, A, B, ballot, change
 
 GOOD = founding_certificate(change("t1"), VOTERS)

@@ -8,7 +8,7 @@ from hypothesis import strategies as st
 
 from node.protocol.model.change import Change, ChangeKind, PackRef, RefUpdate, Request
 from node.protocol.model.ids import ORIGIN, Digest, NodeId, Oid, Position, RefName, TxnId
-from tests.scenarios.values import REPOSITORY, oid, pack, update
+from tests.simulation.scenarios.values import REPOSITORY, oid, pack, update
 from tests.support.values.machines import BASE, CREATION, VOTERS, A, change
 
 

@@ -13,7 +13,7 @@ from node.protocol.model.ids import RefName, TxnId
 from node.protocol.model.refs import Ref
 from node.protocol.model.register import Register
 from node.protocol.replica import Replica, machines
-from tests.scenarios.values import oid, pack
+from tests.simulation.scenarios.values import oid, pack
 from tests.support.machine_harness import prepare, replies, voter_harness
 from tests.support.values.machines import RECORD, REGISTER, TIMING, A, B, change, only
 

@@ -14,7 +14,7 @@ from node.protocol.events import ObjectsStaged, SettleNow, Suspected, Written
 from node.protocol.messages import VoteKind
 from node.protocol.model.ids import NodeId
 from node.protocol.model.quorum import VoterSet
-from tests.scenarios.values import REPOSITORY
+from tests.simulation.scenarios.values import REPOSITORY
 from tests.support.machine_harness import Harness, coordinator_harness, promise, refused, sent, state, vote, wake_times
 from tests.support.machine_harness import made as change
 from tests.support.values.machines import BASE, RECORD, REGISTER, TIMING, A, B, C, ballot, only, submitted

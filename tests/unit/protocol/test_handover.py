@@ -15,8 +15,8 @@ from node.protocol.model.ids import NO_BALLOT, ORIGIN, digest_of
 from node.protocol.model.quorum import VoterSet
 from node.protocol.model.register import LABELED_ALREADY, LABELED_MEANWHILE, Register
 from node.protocol.recovery.snapshot import Snapshot, proved
-from tests.scenarios.script import Script
-from tests.scenarios.values import REPOSITORY, creation
+from tests.simulation.scenarios.script import Script
+from tests.simulation.scenarios.values import REPOSITORY, creation
 
 ABC = VoterSet.of("abc")
 CREATED = Register(REPOSITORY, ABC).applied(creation(ABC))

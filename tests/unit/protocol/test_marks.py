@@ -8,7 +8,7 @@ from node.protocol.model.change import Change, ChangeKind, PackRef, Request
 from node.protocol.model.ids import NodeId, TxnId
 from node.protocol.model.quorum import VoterSet
 from node.protocol.model.register import MARKED_MEANWHILE, Register
-from tests.scenarios.values import REPOSITORY, creation, pack, update
+from tests.simulation.scenarios.values import REPOSITORY, creation, pack, update
 
 VOTERS = VoterSet((NodeId("node-1"),))
 ASKED = Request(TxnId("t1"), "alice", VOTERS.nodes[0], 0)

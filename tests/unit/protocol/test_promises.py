@@ -6,7 +6,7 @@ from node.protocol.consensus.acceptor import Accepted
 from node.protocol.consensus.promises import Promises
 from node.protocol.messages import InlinePack, Promise
 from node.protocol.model.ids import Ballot, Digest, NodeId, Position, digest_of
-from tests.scenarios.values import REPOSITORY
+from tests.simulation.scenarios.values import REPOSITORY
 from tests.support.values.machines import VOTERS, A, B, C, change
 
 BALLOT = Ballot(9, A, 0)

@@ -11,7 +11,7 @@ from node.protocol.model.ids import NodeId, RefName, TxnId
 from node.protocol.model.quorum import VoterSet
 from node.protocol.model.refs import Ref
 from node.protocol.model.register import DEFAULT_HEAD, Register, preferred
-from tests.scenarios.values import REPOSITORY, oid, update
+from tests.simulation.scenarios.values import REPOSITORY, oid, update
 from tests.support.values.machines import REGISTER, VOTERS, A, B, C, change
 
 DELETION = Change(REPOSITORY, REGISTER.position, ChangeKind.DELETE, (Request(TxnId("d"), "alice", A, 0),))

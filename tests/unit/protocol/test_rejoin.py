@@ -33,7 +33,7 @@ from node.protocol.recovery.rejoin import (
     Restored,
 )
 from node.protocol.recovery.rejoin_states import TRANSITIONS, RejoinStep, RejoinTrigger
-from tests.scenarios.values import REPOSITORY
+from tests.simulation.scenarios.values import REPOSITORY
 from tests.support.values.machines import BASE, VOTERS, A, B, C, ballot, change, only
 
 FIVE = VoterSet.of(NodeId(f"node-{n}") for n in range(1, 6))

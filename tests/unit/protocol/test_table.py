@@ -12,7 +12,7 @@ from node.protocol.consensus.batch import Pending, form
 from node.protocol.model.ids import RefName
 from node.protocol.model.refs import Ref, RefTable
 from node.protocol.model.table import SMALL_MAX
-from tests.scenarios.values import oid
+from tests.simulation.scenarios.values import oid
 from tests.support.values.machines import REGISTER, submitted
 
 

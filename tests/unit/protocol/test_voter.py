@@ -13,7 +13,7 @@ from node.protocol.events import ObjectsStaged, Suspected, Written
 from node.protocol.messages import Promise, Refused, Vote, VoteKind
 from node.protocol.model.ids import Digest, Position
 from node.protocol.model.quorum import VoterSet
-from tests.scenarios.values import REPOSITORY
+from tests.simulation.scenarios.values import REPOSITORY
 from tests.support.machine_harness import Harness, abort, claim, commit, prepare, replies, voter_harness, wake_times
 from tests.support.values.machines import BASE, RECORD, REGISTER, TIMING, A, B, C, ballot, change, only
 

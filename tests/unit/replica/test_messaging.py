@@ -11,7 +11,7 @@ from node.protocol.model.certificate import SignedVote
 from node.protocol.model.ids import NodeId
 from node.replica.messaging import Messaging
 from node.replica.transactions.report import Report
-from tests.scenarios.values import REPOSITORY, genuine, pack, sign
+from tests.simulation.scenarios.values import REPOSITORY, genuine, pack, sign
 from tests.support.machine_harness import abort, claim, prepare, refused, vote
 from tests.support.values.machines import VOTERS, A, B, C, ballot, change
 

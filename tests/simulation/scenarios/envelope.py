@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from node.protocol.messages import TransportReply, TransportRequest
 from node.protocol.recovery.epochs import JournalEpoch
 from node.protocol.recovery.incarnations import Incarnations
-from tests.scenarios.descriptions import describe
+from tests.simulation.scenarios.descriptions import describe
 
 Message = TransportRequest | TransportReply
 

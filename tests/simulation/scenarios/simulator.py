@@ -21,10 +21,10 @@ from node.protocol.model.register import Register
 from node.protocol.recovery.catch_up import Step, deciders, steps
 from node.protocol.recovery.epochs import MemberRecord, MemberState
 from node.protocol.timing import Timing
-from tests.scenarios.cluster_node import Node
-from tests.scenarios.conditions import Conditions, Occasion
-from tests.scenarios.invariants import Broken, Invariants
-from tests.scenarios.values import REPOSITORY, founding_certificate, genuine
+from tests.simulation.scenarios.cluster_node import Node
+from tests.simulation.scenarios.conditions import Conditions, Occasion
+from tests.simulation.scenarios.invariants import Broken, Invariants
+from tests.simulation.scenarios.values import REPOSITORY, founding_certificate, genuine
 
 EVENTS_MAX = 100_000
 """A long schedule has some ten thousand."""

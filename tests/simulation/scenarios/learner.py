@@ -12,14 +12,14 @@ from node.protocol.model.change import PackRef
 from node.protocol.model.ids import NodeId, Position
 from node.protocol.recovery.catch_up import HistoryRefused
 from node.protocol.recovery.snapshot import Snapshot
-from tests.scenarios.conditions import Occasion
-from tests.scenarios.disk import SNAPSHOT
-from tests.scenarios.invariants import Broken
-from tests.scenarios.snapshots import history_of, snapshot_of
-from tests.scenarios.values import REPOSITORY
+from tests.simulation.scenarios.conditions import Occasion
+from tests.simulation.scenarios.disk import SNAPSHOT
+from tests.simulation.scenarios.invariants import Broken
+from tests.simulation.scenarios.snapshots import history_of, snapshot_of
+from tests.simulation.scenarios.values import REPOSITORY
 
 if TYPE_CHECKING:
-    from tests.scenarios.cluster_node import Node
+    from tests.simulation.scenarios.cluster_node import Node
 
 PAUSE_S_MAX = 1.0
 """Pause between tries. A node that is behind never stops trying."""

@@ -10,10 +10,10 @@ from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.model.change import ChangeKind
 from node.protocol.model.ids import NodeId, TxnId
 from node.protocol.model.quorum import VoterSet
-from tests.scenarios.conditions import Conditions
-from tests.scenarios.envelope import Envelope
-from tests.scenarios.simulator import Simulator
-from tests.scenarios.values import creation, update
+from tests.simulation.scenarios.conditions import Conditions
+from tests.simulation.scenarios.envelope import Envelope
+from tests.simulation.scenarios.simulator import Simulator
+from tests.simulation.scenarios.values import creation, update
 
 HOPS = 1500
 """The duration of a run, in network hops."""

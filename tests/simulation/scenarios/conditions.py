@@ -8,12 +8,12 @@ from node.protocol.effects import Effect
 from node.protocol.events import Written
 from node.protocol.model.ids import NodeId
 from node.protocol.recovery.snapshot import FAR
-from tests.scenarios.disk import Pending
-from tests.scenarios.envelope import Envelope
+from tests.simulation.scenarios.disk import Pending
+from tests.simulation.scenarios.envelope import Envelope
 
 if TYPE_CHECKING:
-    from tests.scenarios.cluster_node import Node
-    from tests.scenarios.simulator import Simulator
+    from tests.simulation.scenarios.cluster_node import Node
+    from tests.simulation.scenarios.simulator import Simulator
 
 
 class Fault(Enum):

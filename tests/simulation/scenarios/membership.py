@@ -44,15 +44,15 @@ from node.protocol.recovery.rejoin import (
     Restored,
 )
 from node.protocol.recovery.rejoin_states import RejoinStep
-from tests.scenarios.conditions import Occasion
-from tests.scenarios.disk import SNAPSHOT
-from tests.scenarios.envelope import Envelope
-from tests.scenarios.invariants import Broken
-from tests.scenarios.snapshots import history_of, snapshot_of
-from tests.scenarios.values import REPOSITORY
+from tests.simulation.scenarios.conditions import Occasion
+from tests.simulation.scenarios.disk import SNAPSHOT
+from tests.simulation.scenarios.envelope import Envelope
+from tests.simulation.scenarios.invariants import Broken
+from tests.simulation.scenarios.snapshots import history_of, snapshot_of
+from tests.simulation.scenarios.values import REPOSITORY
 
 if TYPE_CHECKING:
-    from tests.scenarios.cluster_node import Node
+    from tests.simulation.scenarios.cluster_node import Node
 
 HELLO_S = 1.0
 HEARTBEAT_S = 0.5

@@ -68,22 +68,22 @@ from node.protocol.model.ids import Digest, NodeId, Position, RefName, TxnId
 from node.protocol.model.lfs import LfsUpdate
 from node.protocol.model.register import Register
 from node.protocol.replica import Replica, machines
-from tests.scenarios.backfill import Backfill
-from tests.scenarios.bounded import BoundedReader
-from tests.scenarios.conditions import Fault, Occasion
-from tests.scenarios.descriptions import describe, describe_answer, describe_op, names
-from tests.scenarios.disk import SNAPSHOT, Disk, Pending, new_epoch
-from tests.scenarios.envelope import Envelope, Message
-from tests.scenarios.invariants import Broken
-from tests.scenarios.learner import Learner
-from tests.scenarios.membership import Membership
-from tests.scenarios.mover import Mover
-from tests.scenarios.reader import Answers, Reader
-from tests.scenarios.restorer import Restorer
-from tests.scenarios.values import POINTERS, REPOSITORY, file, pack, sign, stem, update
+from tests.simulation.scenarios.backfill import Backfill
+from tests.simulation.scenarios.bounded import BoundedReader
+from tests.simulation.scenarios.conditions import Fault, Occasion
+from tests.simulation.scenarios.descriptions import describe, describe_answer, describe_op, names
+from tests.simulation.scenarios.disk import SNAPSHOT, Disk, Pending, new_epoch
+from tests.simulation.scenarios.envelope import Envelope, Message
+from tests.simulation.scenarios.invariants import Broken
+from tests.simulation.scenarios.learner import Learner
+from tests.simulation.scenarios.membership import Membership
+from tests.simulation.scenarios.mover import Mover
+from tests.simulation.scenarios.reader import Answers, Reader
+from tests.simulation.scenarios.restorer import Restorer
+from tests.simulation.scenarios.values import POINTERS, REPOSITORY, file, pack, sign, stem, update
 
 if TYPE_CHECKING:
-    from tests.scenarios.simulator import Simulator
+    from tests.simulation.scenarios.simulator import Simulator
 
 TICKS_PER_SECOND_MAX = 250
 """A machine that asks to be woken more often than this does nothing useful."""

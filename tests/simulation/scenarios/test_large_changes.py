@@ -8,9 +8,9 @@ import pytest
 from node.protocol.messages import Prepare, Promise
 from node.protocol.model.ids import NodeId
 from node.protocol.timing import Timing
-from tests.scenarios.envelope import Envelope
-from tests.scenarios.script import Script, ScriptedConditions
-from tests.scenarios.simulator import Simulator
+from tests.simulation.scenarios.envelope import Envelope
+from tests.simulation.scenarios.script import Script, ScriptedConditions
+from tests.simulation.scenarios.simulator import Simulator
 
 LARGE = "branches node-1 large 40"
 """Eight times as many refs as fit the normal deadline here, which corresponds to 20,000 refs in production."""
@@ -32,8 +32,8 @@ class Slow(ScriptedConditions):
 
 @pytest.fixture(autouse=True)
 def slow(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("tests.scenarios.script.ScriptedConditions", Slow)
-    monkeypatch.setattr("tests.scenarios.simulator.Timing", partial(Timing, updates_in_time=5))
+    monkeypatch.setattr("tests.simulation.scenarios.script.ScriptedConditions", Slow)
+    monkeypatch.setattr("tests.simulation.scenarios.simulator.Timing", partial(Timing, updates_in_time=5))
 
 
 def played(commands: str) -> str:

@@ -17,10 +17,10 @@ from node.protocol.model.register import Register
 from node.protocol.reads.barrier import Barrier, barrier, fresh, moved
 from node.protocol.recovery.epochs import JournalEpoch
 from node.protocol.recovery.incarnations import Incarnations
-from tests.scenarios.conditions import Occasion
+from tests.simulation.scenarios.conditions import Occasion
 
 if TYPE_CHECKING:
-    from tests.scenarios.cluster_node import Node
+    from tests.simulation.scenarios.cluster_node import Node
 
 ASK_TIMEOUT_S = 1.0
 PAUSE_S = 0.05

@@ -12,7 +12,7 @@ from node.protocol.model.quorum import VoterSet
 from node.protocol.model.refs import Ref, RefTable
 from node.protocol.model.register import DEFAULT_HEAD, Listed, Register
 from node.protocol.model.table import Table
-from tests.scenarios.values import POINTERS
+from tests.simulation.scenarios.values import POINTERS
 
 
 class ReferenceModel:

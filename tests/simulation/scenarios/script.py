@@ -40,12 +40,12 @@ from node.protocol.model.quorum import VoterSet
 from node.protocol.model.refs import Ref
 from node.protocol.model.register import Register
 from node.protocol.recovery.epochs import MemberRecord, MemberState
-from tests.scenarios.conditions import Conditions
-from tests.scenarios.descriptions import describe, describe_record
-from tests.scenarios.disk import Disk, new_epoch
-from tests.scenarios.envelope import Envelope
-from tests.scenarios.simulator import Simulator
-from tests.scenarios.values import REPOSITORY, creation, oid, pack, update
+from tests.simulation.scenarios.conditions import Conditions
+from tests.simulation.scenarios.descriptions import describe, describe_record
+from tests.simulation.scenarios.disk import Disk, new_epoch
+from tests.simulation.scenarios.envelope import Envelope
+from tests.simulation.scenarios.simulator import Simulator
+from tests.simulation.scenarios.values import REPOSITORY, creation, oid, pack, update
 
 
 @dataclass(slots=True)

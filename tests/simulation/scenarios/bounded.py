@@ -3,10 +3,10 @@
 from typing import TYPE_CHECKING
 
 from node.protocol.reads.staleness import Confirmation, Instant
-from tests.scenarios.conditions import Occasion
+from tests.simulation.scenarios.conditions import Occasion
 
 if TYPE_CHECKING:
-    from tests.scenarios.cluster_node import Node
+    from tests.simulation.scenarios.cluster_node import Node
 
 
 class BoundedReader:

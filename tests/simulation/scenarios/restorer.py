@@ -10,11 +10,11 @@ from node.protocol.messages import AcceptorPage, AcceptorRecords, Moved
 from node.protocol.model.ids import NodeId
 from node.protocol.recovery import rejoin_repository
 from node.protocol.recovery.rejoin import Restore
-from tests.scenarios.conditions import Occasion
-from tests.scenarios.values import REPOSITORY
+from tests.simulation.scenarios.conditions import Occasion
+from tests.simulation.scenarios.values import REPOSITORY
 
 if TYPE_CHECKING:
-    from tests.scenarios.cluster_node import Node
+    from tests.simulation.scenarios.cluster_node import Node
 
 ROUND_S = 0.5
 

@@ -10,10 +10,10 @@ from node.protocol.messages import Moved
 from node.protocol.model.change import ChangeKind
 from node.protocol.model.handover import Handover
 from node.protocol.model.ids import NodeId, Position, TxnId
-from tests.scenarios.conditions import Occasion
+from tests.simulation.scenarios.conditions import Occasion
 
 if TYPE_CHECKING:
-    from tests.scenarios.cluster_node import Node
+    from tests.simulation.scenarios.cluster_node import Node
 
 POLL_S = 0.1
 

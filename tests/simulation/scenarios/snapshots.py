@@ -13,12 +13,12 @@ from node.protocol.model.ids import Position
 from node.protocol.recovery import snapshot
 from node.protocol.recovery.catch_up import HistoryRefused
 from node.protocol.recovery.snapshot import Snapshot
-from tests.scenarios.conditions import Lie, Occasion
-from tests.scenarios.invariants import Broken
-from tests.scenarios.values import REPOSITORY
+from tests.simulation.scenarios.conditions import Lie, Occasion
+from tests.simulation.scenarios.invariants import Broken
+from tests.simulation.scenarios.values import REPOSITORY
 
 if TYPE_CHECKING:
-    from tests.scenarios.cluster_node import Node
+    from tests.simulation.scenarios.cluster_node import Node
 
 
 def history_of(peer: "Node", since: int) -> HistoryPage:

@@ -37,14 +37,14 @@ from node.protocol.model.change import Change, ChangeKind
 from node.protocol.model.ids import NO_BALLOT, Ballot, Digest, NodeId, Position, TxnId
 from node.protocol.model.quorum import VoterSet
 from node.protocol.model.register import Register
-from tests.scenarios.conditions import Occasion
-from tests.scenarios.descriptions import names
-from tests.scenarios.disk import Disk
-from tests.scenarios.reference_model import ReferenceModel
-from tests.scenarios.values import stem
+from tests.simulation.scenarios.conditions import Occasion
+from tests.simulation.scenarios.descriptions import names
+from tests.simulation.scenarios.disk import Disk
+from tests.simulation.scenarios.reference_model import ReferenceModel
+from tests.simulation.scenarios.values import stem
 
 if TYPE_CHECKING:
-    from tests.scenarios.simulator import Simulator
+    from tests.simulation.scenarios.simulator import Simulator
 
 
 SLOWEST_CLOCK = 0.8

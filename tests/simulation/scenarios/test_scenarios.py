@@ -1,13 +1,14 @@
 """Every ``*.txt`` in this folder is a protocol scenario that must produce the same transcript every time (see ``script.py``).
 
-After an intended change of behaviour: ``pytest tests/scenarios --rewrite-transcripts``, then read the diff line by line.
+After an intended change of behaviour: ``pytest tests/simulation/scenarios --rewrite-transcripts``, then read the diff line by
+line.
 """
 
 from pathlib import Path
 
 import pytest
 
-from tests.scenarios.script import Script
+from tests.simulation.scenarios.script import Script
 
 SCENARIOS = sorted(Path(__file__).parent.glob("*.txt"))
 assert SCENARIOS, "pytest would skip the tests below"

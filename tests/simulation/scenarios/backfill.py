@@ -6,12 +6,12 @@ from typing import TYPE_CHECKING
 
 from node.protocol.messages import HistoryEntry
 from node.protocol.recovery import catch_up
-from tests.scenarios.conditions import Occasion
-from tests.scenarios.invariants import Broken
-from tests.scenarios.values import REPOSITORY
+from tests.simulation.scenarios.conditions import Occasion
+from tests.simulation.scenarios.invariants import Broken
+from tests.simulation.scenarios.values import REPOSITORY
 
 if TYPE_CHECKING:
-    from tests.scenarios.cluster_node import Node
+    from tests.simulation.scenarios.cluster_node import Node
 
 PAGE = 3
 PAUSE_S = 1.0
