@@ -181,7 +181,7 @@ class _Application(FastAPI):
         replicate: ASGIApp | None,
         lfs: Lfs | None,
     ) -> None:
-        self._web = None if web is None else (web.takes, RequestMiddleware(routed(web), request_log, "page"))
+        self._web = None if web is None else (web.handles, RequestMiddleware(routed(web), request_log, "page"))
         self._smart_http = None if smart_http is None else RequestMiddleware(routed(smart_http), request_log, "refs")
         self._lfs = None if lfs is None else RequestMiddleware(routed(lfs), request_log, "lfs")
         self._replicate = None if replicate is None else RequestMiddleware(replicate, request_log, "peer")
@@ -213,7 +213,7 @@ class _Application(FastAPI):
                 return await self._smart_http(scope, receive, send)
             if self._replicate is not None and scope["path"].startswith(REPLICATE_PATH):
                 return await self._replicate(scope, receive, send)
-            if self.github.takes(scope):
+            if self.github.handles(scope):
                 return await self.github(scope, receive, send)
             if self._web is not None and self._web[0](scope):
                 return await self._web[1](scope, receive, send)

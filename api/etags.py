@@ -4,7 +4,7 @@ from hashlib import blake2b
 
 from starlette.requests import Request
 
-ASK_AGAIN = "private, no-cache"
+REVALIDATE = "private, no-cache"
 
 
 def etag_of(body: bytes | memoryview) -> str:
@@ -12,7 +12,7 @@ def etag_of(body: bytes | memoryview) -> str:
     return f'W/"{blake2b(body, digest_size=16).hexdigest()}"'
 
 
-def is_kept(request: Request, etag: str) -> bool:
+def is_cached(request: Request, etag: str) -> bool:
     return names_etag(",".join(request.headers.getlist("if-none-match")), etag)
 
 

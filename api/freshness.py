@@ -62,8 +62,8 @@ def _version(given: Sequence[str]) -> int:
     if len(given) > 1 or not _VERSION.fullmatch(value) or int(value) > VERSION_MAX:
         raise problem(
             "bad-header",
-            f"{MIN_VERSION_HEADER} must be a version, a whole number from 0 to {VERSION_MAX}, given once: the one that "
-            f"{VERSION_HEADER} or a push showed.",
+            f"{MIN_VERSION_HEADER} must be given once, as an integer from 0 to {VERSION_MAX}. Use the version from "
+            f"{VERSION_HEADER} or from the output of a push.",
         )
     return int(value)
 

@@ -7,7 +7,7 @@ from api.problems import problem
 from node.common.bounded_dict import BoundedDict
 from node.config import Config
 
-SAVED_UP_S = 10.0
+BURST_S = 10.0
 """The burst size, in seconds' worth of requests."""
 CLIENTS_MAX = 10_000
 ARCHIVES_BURST, ARCHIVE_INTERVAL_S = 30, 2
@@ -20,7 +20,7 @@ class TokenBuckets:
         self._clients = BoundedDict[str, tuple[float, float]](CLIENTS_MAX)
         """Each client's remaining tokens, and the time of that count."""
 
-    def take(self, client: str, per_s: float, burst: float) -> bool:
+    def consume(self, client: str, per_s: float, burst: float) -> bool:
         now = time.monotonic()
         left, at = self._clients.get(client, (burst, now))
         left = min(burst, left + (now - at) * per_s)
@@ -46,11 +46,11 @@ class RateLimiter:
         per_s = self._config.client_requests_per_s
         if not per_s or not client or client.startswith("operator/"):
             return
-        if not self._requests.take(client, per_s, SAVED_UP_S * per_s):
+        if not self._requests.consume(client, per_s, BURST_S * per_s):
             raise problem("too-many-requests", f"{client} sends more than {per_s} requests a second: try again in a second.")
 
     def count_anonymous_archive(self, client: str) -> None:
         """An archive costs about as much as a clone, and crawlers follow links to them. Raises ``Problem`` (429)."""
-        if not self._archives.take(client, 1 / ARCHIVE_INTERVAL_S, ARCHIVES_BURST):
+        if not self._archives.consume(client, 1 / ARCHIVE_INTERVAL_S, ARCHIVES_BURST):
             said = f"Too many archives were requested without a token. Send a token, or retry in {ARCHIVE_INTERVAL_S} seconds."
             raise problem("too-many-requests", said, headers={"Retry-After": str(ARCHIVE_INTERVAL_S)})

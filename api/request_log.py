@@ -18,7 +18,7 @@ from api.problems import DETAIL_LENGTH_MAX, Problem, request_id_of
 from node.common.counts import Histogram
 from node.common.logs import Throttle
 
-Told = Literal["ok", "refused", "failed", "unknown", "left"]
+RequestResult = Literal["ok", "refused", "failed", "unknown", "left"]
 """``refused`` is a client error, and ``failed`` a server error. ``left`` means the client disconnected or read too slowly."""
 
 SLOW_S = 5.0
@@ -36,14 +36,14 @@ log = structlog.get_logger(__name__)
 
 @dataclass(slots=True)
 class RequestLogEntry:
-    """What is known about one request. Only ``route`` and ``told`` become metric labels, as clients cannot choose them (W3)."""
+    """The facts of one request. Only ``route`` and ``result`` become metric labels, as clients cannot choose them (W3)."""
 
     request_id: str
     route: str = "rest"
     began_at: float = 0.0
     answered_at: float = 0.0
     status: int = 0
-    told: Told | None = None
+    result: RequestResult | None = None
     """The result of the request, or ``None`` to derive it from the status."""
     reason: str = ""
     account: str = ""
@@ -52,23 +52,23 @@ class RequestLogEntry:
     alias: str = ""
     """The event name that an earlier release logged for this result (``node.common.log_aliases``)."""
 
-    def tell(self, told: Told, reason: str = "") -> None:
+    def record(self, result: RequestResult, reason: str = "") -> None:
         """Records the result, unless one is already set: a client that disconnects after a refusal was still refused."""
-        if self.told is None:
-            self.told, self.reason = told, reason[:DETAIL_LENGTH_MAX]
+        if self.result is None:
+            self.result, self.reason = result, reason[:DETAIL_LENGTH_MAX]
 
     def refuse(self, problem: Problem) -> None:
         """Records a problem. An unreached version is a client error: any client can request one, so it must not alert."""
         kind = problem.kind
         self.transaction = problem.fields.get("transaction_id", self.transaction)
         ours = kind.status >= 500 and kind.slug != "version-not-reached"
-        self.tell("failed" if ours else "refused", problem.detail or kind.title)
+        self.record("failed" if ours else "refused", problem.detail or kind.title)
 
     def accept(self, location: str) -> None:
         """Records an unknown outcome if the ``Location`` of a 202 response refers to a transaction."""
         if found := _TRANSACTION.match(location):
             self.transaction = found[1]
-            self.tell("unknown")
+            self.record("unknown")
 
 
 def log_entry_of(scope: Scope) -> RequestLogEntry:
@@ -83,7 +83,7 @@ class RequestLog:
     def __init__(self, *, debug: bool = False, link: Callable[[str, str], None] | None = None) -> None:
         """``link`` is called with a request's transaction ID and its ``traceparent`` header."""
         self._link = link
-        self.told: Counter[tuple[str, str]] = Counter()
+        self.counts: Counter[tuple[str, str]] = Counter()
         """The number of requests, by route and result."""
         self.seconds: defaultdict[str, Histogram] = defaultdict(Histogram)
         self._debug = debug
@@ -95,13 +95,15 @@ class RequestLog:
         status, route = log_entry.status, log_entry.route
         if status == 401 and all(name != b"authorization" for name, _ in scope["headers"]):
             return  # git always tries without credentials first
-        told = log_entry.told or ("left" if not status else "ok" if status < 400 else "refused" if status < 500 else "failed")
+        result = log_entry.result or (
+            "left" if not status else "ok" if status < 400 else "refused" if status < 500 else "failed"
+        )
         seconds = (log_entry.answered_at or monotonic()) - log_entry.began_at
-        self.told[route, told] += 1
+        self.counts[route, result] += 1
         if route in TIMED and log_entry.answered_at:
             self.seconds[route].add(seconds)
-        if (self._debug or told != "ok" or seconds >= SLOW_S) and route not in UNLOGGED:
-            self._log(log_entry, told, seconds)
+        if (self._debug or result != "ok" or seconds >= SLOW_S) and route not in UNLOGGED:
+            self._log(log_entry, result, seconds)
         if self._link is not None and log_entry.transaction:
             given = [value for name, value in scope["headers"] if name == b"traceparent"]
             if len(given) == 1:
@@ -113,13 +115,13 @@ class RequestLog:
         log_entry.refuse(problem)
         self.end(log_entry, {})
 
-    def _log(self, log_entry: RequestLogEntry, told: Told, seconds: float) -> None:
+    def _log(self, log_entry: RequestLogEntry, result: RequestResult, seconds: float) -> None:
         about = {name: said for name in _ABOUT if (said := getattr(log_entry, name))}
-        line = {"route": log_entry.route, "told": told, "ms": round(1000 * seconds), "status": log_entry.status, **about}
-        if told in ("failed", "unknown") or (seconds >= SLOW_S and told == "ok"):
+        line = {"route": log_entry.route, "told": result, "ms": round(1000 * seconds), "status": log_entry.status, **about}
+        if result in ("failed", "unknown") or (seconds >= SLOW_S and result == "ok"):
             if self._failures.admits():
                 log.warning("request", **line)
-        elif told == "ok":
+        elif result == "ok":
             log.debug("request", **line)
         elif self._refusals.admits():
             log.info("request", **line)

@@ -17,8 +17,8 @@ from api.web.contents import QUERY_LENGTH_MAX
 from api.web.revisions import rev_of
 from node.ports.errors import FetchFailed
 from node.ports.service import Service
-from node.workers.html.links import PATH_LENGTH_MAX
-from node.workers.jobs import Job
+from node.workers.links import PATH_LENGTH_MAX
+from node.workers.objects.calls import Search
 from node.workers.pool import Workers
 
 _ONE_LINE = r"^[^\x00\n]*$"
@@ -47,12 +47,10 @@ class SearchResult(BaseModel):
     model_config = example({"commit": "9f3c" * 10, "matches": [_MATCH], "complete": True})
     commit: str = Field(description="The commit that was searched.")
     matches: list[SearchMatch]
-    complete: bool = Field(description="False: a limit on matches, bytes or time ended the search.")
+    complete: bool = Field(description="False if a limit on matches, bytes or time ended the search early.")
 
 
 class SearchRoutes:
-    """Holds the route handlers, and the ``router`` that the application includes."""
-
     def __init__(self, service: Service, workers: Workers | None) -> None:
         self._service = service
         self._workers = workers
@@ -88,12 +86,14 @@ class SearchRoutes:
         contents, client = self._service.contents, client_of(self._service.access, request.state.who, request.scope)
         register = await self._service.read(name, fresh.consistency, fresh.at_least, client=client)
         folder, at = await contents.folder(register), rev_of(register, rev)
-        place = str(folder.path), register.name, folder.copy, at.word, at.oid, path.strip("/")
-        made = await self._workers.make(Job("grep", *place, query=q, regex=regex, ignore_case=ignore_case, lines=limit), client)
+        target = str(folder.path), folder.copy, at.word, at.oid, path.strip("/")
+        result = await self._workers.run(
+            Search(*target, query=q, regex=regex, ignore_case=ignore_case, matches_max=limit), client
+        )
         await contents.check(register)
-        if made.unreadable:
-            contents.doubt(register, made.unreadable)
-            raise FetchFailed(made.unreadable)
-        if made.status != 200:
-            raise problem("no-such-path" if made.status == 404 else "invalid-request", made.title)
-        return answer(SearchResult.model_validate_json(made.html), headers=read_headers(register, fresh.consistency))
+        if result.unreadable:
+            contents.doubt(register, result.unreadable)
+            raise FetchFailed(result.unreadable)
+        if result.problem:
+            raise problem(result.problem, result.detail)
+        return answer(SearchResult.model_validate_json(result.body), headers=read_headers(register, fresh.consistency))

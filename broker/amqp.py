@@ -41,7 +41,7 @@ class AmqpTransport:
         self._mailbox: Mailbox | None = None
         self._turned = asyncio.Event()
         self._publisher = Publisher(url, codec.me, self._on_return, self._turned)
-        self._consumer = Consumer(url, for_node(codec.me, inspect_length, queue_type), codec.me, self._take, self._turned)
+        self._consumer = Consumer(url, for_node(codec.me, inspect_length, queue_type), codec.me, self._deliver, self._turned)
 
     def __repr__(self) -> str:
         return f"<AmqpTransport {self._codec.me}: {self.detail}>"
@@ -59,8 +59,8 @@ class AmqpTransport:
         links = (self._publisher.link, self._consumer.link)
         for link in links:
             if link.problem:
-                return f"{link.place}: {link.name}: {link.problem}"
-        return " and ".join(dict.fromkeys(link.place for link in links))
+                return f"{link.address}: {link.name}: {link.problem}"
+        return " and ".join(dict.fromkeys(link.address for link in links))
 
     async def start(self, mailbox: Mailbox) -> None:
         self._mailbox = mailbox
@@ -75,26 +75,26 @@ class AmqpTransport:
         try:
             await self._consumer.renew_inspect(empty=empty)
         except LinkLost as error:
-            cause = f"{self._consumer.link.place}: {error}"
+            cause = f"{self._consumer.link.address}: {error}"
             raise PeerUnreachable(f"the broker keeps copies of recent pushes, and cannot be reached: {cause}") from error
 
     def post(self, to: NodeId, messages: Sequence[TaggedMessage]) -> None:
         if not self.up:
             raise PeerUnreachable(self.detail)
         if to not in self._members:
-            raise PeerUnreachable(f"{to} is no member")
+            raise PeerUnreachable(f"{to} is not a member")
         try:
             for sealed in self._codec.seal_all(to, messages):
                 self._publisher.publish(sealed)
         except LinkLost as error:
-            raise PeerUnreachable(f"{self._publisher.link.place}: {error}") from error
+            raise PeerUnreachable(f"{self._publisher.link.address}: {error}") from error
 
     def _on_return(self, receiver: str) -> None:
         self.counters["returned"] += 1
         if self._mailbox is not None:
             self._mailbox.undeliverable(NodeId(receiver), f"{receiver} has no queue at the broker")
 
-    def _take(self, user: str | None, body: bytes) -> bool:
+    def _deliver(self, user: str | None, body: bytes) -> bool:
         """Delivers an envelope. Returns false if it should be dead-lettered."""
         try:
             opened = self._codec.open(body)

@@ -105,7 +105,7 @@ class Item(msgspec.Struct, forbid_unknown_fields=True, frozen=True):
 
 
 class Envelope(msgspec.Struct, forbid_unknown_fields=True, frozen=True):
-    """The wire format; ``asyncapi.py`` generates its description from this class."""
+    """The wire format; ``tools/asyncapi.py`` generates its description from this class."""
 
     v: int
     cluster: str
@@ -185,7 +185,7 @@ class Codec:
                 raise EnvelopeRefused("not UTF-8", str(error)) from error
         body = self._last[1]
         if len(body) > kind.bytes_max:
-            raise EnvelopeRefused("oversize", f"a {kind.word} of {len(body)} bytes; {kind.bytes_max} are the most")
+            raise EnvelopeRefused("oversize", f"a {kind.word} of {len(body)} bytes; the limit is {kind.bytes_max}")
         return _encoder.encode(Item(kind.name, tagged.id, msgspec.Raw(body)))
 
     def _seal(self, to: NodeId, items: Sequence[tuple[TaggedMessage, bytes]]) -> Sealed:
@@ -210,7 +210,7 @@ class Codec:
             envelope = self._verified(data)
             items = _decode(_items_decoder(), envelope.messages, "malformed")
             if not 0 < len(items) <= MESSAGES_MAX:
-                raise EnvelopeRefused("malformed", f"{len(items)} letters")
+                raise EnvelopeRefused("malformed", f"{len(items)} messages")
             if not self.origins.admits(NodeId(envelope.sender), envelope.epoch) and not _only_heartbeats(items):
                 raise EnvelopeRefused("wrong cluster", f"{envelope.sender} is not known to have this node's cluster ID")
             if _LEVELS[envelope.v] != self._levels.current.active:
@@ -290,9 +290,9 @@ def _tagged(item: Item, *, outdated: bool) -> TaggedMessage:
     if (size := memoryview(item.body).nbytes) > kind.bytes_max:
         raise EnvelopeRefused("oversize", f"a {kind.word} of {size} bytes")
     if not _ID.fullmatch(item.id):
-        raise EnvelopeRefused("malformed", "an id out of bounds")
+        raise EnvelopeRefused("malformed", "an invalid message id")
     if outdated and kind.from_newest_epoch:
-        raise EnvelopeRefused(OUTDATED, f"a {kind.word} from an older life of its sender")
+        raise EnvelopeRefused(OUTDATED, f"a {kind.word} from an older journal epoch of its sender")
     return TaggedMessage(item.id, _decode(_body_decoder(kind), item.body, "bad body"))
 
 

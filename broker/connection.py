@@ -205,9 +205,9 @@ class Link:
         self.callback_errors = 0
         self.session: Session
         """The latest session. It always exists while the link is up."""
-        self._brokers = tuple((place_of(each), _parameters(each, name)) for each in split(url))
+        self._brokers = tuple((address_of(each), _parameters(each, name)) for each in split(url))
         self._turn = 0
-        self._place = self._brokers[0][0]
+        self._address = self._brokers[0][0]
         self._set_up = set_up
         self._probe = probe
         self._turned = turned
@@ -228,9 +228,9 @@ class Link:
         return self._problem or self._blocked
 
     @property
-    def place(self) -> str:
+    def address(self) -> str:
         """The connected broker, or the one that ``problem`` refers to, even if the link is already trying the next one."""
-        return self._place
+        return self._address
 
     @property
     def user(self) -> str:
@@ -240,7 +240,7 @@ class Link:
         return str(credentials.username)
 
     def start(self) -> None:
-        self._say(problem="connecting")
+        self._set_state(problem="connecting")
         self._task = asyncio.create_task(self._run(), name=self.name)
 
     async def stop(self) -> None:
@@ -249,7 +249,7 @@ class Link:
             with suppress(asyncio.CancelledError):
                 await self._task
             self._task = None
-        self._say(problem="stopped")
+        self._set_state(problem="stopped")
 
     async def _run(self) -> None:
         delay_s = BACKOFF_FIRST_S
@@ -258,8 +258,8 @@ class Link:
             try:
                 lived_s = await self._live_once()
             except Exception as error:  # this task must survive: no other one reconnects
-                _log.exception("%s to %s failed: internal error", self.name, self.place)
-                self._say(problem=f"internal error, see this node's log: {error!r}"[:300])
+                _log.exception("%s to %s failed: internal error", self.name, self.address)
+                self._set_state(problem=f"internal error, see this node's log: {error!r}"[:300])
                 lived_s = 0.0
             self.reconnects += 1
             # A connection that is lost right after it was made counts as a failed attempt.
@@ -277,12 +277,12 @@ class Link:
         loop = asyncio.get_running_loop()
         since: float | None = None
         why = "disconnected"
-        self.session = session = Session(self._brokers[self._turn][1], lambda reason: self._say(blocked=reason))
+        self.session = session = Session(self._brokers[self._turn][1], lambda reason: self._set_state(blocked=reason))
         try:
             await session.opened()
             await self._set_up(session)
             since = loop.time()
-            self._say(problem="", blocked="")
+            self._set_state(problem="", blocked="")
             why = await self._watch(session)
         except LinkLost as error:
             why = str(error)
@@ -290,13 +290,13 @@ class Link:
             # pika's exception for a connection that broke during a call. This task must survive: no other one reconnects.
             why = _describe(error)
         finally:
-            self._say(problem=why)
+            self._set_state(problem=why)
             await session.close()
             self.callback_errors += session.callback_errors
         if since is None:
-            _log.info("%s to %s was not made: %s", self.name, self.place, why)
+            _log.info("%s to %s was not made: %s", self.name, self.address, why)
         else:
-            _log.warning("%s to %s is lost: %s", self.name, self.place, why)
+            _log.warning("%s to %s is lost: %s", self.name, self.address, why)
         return 0.0 if since is None else loop.time() - since
 
     async def _watch(self, session: Session) -> str:
@@ -312,9 +312,9 @@ class Link:
                     if not self._blocked:
                         return str(error)
 
-    def _say(self, *, problem: str | None = None, blocked: str | None = None) -> None:
+    def _set_state(self, *, problem: str | None = None, blocked: str | None = None) -> None:
         if problem is not None:
-            self._problem, self._place = problem, self._brokers[self._turn][0]
+            self._problem, self._address = problem, self._brokers[self._turn][0]
         if blocked is not None:
             self._blocked = blocked
         self._turned.set()
@@ -325,7 +325,7 @@ def split(url: str) -> list[str]:
     return [each.strip() for each in url.split(",")]
 
 
-def place_of(url: str) -> str:
+def address_of(url: str) -> str:
     """Formats one URL for display, without its credentials."""
     parts = urlsplit(url)
     return f"{parts.hostname}:{parts.port or (5671 if parts.scheme == 'amqps' else 5672)}{parts.path or '/'}"
@@ -350,7 +350,7 @@ def _describe(error: BaseException) -> str:
     while (inner := _inner(error)) is not None:
         error = inner
     if isinstance(error, ConnectionOpenAborted):
-        return f"the broker took the connection, but the AMQP handshake did not end within {HANDSHAKE_TIMEOUT_S:g} s"
+        return f"the broker accepted the connection, but the AMQP handshake did not finish within {HANDSHAKE_TIMEOUT_S:g} s"
     text = getattr(error, "reply_text", None) or str(error) or type(error).__name__
     return " ".join(str(text).split())[:300]
 

@@ -25,20 +25,20 @@ UNACKNOWLEDGED_MAX = PREFETCH // 4
 
 _log = logging.getLogger(__name__)
 
-Take = Callable[[str | None, bytes], bool]
+Deliver = Callable[[str | None, bytes], bool]
 """Receives the publisher's broker user and the body, and returns whether it accepts them. If not, they are dead-lettered."""
 
 
 class Consumer:
-    """Declares ``topology``, then calls ``take`` for each delivery. ``take`` runs on the event loop, and must be fast."""
+    """Declares ``topology``, then calls ``deliver`` for each delivery. ``deliver`` runs on the event loop, and must be fast."""
 
-    def __init__(self, url: str, topology: Topology, me: NodeId, take: Take, turned: asyncio.Event) -> None:
+    def __init__(self, url: str, topology: Topology, me: NodeId, deliver: Deliver, turned: asyncio.Event) -> None:
         self.link = Link(url, f"gitquorum {me} consume", self._set_up, turned, self._probe)
         self._me = me
         self._topology = topology
-        self._take = take
+        self._deliver = deliver
         self._channel: Any = None
-        self._taken: dict[Any, int] = {}
+        self._unacknowledged: dict[Any, int] = {}
         """For each channel, the tag of the last delivery that was accepted but not yet acknowledged."""
         self._count = 0
         self._timer: asyncio.TimerHandle | None = None
@@ -74,7 +74,7 @@ class Consumer:
 
     async def _consume(self, session: Session, channel: Any, queue: str, tag: str) -> None:
         def on_message(_channel: Any, method: Any, properties: Any, body: bytes) -> None:
-            if self._take(properties.user_id, body):
+            if self._deliver(properties.user_id, body):
                 self._acknowledge_soon(channel, method.delivery_tag)
             else:
                 _settle(lambda: channel.basic_reject(method.delivery_tag, requeue=False))
@@ -85,7 +85,7 @@ class Consumer:
         )
 
     def _acknowledge_soon(self, channel: Any, tag: int) -> None:
-        self._taken[channel] = tag
+        self._unacknowledged[channel] = tag
         self._count += 1
         if self._count >= UNACKNOWLEDGED_MAX:
             self._acknowledge()
@@ -95,7 +95,7 @@ class Consumer:
     def _acknowledge(self) -> None:
         if self._timer is not None:
             self._timer.cancel()
-        taken, self._taken, self._count, self._timer = self._taken, {}, 0, None
+        taken, self._unacknowledged, self._count, self._timer = self._unacknowledged, {}, 0, None
         for channel, tag in taken.items():
             _settle(partial(channel.basic_ack, tag, multiple=True))
 
@@ -159,10 +159,10 @@ async def declare(session: Session, channel: Any, topology: Topology, *, spare: 
                 channel=watched,
             )
     if spare:
-        _put_away(channel)
+        _close_spare(channel)
 
 
-def _put_away(channel: Any) -> None:
+def _close_spare(channel: Any) -> None:
     """Closes a spare channel. It may be closed already if its connection broke after the last answer."""
     with suppress(ChannelWrongStateError):
         channel.close()
@@ -183,7 +183,7 @@ async def _make_missing(session: Session, act: Callable[[Any, Any, bool], None],
             raise
         channel = await session.channel(spare=True)
         await session.call(lambda done: act(channel, done, False), what=f"declaring {what}", channel=channel)
-    _put_away(channel)
+    _close_spare(channel)
 
 
 def _declare_exchange(exchange: Exchange, channel: Any, done: Any, passive: bool) -> None:
@@ -197,7 +197,7 @@ def _declare_queue(queue: Queue, channel: Any, done: Any, passive: bool = False)
 async def _delete(session: Session, queue: str) -> None:
     channel = await session.channel(spare=True)
     await session.call(lambda done: channel.queue_delete(queue, callback=done), what=f"deleting queue {queue}", channel=channel)
-    _put_away(channel)
+    _close_spare(channel)
 
 
 def _settle(how: Callable[[], None]) -> None:

@@ -51,7 +51,7 @@ _BULK = frozenset(("stage", "history", "make-copy", "delegate"))
 
 
 class HttpPeers:
-    """Implements ``ports.Peers``: sends requests to peers by direct HTTP."""
+    """Implements ``ports.Direct``: sends requests to peers by direct HTTP."""
 
     def __init__(
         self, codec: Codec, urls: Mapping[NodeId, str], budget: RetryBudget | None = None, mutual: PeerTls | None = None
@@ -96,17 +96,17 @@ class HttpPeers:
 
     async def request(self, to: NodeId, message: DirectRequest, *, timeout_s: float) -> DirectReply:
         sealed = self._seal(to, message)
-        return self._open(sealed, await self._answer_to(sealed, timeout_s))[sealed.messages[0].id]
+        return self._open(sealed, await self._send_request(sealed, timeout_s))[sealed.messages[0].id]
 
     async def query_batch(self, to: NodeId, queries: Collection[Query], *, timeout_s: float) -> Answers:
         if to not in self._urls:
-            raise PeerUnreachable(f"{to} is no peer")
+            raise PeerUnreachable(f"{to} is not a peer")
         asked = {self.codec.origins.next_id(): query for query in queries}
         (sealed,) = self.codec.seal_all(to, [TaggedMessage(*each) for each in asked.items()])
-        data = await self._answer_to(sealed, timeout_s)
+        data = await self._send_request(sealed, timeout_s)
         return {asked[number]: reply for number, reply in self._open(sealed, data).items()} if data else {}
 
-    def _answer_to(self, sealed: Sealed, timeout_s: float) -> Awaitable[bytes]:
+    def _send_request(self, sealed: Sealed, timeout_s: float) -> Awaitable[bytes]:
         kind = sealed.kind
         (answer,) = kind.answers
         return self.exchange(sealed, kind.word, len(sealed.messages) * BY_WORD[answer].bytes_max, timeout_s)
@@ -129,7 +129,7 @@ class HttpPeers:
     async def show_voucher(self, to: NodeId, voucher: bytes) -> bytes:
         """Implements ``ports.ShowVoucher``. Voucher and reply are signed and hold no secret, so any certificate is accepted."""
         if to not in self._urls or self._stopped:
-            raise PeerUnreachable(f"{to} is no peer")
+            raise PeerUnreachable(f"{to} is not a peer")
         peer = HttpPeer(self._urls[to], 1, unverified_context)
         try:
             status, answer = await peer.post(f"/replicate/{VOUCHER}", voucher, answer_bytes_max=VOUCHER_BYTES_MAX)
@@ -151,7 +151,7 @@ class HttpPeers:
                 async for chunk in response.content.iter_chunked(CHUNK_BYTES):
                     wanted -= len(chunk)
                     if wanted < 0:
-                        raise NoAnswer(f"{to} sent more of {message.name} than there is")
+                        raise NoAnswer(f"{to} sent more bytes of {message.name} than expected")
                     yield chunk
         except (TimeoutError, aiohttp.ClientError) as error:
             raise _mapped(to, error) from error
@@ -169,7 +169,7 @@ class HttpPeers:
 
     def _seal(self, to: NodeId, message: Message) -> Sealed:
         if to not in self._urls:
-            raise PeerUnreachable(f"{to} is no peer")
+            raise PeerUnreachable(f"{to} is not a peer")
         try:
             return self.codec.seal(to, TaggedMessage(self.codec.origins.next_id(), message))
         except EnvelopeRefused as refusal:
@@ -191,13 +191,13 @@ class HttpPeers:
     async def _post_once(self, sealed: Sealed, word: str, answer_bytes_max: int) -> bytes:
         pool = (self._bulk if word in _BULK else self._files if word == "stage-file" else self._quick).get(sealed.receiver)
         if pool is None:
-            raise PeerUnreachable(f"{sealed.receiver} is no peer")
+            raise PeerUnreachable(f"{sealed.receiver} is not a peer")
         try:
             status, data = await pool.post(f"/replicate/{word}", sealed.data, answer_bytes_max=answer_bytes_max)
         except Unreachable as error:
             raise PeerUnreachable(f"{sealed.receiver} cannot be reached: {error}") from error
         except MalformedAnswer as error:
-            raise NoAnswer(f"{sealed.receiver} did not answer as it should: {error}") from error
+            raise NoAnswer(f"{sealed.receiver} sent an invalid response: {error}") from error
         if status != 200:
             raise _refusal(sealed, word, status, data)
         return data
@@ -306,7 +306,7 @@ class DirectTransport:
         if not self.up:
             raise PeerUnreachable("stopped")
         if to not in self._peers.peers:
-            raise PeerUnreachable(f"{to} is no peer")
+            raise PeerUnreachable(f"{to} is not a peer")
         if len(self._sending) >= OUTSTANDING_MAX:
             raise PeerUnreachable("transport overloaded")
         for sealed in self._codec.seal_all(to, messages):
@@ -333,7 +333,7 @@ class DirectTransport:
             if opened is not None and self._mailbox is not None:
                 self._mailbox.deliver(opened.sender, opened.messages)
 
-    async def take(self, opened: Opened) -> bytes:
+    async def receive(self, opened: Opened) -> bytes:
         """Delivers a peer's messages. Returns the next envelope for that peer, or empty bytes if none comes in ``HOLD_S``."""
         if self._mailbox is None:
             raise PeerUnreachable("this node is stopping")
@@ -362,7 +362,7 @@ def _mismatch(sealed: Sealed, opened: Opened) -> str:
         if tagged.id not in asked:
             return "it answers another request"
         if (word := BY_MESSAGE[type(tagged.message)].word) not in sealed.kind.answers:
-            return f"a {word} is no answer to a {sealed.kind.word}"
+            return f"a {word} is not a valid answer to a {sealed.kind.word}"
     return ""
 
 

@@ -23,7 +23,7 @@ from node.protocol.messages import AnyDownload, DirectReply, DirectRequest, Hist
 
 SERVED_MAX = 1024
 """The limit on concurrent requests from peers. Further requests get 503."""
-COMPANY_S = 0.05
+BATCH_WAIT_S = 0.05
 """How long a batch of queries waits for its slowest answer."""
 RETRY_AFTER_S = 1
 """Sent with every 503: by then this node may accept the request."""
@@ -58,9 +58,9 @@ class DirectServer:
 
     async def serve(self, kind: str, body: bytes) -> DirectAnswer:
         if kind not in self._served:
-            return problem(HTTPStatus.NOT_FOUND, "this node does not take such messages here")
+            return problem(HTTPStatus.NOT_FOUND, "this node does not accept this kind of message over HTTP")
         if self._busy >= SERVED_MAX:
-            return problem(HTTPStatus.SERVICE_UNAVAILABLE, "too many requests of peers at once")
+            return problem(HTTPStatus.SERVICE_UNAVAILABLE, "too many concurrent requests from peers")
         self._busy += 1
         try:
             return await self._serve(kind, body)
@@ -70,7 +70,7 @@ class DirectServer:
             return problem(HTTPStatus.SERVICE_UNAVAILABLE, str(error))
         except Exception:  # handlers do not raise; if one does, the peer gets a 500 and the log a traceback
             _log.exception("handler of %s failed", kind)
-            return problem(HTTPStatus.INTERNAL_SERVER_ERROR, "the handler failed; the message may have been taken")
+            return problem(HTTPStatus.INTERNAL_SERVER_ERROR, "the handler failed; the message may have been processed")
         finally:
             self._busy -= 1
 
@@ -82,7 +82,7 @@ class DirectServer:
             return await self._voucher(body)
         opened = self._codec.open(body)
         if kind == REQUESTS and self._transport is not None:
-            return DirectAnswer(HTTPStatus.OK, await self._transport.take(opened))
+            return DirectAnswer(HTTPStatus.OK, await self._transport.receive(opened))
         (word, *more) = (BY_MESSAGE[type(tagged.message)].word for tagged in opened.messages)
         if more and {kind, word, *more} == {"query"}:
             return DirectAnswer(HTTPStatus.OK, await self._answer_all(opened))
@@ -107,7 +107,7 @@ class DirectServer:
             for tagged in opened.messages
         }
         try:
-            await asyncio.wait(answers.values(), timeout=COMPANY_S)
+            await asyncio.wait(answers.values(), timeout=BATCH_WAIT_S)
         finally:
             for task in answers.values():
                 task.cancel()
@@ -136,7 +136,7 @@ class DirectServer:
                     continue
                 _log.error("%s to %s not sent: %s", type(reply).__name__, opened.sender, refusal)
                 asked = BY_MESSAGE[type(opened.messages[0].message)].word
-                _log.error("reply to %s of %s not sent: %s", asked, opened.sender, refusal)  # as logged by c5eb477
+                _log.error("reply to %s of %s not sent: %s", asked, opened.sender, refusal)  # an earlier release's log event
                 return problem(HTTPStatus.INTERNAL_SERVER_ERROR, f"the answer cannot be sent: {refusal}")
             return DirectAnswer(HTTPStatus.OK, sealed.data)
 

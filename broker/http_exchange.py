@@ -236,7 +236,7 @@ class _Connection(asyncio.Protocol):
         try:
             self._parser.feed_data(data)
         except (httptools.HttpParserError, httptools.HttpParserUpgrade) as error:
-            self._fail(MalformedAnswer(f"no HTTP/1.1 answer: {error}"))
+            self._fail(MalformedAnswer(f"the response is not valid HTTP/1.1: {error}"))
 
     @property
     def _waiting(self) -> bool:

@@ -53,7 +53,7 @@ QUORUM_MEMBERS = 3
 """Replicas of a quorum queue. RabbitMQ 3.10 defaults to five, 4.x to three."""
 DELIVERIES_MAX = 20
 """How often an unacknowledged message is redelivered before it is dead-lettered, in case it crashes its node each time."""
-LOOKS_MAX = 1_000_000
+INSPECTIONS_MAX = 1_000_000
 """The delivery limit of the queues that people inspect. It is high, because every inspection requeues all messages."""
 
 NODE_CONNECTIONS_MAX = 16
@@ -65,7 +65,7 @@ OPERATOR_CONNECTIONS_MAX = 16
 OPERATOR_CHANNELS_MAX = 64
 """The management UI opens one connection and one channel for every inspection."""
 SPARE_QUEUES_MAX = 16
-"""Queues that an operator adds by hand, beside those in ``whole``. Nodes may not declare any."""
+"""Queues that an operator adds by hand, beside those in ``for_cluster``. Nodes may not declare any."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -147,12 +147,12 @@ def routing_key(sender: NodeId, receiver: NodeId, word: str) -> str:
 
 def for_node(node: NodeId, inspect_length: int, queue_type: QueueType = "classic") -> Topology:
     """What ``node`` declares when it connects: the shared parts, and its own queues."""
-    return whole([node], inspect_length, queue_type)
+    return for_cluster([node], inspect_length, queue_type)
 
 
-def whole(members: Sequence[NodeId], inspect_length: int, queue_type: QueueType = "classic") -> Topology:
+def for_cluster(members: Sequence[NodeId], inspect_length: int, queue_type: QueueType = "classic") -> Topology:
     """The whole topology. With ``inspect_length`` 0 there is no inspect queue."""
-    consumed, shelf = _kind(queue_type, DELIVERIES_MAX, dead_letters=True), _kind(queue_type, LOOKS_MAX)
+    consumed, shelf = _kind(queue_type, DELIVERIES_MAX, dead_letters=True), _kind(queue_type, INSPECTIONS_MAX)
     queues = [Queue(DEAD_QUEUE, _bounds(DEAD_LENGTH_MAX, SHELF_BYTES_MAX, _WEEK_MS) | shelf, shared=True)]
     bindings, watched = [], []
     for node in members:
@@ -213,8 +213,8 @@ def operator_limits() -> BrokerLimits:
 
 
 def vhost_limits(members: Sequence[NodeId]) -> BrokerLimits:
-    """Returns limits that allow for all users' connections, every queue of ``whole``, and a few queues added by hand."""
-    queues = len(whole(members, 1).queues) + 1
+    """Returns limits that allow for all users' connections, every queue of ``for_cluster``, and a few queues added by hand."""
+    queues = len(for_cluster(members, 1).queues) + 1
     return BrokerLimits(len(members) * NODE_CONNECTIONS_MAX + OPERATOR_CONNECTIONS_MAX, queues=queues + SPARE_QUEUES_MAX)
 
 
@@ -234,7 +234,7 @@ def definitions(
     if OPERATOR in passwords:
         granted.append(operator_permissions())
         users.append(_user(OPERATOR, passwords[OPERATOR], ["monitoring"], operator_limits()))
-    topology = whole(members, inspect_length, queue_type)
+    topology = for_cluster(members, inspect_length, queue_type)
     queues = [*topology.queues, *([topology.inspect] if topology.inspect else [])]
     return {
         "vhosts": [{"name": VHOST}],

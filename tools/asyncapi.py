@@ -17,7 +17,7 @@ import msgspec
 from broker.codec import MESSAGES_BYTES_MAX, MESSAGES_MAX, VERSION, VERSIONS, Envelope, Item
 from broker.kinds import MANY, REPLIES, REQUESTS, TRANSPORT_REPLIES, TRANSPORT_REQUESTS, Kind
 from broker.publisher import EXPIRATION_MS, NAMED_MAX, VERSIONED
-from broker.topology import DEAD_QUEUE, EXCHANGE, INSPECT_QUEUE, VHOST, Queue, Topology, inbox, replies, whole
+from broker.topology import DEAD_QUEUE, EXCHANGE, INSPECT_QUEUE, VHOST, Queue, Topology, for_cluster, inbox, replies
 from node.protocol.messages import Claim, Prepare
 from node.protocol.model.ids import NodeId
 from node.protocol.recovery.epochs import JournalEpoch
@@ -33,7 +33,7 @@ _SCHEMAS = "#/components/schemas/{name}"
 
 def document() -> dict[str, Any]:
     """Returns the document for a cluster, with the queues of one node. Other nodes' queues differ only in the node ID."""
-    topology = whole([EXAMPLE], INSPECT_LENGTH)
+    topology = for_cluster([EXAMPLE], INSPECT_LENGTH)
     return {
         "asyncapi": "3.0.0",
         "info": {
@@ -41,7 +41,7 @@ def document() -> dict[str, Any]:
             "version": str(VERSION),
             "description": (
                 "Claim, prepare, abort and commit, and their replies, as signed JSON envelopes through RabbitMQ. The broker "
-                "is a wake-up channel that is trusted with nothing: it may lose, duplicate and delay anything."
+                "is not trusted: it may lose, duplicate or delay any message."
             ),
         },
         "defaultContentType": "application/json",
@@ -51,7 +51,7 @@ def document() -> dict[str, Any]:
                 "pathname": f"/{VHOST}",
                 "protocol": "amqp",
                 "protocolVersion": "0.9.1",
-                "description": "RabbitMQ 3.10 to 4.x; every node has a user of its own name.",
+                "description": "RabbitMQ 3.10 to 4.x; every node has a broker user with the node's name.",
                 "security": [{"type": "userPassword"}],
             }
         },
@@ -79,15 +79,15 @@ def _channels(topology: Topology) -> dict[str, Any]:
         keys.setdefault(binding.queue, []).append(f"{binding.source}: {binding.key}")
     everything = REQUEST_WORDS + REPLY_WORDS
     return {
-        "requests": _routed("Requests of a node to another.", REQUEST_WORDS),
-        "answers": _routed("The answer to a request, to its sender.", REPLY_WORDS),
+        "requests": _routed("Requests from one node to another.", REQUEST_WORDS),
+        "answers": _routed("Answers, addressed to the sender of the request.", REPLY_WORDS),
         "inbox": _queue(queues[inbox(EXAMPLE)], keys, "Where requests for a node arrive.", REQUEST_WORDS),
         "replies": _queue(queues[replies(EXAMPLE)], keys, "Where answers to a node's own requests arrive.", REPLY_WORDS),
-        "inspect": _queue(queues[INSPECT_QUEUE], keys, "Copies of the last messages, for people.", everything),
+        "inspect": _queue(queues[INSPECT_QUEUE], keys, "Copies of the latest messages, for inspection.", everything),
         "deadLetters": _queue(
             queues[DEAD_QUEUE],
             keys,
-            "What was no envelope of ours, forged, expired, or pushed out, with RabbitMQ's x-death headers.",
+            "Messages that were invalid, forged, expired or dropped from a full queue, with RabbitMQ's x-death headers.",
             (ANYTHING,),
         ),
     }
@@ -100,11 +100,11 @@ def _routed(description: str, words: tuple[str, ...]) -> dict[str, Any]:
         "parameters": {
             "sender": {
                 "description": (
-                    "The node that sends; a dot in its id is written %2E. RabbitMQ refuses to publish by any but one's own, "
-                    "but a queue may dead-letter by any: who spoke is said by the signature, with user_id."
+                    "The node that sends; a dot in its id is written %2E. A node can publish only under its own id, "
+                    "but a queue can dead-letter under any. The signature and user_id identify the sender."
                 )
             },
-            "receiver": {"description": "The node that is meant, written the same way."},
+            "receiver": {"description": "The node that receives; a dot in its id is written %2E."},
             "kind": {"enum": list(words)},
         },
         "messages": _references(words),
@@ -171,7 +171,7 @@ def _operations() -> dict[str, Any]:
         found[operation] = {
             "action": "receive",
             "channel": {"$ref": f"#/channels/{channel}"},
-            "summary": "For people: look, and put everything back.",
+            "summary": "For operators: read the messages, and requeue them all.",
             "messages": _of(channel, words),
             "bindings": {"amqp": {"ack": False}},
         }
@@ -203,7 +203,7 @@ def _message(word: str, name: str, summary: str, *, messages: Any, headers: Any,
         "summary": summary,
         "contentType": "application/json",
         "correlationId": {
-            "description": "A request's is its own id. A reply has the id of the request that it answers.",
+            "description": "A request carries its own id. A reply carries the id of the request that it answers.",
             "location": "$message.payload#/letters/0/id",
         },
         "headers": headers,
@@ -228,7 +228,9 @@ def _several(word: str, kinds: Sequence[Kind]) -> dict[str, Any]:
     messages = {"items": {"oneOf": [_tagged(kind) for kind in kinds]}, "minItems": 2, "maxItems": MESSAGES_MAX}
     counts = {kind.word: {"type": "integer", "minimum": 1, "description": "Messages of this kind."} for kind in kinds}
     names = {"type": "array", "items": {"type": "string"}}
-    about = {"repositories": {**names, "maxItems": NAMED_MAX, "description": f"The first {NAMED_MAX} that it is about."}}
+    about = {
+        "repositories": {**names, "maxItems": NAMED_MAX, "description": f"The first {NAMED_MAX} repositories in the messages."}
+    }
     if word == REPLIES:
         about["answers"] = {**names, "description": "The ids of the requests that it answers."}
     headers = _headers(counts | about, list(about))
@@ -240,7 +242,7 @@ def _anything() -> dict[str, Any]:
     return {
         "name": ANYTHING,
         "title": "Anything",
-        "summary": "What ended as a dead letter: an envelope, or any bytes that somebody published.",
+        "summary": "A dead letter: an envelope, or any bytes that somebody published.",
         "headers": {"type": "object"},
         "payload": {},
     }
@@ -276,7 +278,7 @@ def _payload(messages: dict[str, Any]) -> dict[str, Any]:
     signature = {
         "type": "string",
         "contentEncoding": "base64",
-        "description": "Ed25519, by the sender, of all bytes before it.",
+        "description": "The sender's Ed25519 signature of all preceding bytes.",
     }
     return _described(Envelope, v={"enum": list(VERSIONS.values())}, letters=messages, signature=signature)
 

@@ -259,7 +259,7 @@ class _Relay:
 
     def _failure(self, lost: VoterLost) -> Problem | None:
         if self._started:  # the server aborts an unfinished response, so the client notices the failure
-            self._log_entry.tell("failed", str(lost))
+            self._log_entry.record("failed", str(lost))
             return None
         if self._scope["method"] in ("GET", "HEAD"):
             return problem("no-answer", f"The node {lost}. Try again.")
@@ -269,7 +269,7 @@ class _Relay:
     async def _report_unknown(self, lost: VoterLost) -> None:
         """Reports an unknown outcome on the error side-band, because git shows only the code of an HTTP error."""
         self._log_entry.transaction = lost.txn
-        self._log_entry.tell("unknown", str(lost))
+        self._log_entry.record("unknown", str(lost))
         if not self._started:
             await self._start(HTTPStatus.OK, [(b"content-type", RESULT), *NO_CACHE])
         report = pkt(f"\x03{lost.for_push(self._config.client_url)}\n".encode()) + FLUSH_PKT

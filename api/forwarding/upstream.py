@@ -102,15 +102,15 @@ class Upstream:
                 try:
                     async with attempt.watched(), await attempt.send(session, tls) as response:
                         if not attempt.refused(response):
-                            attempt.taken = True
+                            attempt.accepted = True
                             yield response
                             return
                         failures.append(f"{node} refused it")
                 except _ERRORS as error:
-                    if attempt.taken or attempt.may_have_acted(error):
+                    if attempt.accepted or attempt.may_have_acted(error):
                         raise VoterLost(node, attempt.txn) from error
                     failures.append(f"{node} did not answer")
-        raise ReadUnavailable(f"no node that stores this repository took the request ({', '.join(failures)}); try again")
+        raise ReadUnavailable(f"no node that stores this repository accepted the request ({', '.join(failures)}); try again")
 
     async def _attempts(self, request: Outgoing) -> AsyncGenerator["_Attempt", None]:
         if (last := request.node) is None:
@@ -170,7 +170,7 @@ class _Attempt:
 
     def __init__(self, routing: Routing, node: NodeId, request: Outgoing, *, offer: bool) -> None:
         self._signature, self.txn = routing.sign(node, f"{request.target} {request.context}".encode())
-        self.taken = False
+        self.accepted = False
         """Whether the voter has asked for the body, or has answered."""
         self.declined = False
         self.node = node
@@ -191,7 +191,7 @@ class _Attempt:
         )
 
     async def _body(self, body: Callable[[], AsyncIterator[bytes]]) -> AsyncIterator[bytes]:
-        self.taken = True
+        self.accepted = True
         async for piece in body():
             yield piece
 
@@ -200,7 +200,7 @@ class _Attempt:
         if SIGNATURE_HEADER in response.headers:
             return False
         certain = response.status == HTTPStatus.MISDIRECTED_REQUEST
-        if (self.taken and not (certain and self._request.buffered)) or (self.acts_at_once and not certain):
+        if (self.accepted and not (certain and self._request.buffered)) or (self.acts_at_once and not certain):
             raise VoterLost(self.node, self.txn)
         self.declined = OFFER_HEADER in response.headers
         return True
@@ -218,7 +218,7 @@ class _Attempt:
 
         async def watch() -> None:
             await self._routing.silence(self.node, 0)
-            if self.taken or self.acts_at_once:
+            if self.accepted or self.acts_at_once:
                 await self._routing.silence(self.node, SILENT_S)
             deadline.reschedule(0)
 

@@ -84,11 +84,11 @@ class RequestBody:
         if inflate:
             inflate.finish()
 
-    async def whole(self, bytes_max: int, what: str, share: Share) -> bytes:
+    async def read_all(self, bytes_max: int, what: str, share: Share) -> bytes:
         """Returns the whole decoded body, and charges its memory to ``share``."""
         body = bytearray()
         async for piece in self.pieces(bytes_max, what):
-            await share.take(len(piece))
+            await share.charge(len(piece))
             body += piece
         share.complete()
         return bytes(body)
@@ -118,7 +118,7 @@ class RequestBody:
             async with asyncio.timeout(patience_s):
                 message = await self._receive()
         except TimeoutError:
-            raise BodyTimeout(f"nothing of the request body came for {patience_s:g} s") from None
+            raise BodyTimeout(f"the client sent no data for {patience_s:g} s") from None
         if message["type"] != "http.request":
             self.ended = True
             raise ClientGone("the client hung up")
@@ -127,7 +127,7 @@ class RequestBody:
         self._received += len(body)
         self.ended = not message.get("more_body", False)
         if self._waited_s > patience_s + self._received / PACE_BYTES_S and not self.ended:
-            raise BodyTimeout(f"the request body comes at less than {PACE_BYTES_S} bytes a second")
+            raise BodyTimeout(f"the request body is arriving at less than {PACE_BYTES_S} bytes a second")
         return body
 
     def _inflater(self) -> "_Inflater | None":
@@ -146,21 +146,21 @@ class _Inflater:
     def __init__(self, window_bits: int, ratio_max: int) -> None:
         self._stream = zlib.decompressobj(window_bits)
         self._ratio_max = ratio_max
-        self._taken = 0
-        self._given = 0
+        self._input_bytes = 0
+        self._output_bytes = 0
 
     def feed(self, data: bytes) -> Iterator[bytes]:
-        self._taken += len(data)
+        self._input_bytes += len(data)
         while data:
             try:
                 part = self._stream.decompress(data, PIECE_BYTES_MAX)
             except zlib.error as error:
                 raise BodyMalformed(f"the compressed request body is damaged ({error})") from None
-            self._given += len(part)
-            if self._given > RATIO_FREE_BYTES and self._given > self._ratio_max * self._taken:
-                raise BodyTooLarge(f"the request body grows to more than {self._ratio_max} times its size")
+            self._output_bytes += len(part)
+            if self._output_bytes > RATIO_FREE_BYTES and self._output_bytes > self._ratio_max * self._input_bytes:
+                raise BodyTooLarge(f"the request body decompresses to more than {self._ratio_max} times its size")
             if self._stream.unused_data:
-                raise BodyMalformed("something follows the compressed request body")
+                raise BodyMalformed("there is extra data after the compressed request body")
             yield part
             data = self._stream.unconsumed_tail
 

@@ -42,16 +42,16 @@ class Budget:
         """``waiting_max`` bounds the queue. The connection limit does not, because a waiter cannot detect a disconnect."""
         self.held = 0
         self._bytes_max = max(BYTES_MAX, AT_ONCE_MIN * request_bytes_max)
-        self._places = waiting_max
+        self._queue_slots = waiting_max
         self._queue = asyncio.Lock()
         self._freed = asyncio.Event()
         self._copies: dict[Hashable, _Copy] = {}
 
     async def reserve(self, size: int) -> None:
         """Reserves ``size`` bytes. Raises ``Busy`` at once if too many requests are waiting, or else after ``WAIT_S``."""
-        if not self._places:
+        if not self._queue_slots:
             raise Busy(_BUSY)
-        self._places -= 1
+        self._queue_slots -= 1
         try:
             async with asyncio.timeout(WAIT_S), self._queue:
                 while self.held + size > self._bytes_max:
@@ -61,16 +61,16 @@ class Budget:
         except TimeoutError:
             raise Busy(_BUSY) from None
         finally:
-            self._places += 1
+            self._queue_slots += 1
 
-    def give_back(self, size: int) -> None:
+    def release(self, size: int) -> None:
         self.held -= size
         self._freed.set()
 
     def keep(self, key: Hashable, body: bytes) -> bytes:
         """Takes over a body and its reservation. Returns the first body with this key, kept until the last ``drop``."""
         if key in self._copies:
-            self.give_back(len(body))
+            self.release(len(body))
         copy = self._copies.setdefault(key, _Copy(body))
         copy.users += 1
         return copy.body
@@ -79,7 +79,7 @@ class Budget:
         copy = self._copies[key]
         copy.users -= 1
         if not copy.users:
-            self.give_back(len(self._copies.pop(key).body))
+            self.release(len(self._copies.pop(key).body))
 
 
 class Share:
@@ -101,7 +101,7 @@ class Share:
         if self._key is not None:
             self._budget.drop(self._key)
 
-    async def take(self, size: int) -> None:
+    async def charge(self, size: int) -> None:
         """Records that the request has grown by ``size``, and reserves memory once it is large. Raises ``Busy``."""
         self._size += size
         if self._size > SMALL_BYTES and not self._held:
@@ -121,5 +121,5 @@ class Share:
 
     def _hold(self, size: int) -> None:
         if self._held > size:
-            self._budget.give_back(self._held - size)
+            self._budget.release(self._held - size)
             self._held = size

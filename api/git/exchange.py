@@ -88,8 +88,8 @@ class GitExchange:
     async def start(self, status: HTTPStatus, content_type: bytes, headers: Sequence[Header] = NO_CACHE) -> None:
         """Sends the status and headers. Without ``content-length``, the body is chunked."""
         sent = [(b"content-type", content_type), *headers]
-        told = position_headers(self.position) | (consistency_headers(self.consistency) if self.consistency else {})
-        sent += [(name.lower().encode(), value.encode()) for name, value in told.items()]
+        freshness = position_headers(self.position) | (consistency_headers(self.consistency) if self.consistency else {})
+        sent += [(name.lower().encode(), value.encode()) for name, value in freshness.items()]
         if not self.body.ended:
             sent.append((b"connection", b"close"))
         self.started = True
@@ -117,7 +117,7 @@ class GitExchange:
             if sending.done():
                 sending.result()
             else:
-                self.log_entry.tell("left", "the client hung up")
+                self.log_entry.record("left", "the client hung up")
         finally:
             for task in (sending, watching):
                 task.cancel()

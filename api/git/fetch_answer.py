@@ -25,9 +25,9 @@ _ERR = b"ERR "
 class FetchAnswer:
     """Writes the answer to one fetch request."""
 
-    def __init__(self, exchange: GitExchange, asked: Objects) -> None:
+    def __init__(self, exchange: GitExchange, request: Objects) -> None:
         self._exchange = exchange
-        self._asked = asked
+        self._request = request
         self._left_out = b""
         """The start of git's output that the client has already received."""
         self.waited = False
@@ -37,14 +37,14 @@ class FetchAnswer:
 
     async def wait(self, waiting: Waiting) -> None:
         """Reports the client's position in the queue. A client that disabled progress gets the message only once."""
-        opening, again = self._asked.opening, self.waited
+        opening, again = self._request.opening, self.waited
         if opening is None:
             return
         if not again:
             self.waited, self._left_out = True, opening
             await self._exchange.start(HTTPStatus.OK, RESULT)
-        end = ONCE if self._asked.quiet else OVERWRITTEN
-        words = b"" if self._asked.quiet and again else b"waiting for a turn, %d before you%b" % (waiting.before, end)
+        end = ONCE if self._request.quiet else OVERWRITTEN
+        words = b"" if self._request.quiet and again else b"waiting for a turn, %d before you%b" % (waiting.before, end)
         await self._exchange.write((b"" if again else opening) + pkt(b"\x02" + words))
 
     async def write(self, piece: bytes | Stored) -> None:

@@ -101,7 +101,7 @@ def read_request(body: bytes, version: int) -> FetchRequest:
 def _v0(first: bytes | Special, lines: Iterator[bytes | Special]) -> Objects:
     """Parses a v0 request. After ``done`` without haves, git sends NAK and then uses side-bands, if the client supports it."""
     if not (isinstance(first, bytes) and first.startswith(b"want ")):
-        raise BadFetchRequest("a fetch begins with what it wants")
+        raise BadFetchRequest("a fetch must begin with a want line")
     want, oid, *capabilities = first.split(b" ")
     asked, words, last = sha256(), set[bytes](), b""
     _add(asked, b" ".join((want, oid, *(word for word in capabilities if not _WHO_ASKS.fullmatch(word)))))
@@ -112,7 +112,7 @@ def _v0(first: bytes | Special, lines: Iterator[bytes | Special]) -> Objects:
             last = line
             words.add(line.partition(b" ")[0])
         elif line is not Special.FLUSH:
-            raise BadPktLine("a v0 fetch has no delimiter packets")
+            raise BadPktLine("a v0 fetch must not contain delimiter packets")
         _add(asked, line)
     plain = last == b"done" and words <= {b"want", b"done", b"filter"} and b"side-band-64k" in capabilities
     return Objects(asked.digest(), pkt(b"NAK\n") if plain else None, b"no-progress" in capabilities)
@@ -129,7 +129,7 @@ def _v2(first: bytes | Special, lines: Iterator[bytes | Special]) -> BundleUri |
                 break
             arguments.append(line)
     if end is not Special.FLUSH or next(lines, None) is not None:
-        raise BadFetchRequest("a command ends with one flush packet")
+        raise BadFetchRequest("a command must end with exactly one flush packet")
     if command == b"bundle-uri":
         if arguments:
             raise BadFetchRequest(f"unexpected line: {arguments[0][:100]!r}")

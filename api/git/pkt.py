@@ -51,20 +51,20 @@ def pkt_lines(lines: list[str]) -> bytes:
 
 
 class PktParser:
-    """An incremental parser: call ``feed``, then ``take`` until it returns ``None``, and repeat."""
+    """An incremental parser: call ``feed``, then ``next_packet`` until it returns ``None``, and repeat."""
 
-    __slots__ = ("_buffer", "_bytes_max", "_taken")
+    __slots__ = ("_buffer", "_bytes_max", "_consumed")
 
     def __init__(self, bytes_max: int) -> None:
         self._buffer = bytearray()
         self._bytes_max = bytes_max
-        self._taken = 0
+        self._consumed = 0
 
     def feed(self, data: bytes) -> None:
         """Adds bytes. The caller takes all complete packets before it feeds again, so less than one packet carries over."""
         self._buffer += data
 
-    def take(self) -> bytes | Special | None:
+    def next_packet(self) -> bytes | Special | None:
         """Returns the next packet without its trailing newline, or ``None`` if it is incomplete.
 
         Raises:
@@ -75,17 +75,17 @@ class PktParser:
         if len(buffer) < 4:
             return None
         size = _size(bytes(buffer[:4]))
-        if self._taken + size > self._bytes_max:
+        if self._consumed + size > self._bytes_max:
             raise TooManyBytes(f"more than {self._bytes_max} bytes of pkt-lines")
         if size < 4:
             del buffer[:4]
-            self._taken += 4
+            self._consumed += 4
             return Special(size)
         if len(buffer) < size:
             return None
         payload = bytes(buffer[4:size])
         del buffer[:size]
-        self._taken += size
+        self._consumed += size
         return payload[:-1] if payload.endswith(b"\n") else payload
 
     def rest(self) -> bytes:

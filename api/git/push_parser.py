@@ -78,13 +78,13 @@ class PushRequestParser:
             BadPushRequest: the lines are not a valid push request.
         """
         self._packets.feed(data)
-        while (packet := self._packets.take()) is not None:
+        while (packet := self._packets.next_packet()) is not None:
             if packet is Special.FLUSH:
                 if self._in_options or not self._commands or b"push-options" not in self._capabilities:
                     return self._request()
                 self._in_options = True
             elif isinstance(packet, Special):
-                raise BadPktLine("a push has no delimiter packets")
+                raise BadPktLine("a push must not contain delimiter packets")
             elif self._in_options:
                 self._on_option(packet)
             else:
@@ -107,13 +107,13 @@ class PushRequestParser:
             else:
                 self._shallow.append(Oid(match[1].decode()))
         elif line.startswith(b"push-cert"):
-            raise BadPushRequest("signed pushes are not offered here")
+            raise BadPushRequest("signed pushes are not supported")
         else:
             raise BadPushRequest(f"protocol error: expected old/new/ref, got {line[:100]!r}")
 
     def _on_capabilities(self, text: bytes) -> None:
         if self._capabilities:
-            raise BadPushRequest("capabilities are sent once, with the first command")
+            raise BadPushRequest("capabilities must be sent only once, with the first command")
         self._capabilities = frozenset(text.split())
         for capability in self._capabilities:
             if capability.startswith(b"object-format=") and capability != b"object-format=sha1":

@@ -27,7 +27,7 @@ async def read(service: Service, exchange: GitExchange, name: RepositoryName, fr
     return register
 
 
-async def look(service: Service, exchange: GitExchange, name: RepositoryName, fresh: Freshness) -> Register:
+async def for_capabilities(service: Service, exchange: GitExchange, name: RepositoryName, fresh: Freshness) -> Register:
     """Reads locally for the v2 capabilities, which only reveal that the repository exists. Refs come in a separate request,
     which consults the peers. Whatever that request would refuse is refused here already, where git reports errors best."""
     register = await service.require_exists(name, fresh.consistency, client=exchange.client)

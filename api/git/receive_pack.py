@@ -19,7 +19,7 @@ from api.git.report_status import LimitExceeded, remark, report
 from api.git.side_band import RESULT, SideBand
 from api.outpost_routing import region_of
 from api.problems import Problem
-from api.request_log import RequestLogEntry, Told
+from api.request_log import RequestLogEntry, RequestResult
 from node.access.rules import Credential, Ruling
 from node.config import Config
 from node.ports.errors import AccessRefused, DiskRefused, NodeError, PackRefused, PreReceiveFailed, RepositoryAbsent
@@ -40,7 +40,7 @@ LINGER_S = 600.0
 _NOTHING_TO_WRITE = Outcome(OutcomeKind.COMMITTED, TxnId(""), sent=False)
 """The repository has every value of the push already, so there is no transaction."""
 
-_TOLD: Mapping[OutcomeKind, Told] = {
+_RESULTS: Mapping[OutcomeKind, RequestResult] = {
     OutcomeKind.REJECTED: "refused",
     OutcomeKind.ABORTED: "failed",
     OutcomeKind.UNKNOWN: "unknown",
@@ -101,10 +101,10 @@ async def read_commands(pieces: AsyncIterator[bytes], bytes_max: int, share: Sha
             if request := parser.feed(piece):
                 share.complete()
                 return request, parser.rest()
-            await share.take(len(piece))
+            await share.charge(len(piece))
     except TooManyBytes:
         raise TooManyBytes(f"the list of refs exceeds {bytes_max} bytes: push fewer refs at a time") from None
-    raise BadPushRequest("the request ends before its commands do")
+    raise BadPushRequest("the request ends in the middle of its commands")
 
 
 async def _pack(
@@ -152,7 +152,7 @@ async def _push(
             shallow=request.shallow,
             options=request.options,
             progress=band.progress,
-            say=band.say,
+            say=band.send_message,
         )
     except (PackRefused, DiskRefused, PreReceiveFailed) as error:
         return error, {}
@@ -181,10 +181,12 @@ def _note(log_entry: RequestLogEntry, outcome: Outcome | NodeError) -> None:
         case Outcome():
             log_entry.transaction = outcome.txn
             if outcome.kind is not OutcomeKind.COMMITTED:
-                log_entry.tell(_TOLD[outcome.kind], outcome.reason or next((reason for _, reason in outcome.rejections), ""))
+                log_entry.record(
+                    _RESULTS[outcome.kind], outcome.reason or next((reason for _, reason in outcome.rejections), "")
+                )
         case AccessRefused():
-            log_entry.tell("failed" if outcome.decision.answer is Ruling.UNKNOWN else "refused", str(outcome))
+            log_entry.record("failed" if outcome.decision.answer is Ruling.UNKNOWN else "refused", str(outcome))
         case _:
-            log_entry.tell(
+            log_entry.record(
                 "refused" if isinstance(outcome, PackRefused | LimitExceeded | RepositoryAbsent) else "failed", str(outcome)
             )

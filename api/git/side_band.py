@@ -41,9 +41,9 @@ class SideBand:
     def progress(self, text: str) -> None:
         """Sends a progress message without blocking, unless the client requested ``quiet``."""
         if not self._quiet:
-            self.say(text)
+            self.send_message(text)
 
-    def say(self, text: str) -> None:
+    def send_message(self, text: str) -> None:
         """Sends a message, even if the client requested ``quiet``."""
         self._add(text)
         self._flush_soon()

@@ -65,7 +65,7 @@ class SmartHttp:
                 await self._dispatch(exchange, scope)
             except FAILURES as error:
                 if isinstance(error, ClientGone):
-                    exchange.log_entry.tell("left", str(error))
+                    exchange.log_entry.record("left", str(error))
                     return
                 if exchange.started:  # leave the response truncated, so that the client detects the failure
                     exchange.log_entry.alias = "answer cut short"
@@ -80,7 +80,7 @@ class SmartHttp:
                     await exchange.refuse(what, in_band=RESULT if fetching else b"")
         except ClientStalled as stalled:
             exchange.log_entry.alias = "client gave up on"
-            exchange.log_entry.tell("left", str(stalled))
+            exchange.log_entry.record("left", str(stalled))
 
     async def _dispatch(self, exchange: GitExchange, scope: Scope) -> None:
         check_host(scope, self._config)
@@ -147,7 +147,7 @@ class SmartHttp:
             self._service.check_push(name)
             pieces = advertise.receive_pack(await reads.to_push(self._service, exchange, name, fresh), head)
         elif _protocol_version(exchange) == 2:
-            register = await reads.look(self._service, exchange, name, fresh)
+            register = await reads.for_capabilities(self._service, exchange, name, fresh)
             offered = bundles.offered(self._service, self._config, name, register)
             pieces = iter((head + advertise.upload_pack_v2(bundles=offered),))
         else:

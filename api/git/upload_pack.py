@@ -14,7 +14,7 @@ from api.git.exchange import GitExchange
 from api.git.fetch_answer import RESULT, FetchAnswer
 from api.git.fetch_request import BundleUri, FetchRequest, LsRefs, Nothing, Objects, read_request
 from api.git.pkt import FLUSH_PKT
-from api.request_log import RequestLogEntry, Told
+from api.request_log import RequestLogEntry, RequestResult
 from node.config import Config
 from node.ports.errors import FetchFailed, FetchRefused, NodeError, RepositoryAbsent, TooSlow
 from node.ports.objects import Stored
@@ -39,7 +39,7 @@ async def upload_pack(
 ) -> None:
     """Serves ``POST …/git-upload-pack``. ``read`` reads the repository at the requested consistency."""
     with Share(budget, config.fetch_request_bytes_max) as share:
-        body = await exchange.body.whole(config.fetch_request_bytes_max, "the fetch request", share)
+        body = await exchange.body.read_all(config.fetch_request_bytes_max, "the fetch request", share)
         answering = answer_fetch(exchange, service, share, version, body, read, bundle_list)
         del body  # drop this reference, so that identical requests can share one copy
         await answering
@@ -55,7 +55,7 @@ async def answer_fetch(
     bundle_list: BundleList | None = None,
 ) -> None:
     """Answers a complete request, whose ``body`` is already charged to ``share``."""
-    asked = await look_at(body, version)
+    asked = await parse_request(body, version)
     if not isinstance(asked, Objects):
         exchange.log_entry.route = "refs"
     register = await read()
@@ -88,7 +88,7 @@ async def send_pieces(exchange: GitExchange, content_type: bytes, pieces: Iterat
     await exchange.end()
 
 
-async def look_at(body: bytes, version: int) -> FetchRequest:
+async def parse_request(body: bytes, version: int) -> FetchRequest:
     """Calls ``read_request``, in a thread if the body is large, and raises the same errors."""
     if len(body) > THREAD_ABOVE_BYTES:
         return await asyncio.to_thread(read_request, body, version)
@@ -110,7 +110,7 @@ async def _send_all(client: FetchAnswer, log_entry: RequestLogEntry, answer: Asy
         async for piece in answer:
             await (client.wait(piece) if isinstance(piece, Waiting) else client.write(piece))
     except NodeError as error:
-        log_entry.tell(_told(error), f"the answer was cut short: {error}" if client.begun else str(error))
+        log_entry.record(_result_of(error), f"the answer was cut short: {error}" if client.begun else str(error))
         log_entry.alias = "fetch cut short" if client.begun else ""
         if client.begun:
             return  # leave the response truncated: one that ended normally would look complete to the client
@@ -123,7 +123,7 @@ async def _send_all(client: FetchAnswer, log_entry: RequestLogEntry, answer: Asy
     await client.end()
 
 
-def _told(error: NodeError) -> Told:
+def _result_of(error: NodeError) -> RequestResult:
     if isinstance(error, TooSlow):
         return "left"
     return "refused" if isinstance(error, FetchRefused | RepositoryAbsent) else "failed"

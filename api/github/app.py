@@ -103,10 +103,10 @@ class GitHubApi:
         self._authorizer = Authorizer(lambda: backend.service.access, rate_limiter, needs)
         self._app = RequestMiddleware(routed(self._serve), request_log, explain=_explain)
 
-    def takes(self, scope: Scope) -> bool:
+    def handles(self, scope: Scope) -> bool:
         """Whether the request is for this API. A repository named ``api/v3`` keeps its pages in the web UI."""
         path = f"{scope['path']}/"
-        return path.startswith(f"{PREFIX}/") and (path.split("/")[3] in _ROOTS or not (self._web and self._web.takes(scope)))
+        return path.startswith(f"{PREFIX}/") and (path.split("/")[3] in _ROOTS or not (self._web and self._web.handles(scope)))
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         if found := _BELOW_REPOSITORY.fullmatch(scope.get("raw_path") or b""):  # clients escape the slashes of paths and refs
@@ -141,7 +141,7 @@ class GitHubApi:
 
 def _explain(error: Exception, scope: Scope) -> Response:
     if isinstance(error, Problem) and error.kind is UNKNOWN:
-        log_entry_of(scope).tell("unknown")
+        log_entry_of(scope).record("unknown")
     what = noted(error, scope)
     kind, headers = what.kind, dict(what.headers)
     detail = shortened(what.detail or kind.advice, DETAIL_LENGTH_MAX)

@@ -9,13 +9,12 @@ from starlette.types import ASGIApp
 from api.github.pushes import branch_ref, store, write_ref
 from api.github.request import JSON, NO_REV, NOT_OFFERED, ApiRequest
 from api.problems import problem
-from api.web.contents import make
+from api.web.contents import run_page
 from api.web.downloads import ARCHIVES, TEXT, download
 from api.web.revisions import Rev
 from node.ports.object_reader import Export
 from node.protocol.model.ids import RefName
-from node.workers.jobs import Made
-from node.workers.objects.calls import NewMerge
+from node.workers.objects.calls import CallResult, NewMerge
 from node.workers.revisions import link_name
 
 COMMIT_FILES, COMPARED_COMMITS = 300, 250
@@ -41,72 +40,72 @@ async def read_object(operation: str, req: ApiRequest) -> ASGIApp:
 
 
 async def write_file(operation: str, req: ApiRequest) -> Response:
-    async def build(ref: RefName, old: str) -> Made:
+    async def build(ref: RefName, old: str) -> CallResult:
         name = link_name(ref, req.register.refs)
         if not old and req.register.head in req.register.refs:
             raise problem("content-absent", f"Branch {name} not found")
         return await req.run(operation, Rev(name, old), req.parts["path"])
 
-    made = await write_ref(req, branch_ref(req.asked(_OnBranch).branch), build)
-    return req.answer(made, made.status)
+    result = await write_ref(req, branch_ref(req.decode_body(_OnBranch).branch), build)
+    return req.answer(result, result.status)
 
 
 async def create_object(operation: str, req: ApiRequest) -> Response:
-    await req.look_up()
-    made = await req.run(operation)
-    await store(req, made)
-    return req.answer(made, 201)
+    await req.read_repository()
+    result = await req.run(operation)
+    await store(req, result)
+    return req.answer(result, 201)
 
 
 async def create_tree(req: ApiRequest) -> Response:
-    base = req.asked(_OnTree).base_tree
-    await req.look_up()
-    made = await req.run("create_tree", req.rev(base) if base else NO_REV)
-    await store(req, made)
-    await req.look_up()
+    base = req.decode_body(_OnTree).base_tree
+    await req.read_repository()
+    result = await req.run("create_tree", req.rev(base) if base else NO_REV)
+    await store(req, result)
+    await req.read_repository()
     req.body = b""
-    return req.answer(await req.run("tree", Rev(made.oid, made.oid)), 201)
+    return req.answer(await req.run("tree", Rev(result.oid, result.oid)), 201)
 
 
 async def merge(req: ApiRequest) -> Response:
-    async def build(ref: RefName, old: str) -> Made:
+    async def build(ref: RefName, old: str) -> CallResult:
         if not old:
             raise problem("content-absent", "Base does not exist")
         if not (head := req.rev(asked.head)).oid:
             raise problem("content-absent", "Head does not exist")
         return await req.run("merge", head, base=Rev(asked.base, old))
 
-    asked = req.asked(NewMerge)
+    asked = req.decode_body(NewMerge)
     if not (asked.base and asked.head):
         raise problem("invalid-request", "base and head must not be empty.")
-    made = await write_ref(req, branch_ref(asked.base), build)
-    return req.answer(made, made.status)
+    result = await write_ref(req, branch_ref(asked.base), build)
+    return req.answer(result, result.status)
 
 
 async def log(req: ApiRequest) -> Response:
     if not req.register.refs:
         raise problem("conflict", "Git Repository is empty.")
     paging, rev, path = req.paging(), req.rev(req.query("sha")), req.query("path").strip("/")
-    made = await req.run("log", rev, path, page=paging.page, per_page=paging.size, filters=_filters(req))
-    req.link(paging, made.total)
-    return req.answer(made)
+    result = await req.run("log", rev, path, page=paging.page, per_page=paging.size, filters=_filters(req))
+    req.link(paging, result.total)
+    return req.answer(result)
 
 
 async def commit(req: ApiRequest) -> Response:
     paging, rev = req.paging(COMMIT_FILES), req.rev(req.parts["rev"])
     if not rev.oid and "/" in rev.word and req.rev(rev.word.rpartition("/")[0]).oid:  # its statuses, comments and the like
         raise problem("no-such-path", NOT_OFFERED)
-    made = await req.run("commit", rev, page=paging.page, per_page=paging.size)
-    req.link(paging, made.total)
-    return req.answer(made, media_type=TEXT if req.media in ("sha", "diff") else JSON)
+    result = await req.run("commit", rev, page=paging.page, per_page=paging.size)
+    req.link(paging, result.total)
+    return req.answer(result, media_type=TEXT if req.media in ("sha", "diff") else JSON)
 
 
 async def compare(req: ApiRequest) -> Response:
     paging = req.paging(COMPARED_COMMITS)
     base, head = (req.rev(word.removeprefix(f"{req.parts['owner']}:")) for word in req.parts["rev"].rpartition("...")[::2])
-    made = await req.run("compare", head, base=base, page=paging.page, per_page=paging.size)
-    req.link(paging, made.total)
-    return req.answer(made, media_type=TEXT if req.media == "diff" else JSON)
+    result = await req.run("compare", head, base=base, page=paging.page, per_page=paging.size)
+    req.link(paging, result.total)
+    return req.answer(result, media_type=TEXT if req.media == "diff" else JSON)
 
 
 async def archive_link(form: str, req: ApiRequest) -> Response:
@@ -124,15 +123,15 @@ async def archive(req: ApiRequest) -> ASGIApp:
 
 async def _commit_id(req: ApiRequest) -> str:
     rev = req.rev(req.parts.get("rev", ""))
-    if not (oid := (await make(req, "archive", rev)).oid):
+    if not (oid := (await run_page(req, "archive", rev)).oid):
         raise problem("content-absent", f"Not Found: there is no commit {rev.word}.")
     return oid
 
 
-async def _json_or_raw(req: ApiRequest, made: Made) -> ASGIApp:
-    if not made.is_file:
-        return req.answer(made)
-    return await download(req, Export("blob", made.oid), f"application/vnd.github.raw{made.charset and '; charset=utf-8'}")
+async def _json_or_raw(req: ApiRequest, result: CallResult) -> ASGIApp:
+    if not result.raw:
+        return req.answer(result)
+    return await download(req, Export("blob", result.oid), f"application/vnd.github.raw{result.charset and '; charset=utf-8'}")
 
 
 def _filters(req: ApiRequest) -> tuple[str, ...]:

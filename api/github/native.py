@@ -25,15 +25,12 @@ from api.web.revisions import Rev
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.model.change import RefUpdate
 from node.protocol.model.ids import RefName
-from node.workers.jobs import Made
-from node.workers.objects.calls import CommitFiles, CommitTarget
+from node.workers.objects.calls import CallResult, CommitFiles, CommitTarget
 
 _PROBLEMS = ("bad-name", "repository-absent", "content-absent", "conflict", "push-refused", "read-unavailable", "not-ready")
 
 
 class CommitRoutes:
-    """Holds the route handlers, and the ``router`` that the application includes."""
-
     def __init__(self, backend: Backend) -> None:
         self._backend = backend
         self.router = APIRouter(tags=["repositories"])
@@ -57,13 +54,13 @@ class CommitRoutes:
         key = key_of(request)
         check_media_type(request)
         async with self._backend.open(request) as req:
-            made, outcome = await _Commit(req, key).run()
+            result, outcome = await _Commit(req, key).run()
         note(request, outcome)
         if outcome.kind is OutcomeKind.UNKNOWN:
             return unsettled(name, outcome)
         if outcome.kind is OutcomeKind.ABORTED:
             raise_aborted(outcome)
-        fields = committed(name, outcome, req.config.me) | msgspec.json.decode(made.html)
+        fields = committed(name, outcome, req.config.me) | msgspec.json.decode(result.body)
         return answer(FilesCommitted(**fields, ref=_update(outcome).ref), 201, position_headers(outcome.position))
 
 
@@ -71,14 +68,14 @@ class _Commit:
     def __init__(self, req: ApiRequest, key: str | None) -> None:
         self._req = req
         self._given_key = key
-        self._asked = req.asked(CommitTarget)
+        self._target = req.decode_body(CommitTarget)
         self._earlier: Outcome | None = None
 
-    async def run(self) -> tuple[Made, Outcome]:
-        ref = branch_ref(self._asked.branch)
-        made, outcome = await update_ref(self._req, ref, self._build, self._key)
+    async def run(self) -> tuple[CallResult, Outcome]:
+        ref = branch_ref(self._target.branch)
+        result, outcome = await update_ref(self._req, ref, self._build, self._key)
         if outcome is not None:
-            return made, outcome
+            return result, outcome
         assert self._earlier is not None, "a new commit always moves the branch"
         update = _update(self._earlier)
         if ref not in (None, update.ref):
@@ -92,12 +89,12 @@ class _Commit:
         scoped = f"{register.deleted_at_version} {register.repository if '/' in holder else holder} {self._given_key}"
         return self._given_key and f"commit {sha256(scoped.encode()).hexdigest()}"
 
-    async def _build(self, ref: RefName, old: str) -> Made:
-        req, asked = self._req, self._asked
+    async def _build(self, ref: RefName, old: str) -> CallResult:
+        req, asked = self._req, self._target
         if key := self._key():
             self._earlier = await req.service.pushed_with(await req.target(), key, req.register.position.version)
             if self._earlier is not None:
-                return Made(oid=old)
+                return CallResult(oid=old)
         if asked.expected_head not in (msgspec.UNSET, old or None):
             state = f"is at {old}" if old else "does not exist"
             raise problem("conflict", f"expected_head is stale: {ref} {state}.", head=old or None)

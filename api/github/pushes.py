@@ -15,7 +15,7 @@ from node.ports.service import Command
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.model.ids import ZERO_OID, Oid, RefName, RepoId
 from node.protocol.model.names import check_writable_ref
-from node.workers.jobs import Made
+from node.workers.objects.calls import CallResult
 
 TRIES, PAUSE_S = 12, 0.01
 """Writes to one ref are serialized on each node. One that loses a race with another node is rebuilt after a random pause."""
@@ -27,8 +27,8 @@ UNKNOWN = ProblemType("outcome-unknown", 504, "Outcome unknown", "The write may 
 
 _STALE = ("fetch first", "reference already exists", "reference does not exist", "it has just become the default branch")
 
-Build = Callable[[RefName, str], Awaitable[Made]]
-"""Receives a ref and its current value (empty if the ref does not exist), and returns its next value as ``Made.oid``."""
+Build = Callable[[RefName, str], Awaitable[CallResult]]
+"""Receives a ref and its current value (empty if the ref does not exist), and returns its next value as ``CallResult.oid``."""
 
 
 def branch_ref(name: str | None) -> RefName | None:
@@ -37,34 +37,34 @@ def branch_ref(name: str | None) -> RefName | None:
 
 async def update_ref(
     req: ApiRequest, ref: RefName | None, build: Build, key: Callable[[], str | None] = lambda: None
-) -> tuple[Made, Outcome | None]:
+) -> tuple[CallResult, Outcome | None]:
     """Updates ``ref``, or the default branch, by compare-and-set. The outcome is ``None`` if it already has the new value."""
     async with req.backend.turns.turn(RepoId(f"{(await req.target()).key} {ref}"), req.client):
         for attempt in range(1, TRIES + 1):
-            await req.look_up()
+            await req.read_repository()
             name = ref or req.register.head
             old = found.oid if (found := req.register.refs.get(name)) else ""
-            made = await build(name, old)
-            if made.oid == old:
-                return made, None
-            command = Command(name, Oid(old or ZERO_OID), Oid(made.oid or ZERO_OID))
-            outcome = await _push(req, [command], made, key())
+            result = await build(name, old)
+            if result.oid == old:
+                return result, None
+            command = Command(name, Oid(old or ZERO_OID), Oid(result.oid or ZERO_OID))
+            outcome = await _push(req, [command], result, key())
             if outcome.kind is not OutcomeKind.REJECTED:
-                return made, outcome
+                return result, outcome
             await asyncio.sleep(random.uniform(0, attempt * PAUSE_S))
     raise problem("conflict", f"{name} keeps changing. Nothing was written: try again.")
 
 
-async def write_ref(req: ApiRequest, ref: RefName | None, build: Build) -> Made:
+async def write_ref(req: ApiRequest, ref: RefName | None, build: Build) -> CallResult:
     """Returns only if the write is committed."""
-    made, outcome = await update_ref(req, ref, build)
+    result, outcome = await update_ref(req, ref, build)
     require_committed(req, outcome)
-    return made
+    return result
 
 
-async def store(req: ApiRequest, made: Made) -> None:
+async def store(req: ApiRequest, result: CallResult) -> None:
     """Stores objects on a quorum without moving a ref."""
-    require_committed(req, await _push(req, [], made, None))
+    require_committed(req, await _push(req, [], result, None))
 
 
 def require_committed(req: ApiRequest, outcome: Outcome | None) -> None:
@@ -83,17 +83,17 @@ def require_committed(req: ApiRequest, outcome: Outcome | None) -> None:
             raise problem("push-refused", f"Refused: {outcome.reason}.")
 
 
-async def _push(req: ApiRequest, commands: Sequence[Command], made: Made, key: str | None) -> Outcome:
+async def _push(req: ApiRequest, commands: Sequence[Command], result: CallResult, key: str | None) -> Outcome:
     """Pushes the objects. Returns a rejected outcome only if the ref has moved; other rejections raise ``Problem``."""
     output = ""
 
-    def hear(text: str) -> None:
+    def collect(text: str) -> None:
         nonlocal output
         output = (output + text)[:HOOK_OUTPUT_MAX]
 
-    pack, stores = _chunks(made.pack or EMPTY_PACK), None if commands else Oid(made.oid)
+    pack, stores = _chunks(result.pack or EMPTY_PACK), None if commands else Oid(result.oid)
     try:
-        outcome = await req.service.push(await req.target(), commands, pack, by=req.by, say=hear, key=key, stores=stores)
+        outcome = await req.service.push(await req.target(), commands, pack, by=req.by, say=collect, key=key, stores=stores)
     except PackRefused as error:
         raise problem("push-refused", f"Git refuses these objects: {error}.") from error
     except PreReceiveFailed as error:

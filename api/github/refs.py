@@ -15,8 +15,7 @@ from api.web.revisions import Rev
 from node.protocol.model.ids import RefName
 from node.protocol.model.names import HIDDEN_PREFIX, check_deletable_ref, check_writable_ref
 from node.protocol.model.outpost_refs import visible
-from node.workers.jobs import Made
-from node.workers.objects.calls import Sha
+from node.workers.objects.calls import CallResult, Sha
 from node.workers.objects.shapes import Json, escaped
 from node.workers.revisions import short_name
 
@@ -43,11 +42,11 @@ async def branch(req: ApiRequest) -> Response:
     name = req.parts["ref"]
     if not (found := req.register.refs.get(ref := RefName(f"refs/heads/{name}"))):
         raise problem("no-such-path", NOT_OFFERED) if "/protection" in name else problem("content-absent", "Branch not found")
-    made = await req.run("summary", Rev(name, found.oid))
+    result = await req.run("summary", Rev(name, found.oid))
     url, protected = f"{req.api_url}/branches/{escaped(name)}", _protection(req)(ref)
     shown = {
         "name": name,
-        "commit": Raw(await asyncio.to_thread(b"".join, inflated(made.html)) if made.compressed else made.html),
+        "commit": Raw(await asyncio.to_thread(b"".join, inflated(result.body)) if result.compressed else result.body),
         "_links": {"self": url, "html": f"{req.web_url}/files/{escaped(ref)}"},
         "protected": protected,
         "protection": {"enabled": protected},
@@ -84,28 +83,28 @@ async def one_or_matching(req: ApiRequest) -> Response:
 
 
 async def create(req: ApiRequest) -> Response:
-    async def build(ref: RefName, old: str) -> Made:
+    async def build(ref: RefName, old: str) -> CallResult:
         if old:
             raise problem("invalid-request", "Reference already exists")
         return await req.run("set_ref", refs=((ref, asked.sha),))
 
-    asked = req.asked(_NewRef)
+    asked = req.decode_body(_NewRef)
     return req.answer(await write_ref(req, check_writable_ref(asked.ref), build), 201)
 
 
 async def update(req: ApiRequest) -> Response:
-    async def build(ref: RefName, old: str) -> Made:
+    async def build(ref: RefName, old: str) -> CallResult:
         _must_exist(old)
         return await req.run("set_ref", base=NO_REV if asked.force else Rev(ref, old), refs=((ref, asked.sha),))
 
-    asked = req.asked(_Update)
+    asked = req.decode_body(_Update)
     return req.answer(await write_ref(req, check_writable_ref(_named(req)), build))
 
 
 async def delete(req: ApiRequest) -> Response:
-    async def build(ref: RefName, old: str) -> Made:
+    async def build(ref: RefName, old: str) -> CallResult:
         _must_exist(old)
-        return Made()
+        return CallResult()
 
     return req.answer(await write_ref(req, check_deletable_ref(_named(req)), build), 204)
 
@@ -137,7 +136,7 @@ async def _page(req: ApiRequest, paging: Paging, wanted: Callable[[str], bool], 
 
     names = await asyncio.to_thread(select) if len(req.register.refs) > REFS_INLINE_MAX else select()
     req.link(paging, len(names))
-    return names[paging.part]
+    return names[paging.window]
 
 
 def _version(name: str) -> str:

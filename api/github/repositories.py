@@ -71,10 +71,10 @@ async def index(req: ApiRequest) -> Response:
     req.who = await visitor(req.service.access, req.by)
     after = prefix = f"{req.parts['owner'].lower()}/" if "owner" in req.parts else ""
     paging, count, more, shown = req.paging(), 0, True, list[Register]()
-    while more and count <= paging.part.stop:
+    while more and count <= paging.window.stop:
         found = await req.backend.readable(req.who, after, PAGE_MAX)
         found = [each for each in found if req.full_name(each).lower().startswith(prefix)]
-        shown += found[max(paging.part.start - count, 0) : paging.part.stop - count]
+        shown += found[max(paging.window.start - count, 0) : paging.window.stop - count]
         count += len(found)
         if more := len(found) == PAGE_MAX:
             after = req.full_name(found[-1]).lower()
@@ -100,7 +100,7 @@ async def show(req: ApiRequest, status: int = 200) -> Response:
 
 async def create(req: ApiRequest) -> Response:
     """Unlike on GitHub, a repository is private unless the request says otherwise."""
-    asked = req.asked(_NewRepository)
+    asked = req.decode_body(_NewRepository)
     name = RepositoryName.new(f"{req.parts.get('owner') or _own_name(req)}/{asked.name}")
     new = _created(req, name, await req.service.create(name, by=req.by, head=None, key=None))
     public = asked.visibility == "public" if asked.visibility else asked.private is False
@@ -111,17 +111,17 @@ async def create(req: ApiRequest) -> Response:
     if asked.auto_init:
         body = msgspec.json.encode({"message": "Initial commit", "content": b64encode(f"# {name.name}\n".encode()).decode()})
         await contents.write_file("put_file", replace(new, parts={**new.parts, "path": "README.md"}, body=body))
-    await new.look_up()
+    await new.read_repository()
     return await show(new, 201)
 
 
 async def fork(req: ApiRequest) -> Response:
     """Forks a repository. It answers 202 although the fork is complete, because clients expect that."""
-    asked = req.asked(_NewFork | None) or _NewFork()  # type: ignore[arg-type]
+    asked = req.decode_body(_NewFork | None) or _NewFork()  # type: ignore[arg-type]
     owner = asked.organization or req.query("organization") or req.query("org")
     name = RepositoryName.new(f"{owner or _own_name(req)}/{asked.name or req.parts['repo']}")
     new = _created(req, name, (await req.service.fork(await req.target(), name, by=req.by, key=None)).outcome)
-    await new.look_up()
+    await new.read_repository()
     return await show(new, 202)
 
 

@@ -5,6 +5,7 @@ import re
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mapping
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
+from functools import partial
 from io import BytesIO
 from typing import Any, NamedTuple
 from urllib.parse import quote, urlencode
@@ -14,12 +15,12 @@ from starlette.requests import Request
 from starlette.responses import Response, StreamingResponse
 
 from api.authorization import by, client_of, named
-from api.etags import ASK_AGAIN, etag_of, is_kept
+from api.etags import REVALIDATE, etag_of, is_cached
 from api.freshness import Freshness, consistency_headers, position_headers
 from api.git.budget import Budget, Share
 from api.problems import problem
 from api.rest.bodies import read_body
-from api.web.contents import make
+from api.web.contents import run_job
 from api.web.page_request import PageRequest
 from api.web.revisions import Rev, rev_of
 from node.access import rules
@@ -30,8 +31,7 @@ from node.config import Config
 from node.ports.service import Consistency, Service
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.register import Register
-from node.workers.jobs import Made
-from node.workers.objects.calls import Body, Call, Refused, decoded
+from node.workers.objects.calls import Body, Call, CallResult, Refused, decoded
 from node.workers.pool import Workers
 
 PREFIX = "/api/v3"
@@ -54,7 +54,7 @@ class Paging(NamedTuple):
     size: int
 
     @property
-    def part(self) -> slice:
+    def window(self) -> slice:
         return slice((self.page - 1) * self.size, self.page * self.size)
 
 
@@ -84,10 +84,10 @@ class Backend:
         size = BODY_BYTES_MAX if "transfer-encoding" in request.headers else int(request.headers.get("content-length", "0"))
         with Share(self._budget, BODY_COPIES * size) as share:
             if not req.reads:
-                await share.take(size if size <= BODY_BYTES_MAX else 0)  # read_body refuses a larger one unread
+                await share.charge(size if size <= BODY_BYTES_MAX else 0)  # read_body refuses a larger one unread
                 req.body = await read_body(request, bytes_max=BODY_BYTES_MAX, timeout_s=self.config.body_timeout_s)
             elif "repo" in req.parts:
-                await req.look_up(fresh)
+                await req.read_repository(fresh)
             yield req
 
 
@@ -111,7 +111,7 @@ class ApiRequest(PageRequest):
     def settings(self, register: Register) -> RepositoryRecord:
         return self.service.access.snapshot.repository(register.repository)
 
-    async def look_up(self, fresh: Freshness = LATEST) -> None:
+    async def read_repository(self, fresh: Freshness = LATEST) -> None:
         """Sets ``register``, and checks permission again, because reading the body or queuing may have taken a long time."""
         name = await self.target()
         self.found = await self.service.read(name, fresh.consistency, fresh.at_least, client=self.client)
@@ -148,7 +148,7 @@ class ApiRequest(PageRequest):
         found = _MEDIA.search(self.request.headers.get("accept", ""))
         return found[1] if found else ""
 
-    def asked(self, shape: type[Body]) -> Body:
+    def decode_body(self, shape: type[Body]) -> Body:
         """Decodes a few fields of the body. Workers decode the large ones."""
         try:
             return decoded(self.body, shape)
@@ -162,26 +162,21 @@ class ApiRequest(PageRequest):
     def paging(self, default: int = 30) -> Paging:
         return Paging(self.number("page", 1, PAGES_MAX), self.number("per_page", 0, max(100, default)) or default)
 
-    async def run(
-        self, operation: str, rev: Rev = NO_REV, path: str = "", base: Rev = NO_REV, page: int = 1, **more: Any
-    ) -> Made:
+    async def run(self, operation: str, rev: Rev = NO_REV, path: str = "", base: Rev = NO_REV, **more: Any) -> CallResult:
         """Runs one of ``node.workers.objects.operations``. Raises ``Problem`` if it refuses."""
-        call = Call(operation, self.api_url, self.web_url, self.media, body=self.body, **more)
-        call.login = "" if self.reads else self.login
-        request = msgspec.msgpack.encode(call)
-        made = await make(self, "github", rev, path, base=base.word, base_oid=base.oid, page=page, request=request)
-        if made.problem:
-            raise problem(made.problem, made.title)
-        if made.status == 422:
-            raise problem("invalid-request", "This request exceeds the limits on time or size. Use git instead.")
-        return made
+        call = partial(Call, operation=operation, api_url=self.api_url, web_url=self.web_url, media=self.media, body=self.body)
+        login = "" if self.reads else self.login
+        result = await run_job(self, partial(call, base=base.word, base_oid=base.oid, login=login, **more), rev, path)
+        if result.problem:
+            raise problem(result.problem, result.detail)
+        return result
 
     def link(self, paging: Paging, total: int | None) -> None:
         """Sets the ``Link`` header for paging. ``total`` is ``None`` if an unknown number of items follows."""
         pages = {"prev": paging.page - 1, "first": 1} if paging.page > 1 else {}
         if total is None:
             pages["next"] = paging.page + 1
-        elif total > paging.part.stop:
+        elif total > paging.window.stop:
             pages |= {"next": paging.page + 1, "last": -(-total // paging.size)}
         url, query = self.site_url + quote(self.request.scope["path"]), dict(self.request.query_params)
         if pages:
@@ -190,17 +185,17 @@ class ApiRequest(PageRequest):
 
     def answer(self, content: object, status: int = 200, media_type: str = JSON) -> Response:
         """Builds the response. ``content`` is a worker's result, or a value to encode as JSON."""
-        made = content if isinstance(content, Made) else Made(html=msgspec.json.encode(content))
-        headers = {**self.headers, "cache-control": ASK_AGAIN, "vary": "Accept", "x-content-type-options": "nosniff"}
+        result = content if isinstance(content, CallResult) else CallResult(msgspec.json.encode(content))
+        headers = {**self.headers, "cache-control": REVALIDATE, "vary": "Accept", "x-content-type-options": "nosniff"}
         if status == 204:
             return Response(None, status, headers)
         if self.reads:
-            headers["etag"] = etag_of(made.html + headers.get("link", "").encode())
-            if is_kept(self.request, headers["etag"]):
+            headers["etag"] = etag_of(result.body + headers.get("link", "").encode())
+            if is_cached(self.request, headers["etag"]):
                 return Response(None, 304, headers)
-        if made.compressed:
-            return StreamingResponse(inflated(made.html), status, headers, media_type)
-        return Response(made.html, status, headers, media_type)
+        if result.compressed:
+            return StreamingResponse(inflated(result.body), status, headers, media_type)
+        return Response(result.body, status, headers, media_type)
 
 
 def inflated(compressed: bytes) -> Iterator[bytes]:

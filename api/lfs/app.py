@@ -48,18 +48,18 @@ class Lfs:
             try:
                 await self._dispatch(exchange, scope)
             except ClientGone as gone:
-                exchange.log_entry.tell("left", str(gone))
+                exchange.log_entry.record("left", str(gone))
             except FAILURES as error:
                 exchange.log_entry.refuse(what := problem_of(error))
                 if not exchange.started:  # otherwise leave it truncated, so that the client detects the failure
                     await _refuse(exchange, for_batch(error) if scope["path"].endswith("/objects/batch") else what)
         except ClientStalled as stalled:
-            exchange.log_entry.tell("left", str(stalled))
+            exchange.log_entry.record("left", str(stalled))
 
     async def _dispatch(self, exchange: GitExchange, scope: Scope) -> None:
         check_host(scope, self._config)
         path = PATH.fullmatch(scope["path"])
-        assert path is not None, "the application has chosen by it"
+        assert path is not None, "the application routes only matching paths here"
         name = RepositoryName.parse(f"{path[1]}/{path[2]}")
         for pattern, handlers in ROUTES.items():
             if found := re.fullmatch(pattern, path[3]):

@@ -38,7 +38,7 @@ async def batch(call: Call) -> None:
     asked = await call.json(_Batch)
     await call.admit(RIGHTS[asked.operation], asked.operation, read=True)
     if asked.transfers and "basic" not in asked.transfers:
-        raise problem("invalid-request", "the only transfer here is basic")
+        raise problem("invalid-request", "only the basic transfer adapter is supported")
     register, files = await call.register(), [LargeFile(Digest(each.oid), each.size) for each in asked.objects]
     link = action(
         call.service.access, call.by, call.name, asked.operation, base_url(call.config, call.scope), *shown(call.scope)
@@ -67,5 +67,5 @@ async def _uploads(call: Call, register: Register, files: list[LargeFile]) -> di
 
 
 def _downloads(name: str, register: Register, files: list[LargeFile]) -> dict[LargeFile, tuple[int, str] | None]:
-    absent = 404, f"{name} does not have this large file: whoever has it can run git lfs push --all origin"
+    absent = 404, f"{name} does not have this large file: in a clone that has it, run git lfs push --all origin"
     return {file: None if file.sha256 in register.files else absent for file in files}

@@ -77,7 +77,7 @@ class Call:
             case OutcomeKind.ABORTED:
                 raise problem("quorum-not-reached", f"{outcome.reason}; try again")
             case OutcomeKind.UNKNOWN:
-                self.exchange.log_entry.tell("unknown", outcome.reason)
+                self.exchange.log_entry.record("unknown", outcome.reason)
                 raise problem("quorum-not-reached", f"outcome unknown: {outcome.reason}; try again")
 
 

@@ -18,7 +18,9 @@ LFS_KINDS = {
         ProblemType("not-taken", 400, "Not taken", "nothing was changed"),
         ProblemType("file-absent", 404, "Large file does not exist", "the repository does not have this large file"),
         ProblemType("lock-absent", 404, "Lock does not exist", "there is no such lock: see git lfs locks"),
-        ProblemType("length-required", 411, "Length required", "send the file with its Content-Length, and not encoded"),
+        ProblemType(
+            "length-required", 411, "Length required", "send the file with Content-Length, and without Content-Encoding"
+        ),
         BAD_RANGE,
         ProblemType("retry-later", 429, "Retry later", "this node cannot answer now; try again", 2),
         ProblemType("no-room", 507, "No room", "this node has no room for the file; tell an admin"),

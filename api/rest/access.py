@@ -12,7 +12,7 @@ from fastapi import APIRouter, Depends, Query, Request, Response
 from api.authorization import by, is_admin, visitor
 from api.problems import problem
 from api.rest.answers import answer, link_next
-from api.rest.bodies import check_media_type, decode_json, read_body
+from api.rest.bodies import read_json
 from api.rest.openapi import BODY_PROBLEMS, FRESHNESS_PROBLEMS, READ_PROBLEMS, WRITE_PROBLEMS, body_of, documented
 from api.rest.outcomes import committed_on, note, raise_aborted, unsettled
 from api.rest.parameters import Cursor, Fresh, HistoryLimit, Limit, Name, Since, only, read_cursor, write_cursor
@@ -41,7 +41,7 @@ from node.ports.service import Consistency, Service, TokenRequest
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.model.names import RepositoryName, check_owner
 
-Account = Annotated[str | None, Query(max_length=64, description="What this account did, and what was changed about it.")]
+Account = Annotated[str | None, Query(max_length=64, description="Show only changes made by or to this account.")]
 
 LISTS_MAX = 4
 """How many lists of records are built at once. A caller with few rights makes the node scan all records."""
@@ -75,24 +75,24 @@ TOKEN_BODY = {
         "name": {"type": "string", "pattern": "^[A-Za-z0-9][A-Za-z0-9._-]{0,63}$"},
         "may": {
             "enum": ["read", "write", "all"],
-            "description": "all: settings and other tokens too; only for accounts. Default: write; with rotate, as before.",
+            "description": "all adds settings and other tokens, for accounts only. Default: write, or unchanged with rotate.",
         },
         "days": {
             "anyOf": [{"type": "integer", "minimum": 1, "maximum": 36_500}, {"type": "null"}],
-            "description": "How long it works; null: it does not end. An account's works for a year if this is not given.",
+            "description": "The lifetime in days, or null for no expiry. An account's token lasts a year by default.",
         },
         "minutes": {
             "type": "integer",
             "minimum": 1,
             "maximum": MINUTES_MAX,
-            "description": "How long it works; not with days.",
+            "description": "The lifetime in minutes. Cannot be combined with days.",
         },
         "refs": {
             "type": "array",
             "items": {"type": "string"},
             "minItems": 1,
             "maxItems": LIMIT_PATTERNS_MAX,
-            "description": "The only refs that it may write, such as refs/heads/bot/*. Default: any; with rotate, as before.",
+            "description": "The only refs that it may write, such as refs/heads/bot/*. Default: any, or unchanged with rotate.",
         },
         "rotate": {"type": "boolean", "description": "Replace the token of that name. The old one works for another day."},
     },
@@ -102,14 +102,12 @@ TOKEN_BODY = {
 PATCH_BODY = {
     "title": "AccessPatch",
     "type": "object",
-    "description": "A merge patch (RFC 7396) by name: accounts, groups, repositories. All of it is done, or nothing.",
+    "description": "A merge patch (RFC 7396) of accounts, groups and repositories, keyed by name. It is applied atomically.",
     "example": {"alice/project": {"public": True, "grants": {"bob": "write", "dave": None}}},
 }
 
 
 class AccessRoutes:
-    """Holds the route handlers, and the ``router`` that the application includes."""
-
     def __init__(self, service: Service, config: Config) -> None:
         self._service = service
         self._config = config
@@ -186,7 +184,7 @@ class AccessRoutes:
         )
 
     async def whoami(self, request: Request) -> Response:
-        """Who this request comes from, and the most that its token allows."""
+        """Show the caller's identity, and the highest permission that its token allows."""
         access = self._service.access
         who = await visitor(access, by(request))
         shown = WhoAmI(
@@ -218,7 +216,7 @@ class AccessRoutes:
     async def log(
         self, request: Request, fresh: Fresh, account: Account = None, since: Since = 0, limit: HistoryLimit = 100
     ) -> Response:
-        """Who changed which of the records that the caller may edit, and when. A page can be empty before the last one."""
+        """List the changes to records that the caller may edit, with author and time. Any page may be empty."""
         about = None if account is None else check_owner(account)
         page = await self._service.access_log(since, limit, fresh.consistency, fresh.at_least)
         access = self._service.access
@@ -252,7 +250,7 @@ class AccessRoutes:
         return first[0].change.requests[0].at_ms if first else inf
 
     async def of_repository(self, request: Request, name: Name) -> Response:
-        """Who may do what with a repository, and why."""
+        """List who has access to a repository, and where each permission comes from."""
         register = await self._service.require_exists(name, Consistency.LINEARIZABLE)
         access = self._service.access
         await access.try_refresh()
@@ -262,15 +260,15 @@ class AccessRoutes:
         return answer(RepositoryAccess(repo_id=access.snapshot.lists.shown(register), access=roles))
 
     async def change(self, request: Request) -> Response:
-        """Change accounts, groups, tokens and rights; answered when a quorum of nodes has it on disk."""
-        patch = decode_json(await self._body(request), dict[str, Any])
+        """Change accounts, groups, tokens and rights. Responds once a quorum of nodes has the change on disk."""
+        patch = await read_json(request, dict[str, Any], self._config)
         outcome = await self._service.edit_access(by(request), patch)
         note(request, outcome)
         return changed_answer(outcome)
 
     async def create_token(self, request: Request) -> Response:
-        """Make a token. Its secret is in this answer, and nowhere else."""
-        wish = decode_json(await self._body(request), _TokenBody)
+        """Create a token. Its secret is shown only in this response."""
+        wish = await read_json(request, _TokenBody, self._config)
         days = (None if "/" in wish.holder else DAYS) if isinstance(wish.days, msgspec.UnsetType) else wish.days
         may = None if isinstance(wish.may, msgspec.UnsetType) else wish.may
         minutes = None if isinstance(wish.minutes, msgspec.UnsetType) else wish.minutes
@@ -292,10 +290,6 @@ class AccessRoutes:
             refs=list(token.refs),
         )
         return answer(shown, 201)
-
-    async def _body(self, request: Request) -> bytes:
-        check_media_type(request)
-        return await read_body(request, bytes_max=self._config.json_bytes_max, timeout_s=self._config.body_timeout_s)
 
 
 def _editable(access: Snapshot, who: Who, after: str, count: int) -> list[str]:

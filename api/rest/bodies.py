@@ -14,8 +14,16 @@ import msgspec
 from starlette.requests import ClientDisconnect, Request
 
 from api.problems import Problem, problem
+from node.config import Config
 
 T = TypeVar("T")
+
+
+async def read_json(request: Request, shape: type[T], config: Config, bytes_max: int = 0) -> T:
+    """Checks the media type, reads the body and decodes it. The default limit is ``json_bytes_max``. Raises ``Problem``."""
+    check_media_type(request)
+    body = await read_body(request, bytes_max=bytes_max or config.json_bytes_max, timeout_s=config.body_timeout_s)
+    return decode_json(body, shape)
 
 
 async def read_body(
@@ -86,4 +94,4 @@ def decode_json(body: bytes, shape: type[T]) -> T:
 def _refuse_twice(pairs: list[tuple[str, Any]]) -> None:
     names = [name for name, _ in pairs]
     if len(set(names)) != len(names):
-        raise problem("invalid-request", "The JSON body has a field twice.")
+        raise problem("invalid-request", "The JSON body has a duplicate field.")

@@ -8,7 +8,7 @@ from fastapi import APIRouter, Depends, Path, Request, Response
 from api.authorization import by
 from api.rest.access import changed_answer, not_committed
 from api.rest.answers import answer
-from api.rest.bodies import check_media_type, decode_json, read_body
+from api.rest.bodies import read_json
 from api.rest.openapi import BODY_PROBLEMS, READ_PROBLEMS, WRITE_PROBLEMS, body_of, documented
 from api.rest.parameters import only
 from api.rest.schemas.access import AccessChanged
@@ -50,15 +50,13 @@ HOOK_BODY = {
             "maxItems": PATTERNS_MAX,
             "description": "acme/web, acme/* or *, in lower case. The caller needs admin on each.",
         },
-        "format": {"enum": ["gitquorum", "github", "slack"], "description": "Of its events. Default: gitquorum."},
+        "format": {"enum": ["gitquorum", "github", "slack"], "description": "The payload format. Default: gitquorum."},
     },
     "example": {"name": "ci", "url": "https://ci.example.org/git-events", "repos": ["alice/*"]},
 }
 
 
 class HookRoutes:
-    """Holds the route handlers, and the ``router`` that the application includes."""
-
     def __init__(self, service: Service, config: Config) -> None:
         self._service = service
         self._config = config
@@ -94,14 +92,12 @@ class HookRoutes:
         )
 
     async def show(self, request: Request) -> Response:
-        """The caller's hooks, and how they are doing. Admins of the cluster see all."""
+        """List the caller's hooks with their delivery status. Cluster admins see all hooks."""
         return answer(HookList(hooks=[_shown(state) for state in await self._service.hooks.states(by(request))]))
 
     async def add(self, request: Request) -> Response:
-        """Add a hook. The secret of its signatures is in this answer, and nowhere else."""
-        check_media_type(request)
-        body = await read_body(request, bytes_max=self._config.json_bytes_max, timeout_s=self._config.body_timeout_s)
-        wish = decode_json(body, _HookBody)
+        """Add a hook. Its signing secret is shown only in this response."""
+        wish = await read_json(request, _HookBody, self._config)
         format_ = None if wish.format == "gitquorum" else wish.format
         made = await self._service.hooks.add(by(request), wish.name, wish.url, wish.repos, format_)
         if refused := not_committed(made.outcome):
@@ -109,7 +105,7 @@ class HookRoutes:
         return answer(HookMade(name=wish.name, target=made.hook.target, repos=list(made.hook.repos), secret=made.secret), 201)
 
     async def remove(self, request: Request, hook: HookPath) -> Response:
-        """Remove a hook. Events that wait are not sent."""
+        """Remove a hook. Pending events are discarded."""
         return changed_answer(await self._service.hooks.remove(by(request), hook))
 
     async def test(self, request: Request, hook: HookPath) -> Response:

@@ -1,13 +1,13 @@
 """``/repos/…/rename`` and ``/-/trash``. Paths in the trash take ids, because several deleted repositories may share a name."""
 
-from typing import Annotated, Any, TypeVar
+from typing import Annotated, Any
 
 import msgspec
 from fastapi import APIRouter, Depends, Request, Response
 
 from api.authorization import by
 from api.rest.answers import answer, link_next
-from api.rest.bodies import check_media_type, decode_json, read_body
+from api.rest.bodies import read_json
 from api.rest.openapi import BODY_PROBLEMS, READ_PROBLEMS, WRITE_PROBLEMS, body_of, documented
 from api.rest.outcomes import note, raise_aborted, unsettled
 from api.rest.parameters import REPO_ID_NOT, REPO_ID_PATTERN, Cursor, Limit, Name, only, read_cursor, write_cursor
@@ -22,8 +22,6 @@ from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.model.names import RepositoryName
 
 TRASH = "/-/trash"
-
-T = TypeVar("T")
 
 
 class _Rename(msgspec.Struct, forbid_unknown_fields=True):
@@ -53,8 +51,6 @@ SETTINGS_BODY = _body("EditTrash", {"days": 7}, days={"type": "integer", "minimu
 
 
 class NameRoutes:
-    """Holds the route handlers, and the ``router`` that the application includes."""
-
     def __init__(self, service: Service, config: Config) -> None:
         self._service = service
         self._config = config
@@ -81,8 +77,8 @@ class NameRoutes:
             )
 
     async def rename(self, request: Request, name: Name) -> Response:
-        """Rename a repository, or transfer it to another owner. The old name leads to it until that name is taken."""
-        asked = await self._read(request, _Rename)
+        """Rename a repository, or transfer it to another owner. The old name keeps working until it is reused."""
+        asked = await read_json(request, _Rename, self._config)
         new = RepositoryName.new(asked.to)
         outcome = await self._service.names.rename(name, new, by=by(request), keep_access=asked.keep_access)
         return self._answer(request, name, outcome)
@@ -100,25 +96,20 @@ class NameRoutes:
         return answer(page, headers=link_next(request, cursor=following, limit=limit) if following else None)
 
     async def configure(self, request: Request) -> Response:
-        """Set how long repositories are kept that are deleted from now on."""
-        days = (await self._read(request, _Settings)).days
+        """Set how long the trash keeps repositories. It applies only to later deletions."""
+        days = (await read_json(request, _Settings, self._config)).days
         await self._service.names.set_trash_days(days, by=by(request))
         return answer(TrashSettings(days=days))
 
     async def undelete(self, request: Request, name: Name) -> Response:
-        """Bring a repository back from the trash, with its settings. The path has its id."""
-        to = (await self._read(request, _Undelete)).to
+        """Bring a repository back from the trash, with its settings. The path takes its id, not its name."""
+        to = (await read_json(request, _Undelete, self._config)).to
         new = None if to is msgspec.UNSET else RepositoryName.new(to)
         return self._answer(request, name, await self._service.names.undelete(name.key, new, by=by(request)))
 
     async def purge(self, request: Request, name: Name) -> Response:
-        """Erase a repository in the trash. This cannot be undone. The path has its id."""
+        """Erase a repository in the trash. This cannot be undone. The path takes its id, not its name."""
         return self._answer(request, name, await self._service.names.purge(name.key, by=by(request)))
-
-    async def _read(self, request: Request, shape: type[T]) -> T:
-        check_media_type(request)
-        body = await read_body(request, bytes_max=self._config.json_bytes_max, timeout_s=self._config.body_timeout_s)
-        return decode_json(body, shape)
 
     def _answer(self, request: Request, name: RepositoryName, outcome: Outcome | None) -> Response:
         note(request, outcome)

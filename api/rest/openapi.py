@@ -11,7 +11,7 @@ from fastapi import FastAPI
 from fastapi.openapi.utils import get_openapi
 from pydantic import BaseModel
 
-from api.etags import ASK_AGAIN
+from api.etags import REVALIDATE
 from api.problems import CONTENT_TYPE, KINDS
 from api.rest.parameters import REPO_ID_NOT, REPO_ID_PATTERN
 from api.rest.schemas.common import DIGEST, TXN
@@ -28,29 +28,29 @@ WRITE_PROBLEMS = ("quorum-not-reached", "no-answer", "storage-failed", *COMMON_P
 BODY_PROBLEMS = ("malformed-json", "body-too-large", "unsupported-media-type", "key-reused")
 
 HEADERS: Mapping[str, tuple[str, str]] = {
-    "X-Request-Id": ("The request's own id if it sent a sane one, else a new one.", "4f1d2a9c0b7e6d53"),
+    "X-Request-Id": ("The id that the request sent, if it is valid, or else a new one.", "4f1d2a9c0b7e6d53"),
     "X-Gitquorum-Version": ("Number of committed changes of the repository.", "42"),
-    "X-Gitquorum-Digest": ("Hash chained over those changes.", DIGEST),
+    "X-Gitquorum-Digest": ("The chained hash of the repository's committed changes.", DIGEST),
     "X-Gitquorum-Consistency": ("How fresh this answer is: linearizable, bounded=SECONDS or local.", "linearizable"),
     "Link": ("The next page, rel=next; absent on the last one.", '</repos?cursor=YWxpY2U&limit=100>; rel="next"'),
-    "Location": ("Where the outcome will be.", f"/transactions/{TXN}?repo=alice/project&base=41"),
+    "Location": ("The URL at which to check the outcome.", f"/transactions/{TXN}?repo=alice/project&base=41"),
     "Retry-After": ("Seconds after which to try again.", "2"),
-    "ETag": ("Names this body; send it as If-None-Match.", 'W/"5d41402abc4b2a76b9719d911017c592"'),
-    "Cache-Control": ("A client may keep the answer, and has to ask again before each use.", ASK_AGAIN),
+    "ETag": ("Identifies this body. Send it in If-None-Match to revalidate.", 'W/"5d41402abc4b2a76b9719d911017c592"'),
+    "Cache-Control": ("A client may cache the response, but must revalidate it before each use.", REVALIDATE),
 }
 
 IF_NONE_MATCH = {
     "name": "If-None-Match",
     "in": "header",
     "required": False,
-    "description": "The ETag of an answer that the client has kept. If the body is still the same: 304.",
+    "description": "The ETag of a cached response. If the body is unchanged, the status is 304.",
     "schema": {"type": "string"},
 }
 
-DESCRIPTION = """A cluster of Git servers in which every write is on a quorum of nodes before the client hears "ok".
+DESCRIPTION = """A cluster of Git servers in which every write is on a quorum of nodes before it is acknowledged.
 
-Any node takes any request. Errors are `application/problem+json` (RFC 9457). Every answer has an `X-Request-Id`.
-Repositories themselves are cloned from and pushed to at `/{owner}/{repo}.git` with any git.
+Any node accepts any request. Errors are `application/problem+json` (RFC 9457). Every answer has an `X-Request-Id`.
+Any git client can clone and push at `/{owner}/{repo}.git`.
 """
 
 Responses = dict[int | str, dict[str, Any]]
@@ -93,7 +93,7 @@ def documented(
 def with_etag(responses: Responses) -> Responses:
     """Adds the caching headers and the 304 response to the ``responses`` of a cacheable read."""
     headers = responses[200]["headers"] | {name: _header(name) for name in ("ETag", "Cache-Control")}
-    unchanged = {"description": "The body is the one that If-None-Match names.", "headers": headers}
+    unchanged = {"description": "The body matches If-None-Match.", "headers": headers}
     return {**responses, 200: {**responses[200], "headers": headers}, 304: unchanged}
 
 
@@ -115,20 +115,20 @@ def create_body() -> dict[str, Any]:
                 "pattern": REPO_ID_PATTERN,
                 "not": REPO_ID_NOT,
                 "maxLength": 129,
-                "description": "owner/name. Both: a letter or digit, then up to 63 letters, digits, '.', '_' or '-'; no "
-                "'..', not ending in .git, .lock or a dot. From cluster level 2, the name may also begin with '.' or '_'. "
-                "Names that differ only by case are one name.",
+                "description": "owner/name. Each is a letter or digit and up to 63 letters, digits, '.', '_' or '-', without "
+                "'..', and not ending in .git, .lock or a dot. From cluster level 2, the name may also begin with '.' or '_'. "
+                "Names are case-insensitive.",
             },
             "head": {
                 "anyOf": [{"type": "string", "pattern": "^refs/heads/.", "maxLength": 1024}, {"type": "null"}],
-                "description": "The branch HEAD shall name; refs/heads/main if it is not given.",
+                "description": "The default branch. If omitted, it is refs/heads/main.",
             },
             "from": {
                 "anyOf": [
                     {"type": "string", "pattern": REPO_ID_PATTERN, "not": REPO_ID_NOT, "maxLength": 129},
                     {"type": "null"},
                 ],
-                "description": "The repository to fork; not together with head. It takes write on that one.",
+                "description": "The repository to fork, on which the caller needs write. Cannot be combined with head.",
             },
         },
         "example": {"repo_id": "alice/project"},

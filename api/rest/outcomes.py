@@ -67,7 +67,7 @@ def raise_aborted(outcome: Outcome) -> NoReturn:
     reason = outcome.reason or "quorum not reached"
     raise problem(
         "quorum-not-reached",
-        f"{reason[:1].upper()}{reason[1:]}. Nothing was changed, for certain; send it again.",
+        f"{reason[:1].upper()}{reason[1:]}. Nothing was changed; it is safe to try again.",
         transaction_id=outcome.txn,
         quorum=outcome.quorum,
         voters=outcome.voters,

@@ -11,7 +11,7 @@ from fastapi import APIRouter, Depends, Path, Query, Request, Response
 from api.authorization import by, client_of
 from api.freshness import position_headers
 from api.rest.answers import answer, link_next
-from api.rest.bodies import check_media_type, decode_json, read_body
+from api.rest.bodies import read_json
 from api.rest.openapi import BODY_PROBLEMS, READ_PROBLEMS, WRITE_PROBLEMS, body_of, documented
 from api.rest.parameters import Cursor, Fresh, Limit, Name, only, read_cursor, write_cursor
 from api.rest.schemas.outposts import Conflict, ConflictPage, OutpostInfo, OutpostPage
@@ -29,7 +29,7 @@ from node.protocol.outpost_reports import OutpostReport
 _ONE = "/repos/{owner}/{repo}"
 
 Region = Annotated[str, Path(description="The outpost's region.", pattern=REGION_PATTERN, examples=["eu"])]
-AcceptLoss = Annotated[bool, Query(description="Remove it at once, with its pushes that are not home. Only for operators.")]
+AcceptLoss = Annotated[bool, Query(description="Remove it at once, losing its unsent pushes. Only for operators.")]
 
 
 class _Settings(msgspec.Struct, forbid_unknown_fields=True):
@@ -43,8 +43,8 @@ SETTINGS_BODY = body_of(
         "type": "object",
         "additionalProperties": False,
         "properties": {
-            "writes": {"enum": list(get_args(Writes)), "description": "When it takes pushes. At first: cut-off."},
-            "policy": {"enum": list(get_args(Policy)), "description": "How conflicts are decided. At first: keep-both."},
+            "writes": {"enum": list(get_args(Writes)), "description": "When it accepts pushes. Initially cut-off."},
+            "policy": {"enum": list(get_args(Policy)), "description": "How conflicts are decided. Initially keep-both."},
         },
         "example": {"writes": "always", "policy": "keep-both"},
     }
@@ -52,8 +52,6 @@ SETTINGS_BODY = body_of(
 
 
 class OutpostRoutes:
-    """The outpost routes. The application includes ``router``."""
-
     def __init__(self, service: Service, config: Config) -> None:
         self._service = service
         self._config = config
@@ -103,21 +101,19 @@ class OutpostRoutes:
             )
 
     async def index(self, name: Name) -> Response:
-        """A repository's outposts, from what this node knows. It also answers while it is cut off."""
+        """List a repository's outposts as this node knows them. This also works while the node is cut off."""
         return self._of(name)
 
     async def configure(self, request: Request, name: Name, region: Region) -> Response:
         """Add an outpost, or change its settings. Clients use a new one as soon as its state is active."""
-        check_media_type(request)
-        body = await read_body(request, bytes_max=self._config.json_bytes_max, timeout_s=self._config.body_timeout_s)
-        asked = decode_json(body, _Settings)
+        asked = await read_json(request, _Settings, self._config)
         await self._service.outposts.configure(
             name, region, by=by(request), writes=asked.writes or None, policy=asked.policy or None
         )
         return self._of(name)
 
     async def remove(self, request: Request, name: Name, region: Region, accept_loss: AcceptLoss = False) -> Response:
-        """Begin to remove an outpost. It takes no more pushes, and leaves the list once all its pushes are home.
+        """Begin to remove an outpost. It stops accepting pushes, and is removed once it has sent them all home.
 
         With accept_loss, the outpost's own id may stand for the repository's name."""
         await self._service.outposts.remove(name, region, by=by(request), accept_loss=accept_loss)

@@ -47,7 +47,7 @@ ConsistencyHeader = Annotated[
     str | None,
     Header(
         alias=CONSISTENCY_HEADER,
-        description="How fresh a read must be; the node's setting decides where it is not given.",
+        description="How fresh the read must be. The default is the node's setting.",
         json_schema_extra={"anyOf": [*CONSISTENCY_SCHEMAS, {"type": "null"}]},
     ),
 ]
@@ -56,7 +56,7 @@ MinVersionHeader = Annotated[
     str | None,
     Header(
         alias=MIN_VERSION_HEADER,
-        description="A version that the reader has seen already: nothing older is served.",
+        description="The oldest version to serve, usually the newest that the client has seen.",
         json_schema_extra={"pattern": "^[0-9]{1,16}$", "example": "42"},
     ),
 ]
@@ -74,8 +74,8 @@ Fresh = Annotated[Freshness, Depends(freshness)]
 Cursor = Annotated[
     str | None, Query(max_length=CURSOR_LENGTH_MAX, description="From ``next`` or the Link header of the page before.")
 ]
-Limit = Annotated[int, Query(ge=1, le=PAGE_MAX, description="How many at most.")]
-HistoryLimit = Annotated[int, Query(ge=1, le=HISTORY_PAGE_MAX, description="How many at most.")]
+Limit = Annotated[int, Query(ge=1, le=PAGE_MAX, description="The maximum number of items.")]
+HistoryLimit = Annotated[int, Query(ge=1, le=HISTORY_PAGE_MAX, description="The maximum number of items.")]
 Since = Annotated[int, Query(ge=0, le=VERSION_MAX, description="Show changes after this version.")]
 
 KeyHeader = Annotated[
@@ -106,7 +106,7 @@ def only(*names: str) -> Callable[[Request], Awaitable[None]]:
         for name, _ in request.query_params.multi_items():
             if name not in names:
                 known = ", ".join(names) or "none"
-                raise problem("invalid-request", f"The query has an unknown parameter; known here: {known}.")
+                raise problem("invalid-request", f"The query has an unknown parameter. Allowed parameters: {known}.")
             if name in seen:
                 raise problem("invalid-request", f"The query has {name} twice.")
             seen.add(name)
@@ -127,5 +127,5 @@ def read_cursor(cursor: str | None) -> str:
     except ValueError:  # errors of binascii and Unicode are ValueErrors
         text = ""
     if not text or write_cursor(text) != cursor:
-        raise problem("invalid-request", "The cursor is not one that this API gave.")
+        raise problem("invalid-request", "The cursor is not valid. Use one from an earlier response.")
     return text

@@ -23,13 +23,11 @@ class Quota(BaseModel):
 
     model_config = example({"name": "alice/project", "used_bytes": 48_211, "quota_bytes": 1_073_741_824})
     name: str
-    used_bytes: int = Field(description="One copy of the packs, their indexes and the large files.")
-    quota_bytes: int | None = Field(description="null: no quota.")
+    used_bytes: int = Field(description="The size of one copy of the packs, their indexes and the large files.")
+    quota_bytes: int | None = Field(description="Null if there is no quota.")
 
 
 class QuotaRoutes:
-    """Holds the route handlers, and the ``router`` that the application includes."""
-
     def __init__(self, service: Service) -> None:
         self._service = service
         self.router = APIRouter(tags=["access"], route_class=TaggedRoute, dependencies=[Depends(only())])

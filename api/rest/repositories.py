@@ -15,7 +15,7 @@ from api.authorization import by, client_of, is_admin, visitor
 from api.freshness import CONSISTENCY_HEADER, DIGEST_HEADER, VERSION_HEADER, Freshness, position_headers
 from api.problems import problem
 from api.rest.answers import answer, link_next, read_headers
-from api.rest.bodies import check_media_type, decode_json, read_body
+from api.rest.bodies import read_json
 from api.rest.histories import history_page
 from api.rest.idempotency import Content, KeyMemory, check_outcome
 from api.rest.openapi import BODY_PROBLEMS, FRESHNESS_PROBLEMS, READ_PROBLEMS, WRITE_PROBLEMS, body_of, create_body, documented
@@ -96,8 +96,6 @@ SWEEP_BODY = {
 
 
 class RepositoryRoutes:
-    """Holds the route handlers, and the ``router`` that the application includes."""
-
     def __init__(self, service: Service, config: Config) -> None:
         self._service = service
         self._config = config
@@ -200,11 +198,9 @@ class RepositoryRoutes:
     # ------------------------------------------------------------ writes
 
     async def create(self, request: Request, idempotency_key: KeyHeader = None) -> Response:
-        """Create a repository, or with ``from`` a fork. Answered when a quorum of nodes has it on disk."""
+        """Create a repository, or with ``from`` a fork. Responds once a quorum of nodes has it on disk."""
         key = key_of(request)
-        check_media_type(request)
-        body = await read_body(request, bytes_max=self._config.json_bytes_max, timeout_s=self._config.body_timeout_s)
-        asked = decode_json(body, CreateRepository)
+        asked = await read_json(request, CreateRepository, self._config)
         restoring = (key or "").startswith(RESTORE_KEY_PREFIX) and is_admin(self._service.access, request)
         name = RepositoryName.parse(asked.repo_id) if restoring else RepositoryName.new(asked.repo_id)
         head = None if asked.head is None else _branch(asked.head)
@@ -242,14 +238,14 @@ class RepositoryRoutes:
             case OutcomeKind.REJECTED:
                 raise problem(
                     "repository-exists",
-                    f"{name} cannot be created: {outcome.reason}. Names that differ only by case are one name.",
+                    f"{name} cannot be created: {outcome.reason}. Names are case-insensitive.",
                     repo_id=str(name),
                 )
 
     async def delete(
         self, request: Request, name: Name, idempotency_key: KeyHeader = None, permanent: Permanent = "false"
     ) -> Response:
-        """Delete a repository: into the trash if the cluster has one. Otherwise its refs are gone, and its history stays."""
+        """Move a repository to the trash. If the cluster has no trash, its refs are deleted and only its history is kept."""
         key = key_of(request)
         content = Content(ChangeKind.DELETE, requested_name(name).key)
         self._keys.check(_of(request, key), content)
@@ -270,9 +266,7 @@ class RepositoryRoutes:
 
     async def edit(self, request: Request, name: Name) -> Response:
         """Change the default branch. Rights and all other settings are at ``/access``."""
-        check_media_type(request)
-        body = await read_body(request, bytes_max=self._config.json_bytes_max, timeout_s=self._config.body_timeout_s)
-        head = _branch(decode_json(body, EditRepository).head)
+        head = _branch((await read_json(request, EditRepository, self._config)).head)
         outcome = await self._service.set_head(name, head, by=by(request))
         note(request, outcome)
         match outcome.kind:
@@ -283,13 +277,12 @@ class RepositoryRoutes:
             case OutcomeKind.ABORTED:
                 raise_aborted(outcome)
             case OutcomeKind.REJECTED:
-                raise problem("invalid-request", f"{name} stays as it is: {outcome.reason}.")
+                raise problem("invalid-request", f"{name} was not changed: {outcome.reason}.")
 
     async def sweep(self, request: Request, name: Name) -> Response:
-        """Begin to remove the objects that no ref reaches. Pushes go on. ``GET`` on this path says when it has ended."""
-        check_media_type(request)
-        body = await read_body(request, bytes_max=self._config.json_bytes_max, timeout_s=self._config.body_timeout_s)
-        outcome = await self._service.mark(name, by=by(request), now=decode_json(body, SweepRepository).now)
+        """Start removing unreachable objects. Pushes continue meanwhile. ``GET`` on this path shows whether it has finished."""
+        now = (await read_json(request, SweepRepository, self._config)).now
+        outcome = await self._service.mark(name, by=by(request), now=now)
         note(request, outcome)
         match outcome.kind:
             case OutcomeKind.COMMITTED:
@@ -303,7 +296,7 @@ class RepositoryRoutes:
             case OutcomeKind.ABORTED:
                 raise_aborted(outcome)
             case OutcomeKind.REJECTED:
-                raise problem("invalid-request", f"{name} is not swept: {outcome.reason}.")
+                raise problem("invalid-request", f"{name} was not swept: {outcome.reason}.")
 
     # ------------------------------------------------------------ reads
 
@@ -315,7 +308,7 @@ class RepositoryRoutes:
         return await self._service.read(name, fresh.consistency, fresh.at_least, client=client)
 
     async def index(self, request: Request, cursor: Cursor = None, limit: Limit = 100) -> Response:
-        """Existing repositories, each as one of its voters knows it (always local). Version 0: no voter answers."""
+        """List repositories, each from a local read on one of its voters. The version is 0 if no voter answers."""
         after = read_cursor(cursor)
         if after:
             _check_cursor_key(after)
@@ -383,7 +376,7 @@ class RepositoryRoutes:
         cursor: Cursor = None,
         limit: Limit = 100,
     ) -> Response:
-        """Refs in the order of their names. Pages of one listing may show different versions; each says which."""
+        """Refs in the order of their names. Pages of one listing may show different versions; each states its own."""
         after = read_cursor(cursor)
         register = await self._read(request, name, fresh)
         if len(register.refs) > REFS_INLINE_MAX:
@@ -495,4 +488,4 @@ def _check_cursor_key(after: str) -> None:
     try:
         check_repo_id(after)
     except ValueError as error:
-        raise problem("invalid-request", "The cursor is not one that this API gave.") from error
+        raise problem("invalid-request", "The cursor is not valid. Use one from an earlier response.") from error

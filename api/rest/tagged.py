@@ -9,7 +9,7 @@ from typing import Any
 from fastapi import Request, Response
 from fastapi.routing import APIRoute
 
-from api.etags import ASK_AGAIN, etag_of, is_kept
+from api.etags import REVALIDATE, etag_of, is_cached
 from api.rest.openapi import IF_NONE_MATCH, with_etag
 
 
@@ -34,7 +34,7 @@ class TaggedRoute(APIRoute):
 
 def _tagged(request: Request, answer: Response) -> Response:
     etag = etag_of(answer.body)
-    answer.headers.update({"etag": etag, "cache-control": ASK_AGAIN})
-    if not is_kept(request, etag):
+    answer.headers.update({"etag": etag, "cache-control": REVALIDATE})
+    if not is_cached(request, etag):
         return answer
     return Response(None, 304, {name: value for name, value in answer.headers.items() if not name.startswith("content-")})

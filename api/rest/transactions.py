@@ -27,19 +27,17 @@ TxnPath = Annotated[str, Path(examples=["tx-01jd6w0v9k"], json_schema_extra={"pa
 RepoQuery = Annotated[
     str | None,
     Query(
-        description="The transaction's repository; only with base.",
+        description="The transaction's repository. Requires base.",
         json_schema_extra={"pattern": REPO_ID_PATTERN, "not": REPO_ID_NOT},
     ),
 ]
 BaseQuery = Annotated[
     int | None,
-    Query(ge=0, le=VERSION_MAX, description="The version on which it was proposed, exactly as the node has named it."),
+    Query(ge=0, le=VERSION_MAX, description="The version on which it was proposed, exactly as the node reported it."),
 ]
 
 
 class TransactionRoutes:
-    """Holds the route handlers, and the ``router`` that the application includes."""
-
     def __init__(self, service: Service) -> None:
         self._service = service
         self.router = APIRouter(tags=["transactions"], route_class=TaggedRoute)
@@ -58,19 +56,19 @@ class TransactionRoutes:
 
     async def show(self, request: Request, transaction_id: TxnPath, repo: RepoQuery = None, base: BaseQuery = None) -> Response:
         """Outcome, votes with their reasons, and where the time went. With ``repo`` and ``base``, as in the address that comes
-        with an unknown outcome, any node tells the outcome even if no record is left."""
+        with an unknown outcome, any node reports the outcome even if no record is left."""
         admin = is_admin(self._service.access, request)
         record = await find(self._service, by(request), check_txn_id(transaction_id), base_of(repo, base), admin=admin)
         if record is None:
             raise problem("transaction-absent")
         headers = {CONSISTENCY_HEADER: Consistency.LOCAL.value, **position_headers(record.position)}
-        if record.outcome is OutcomeKind.COMMITTED and is_outposts(self._service.access, record):
+        if record.outcome is OutcomeKind.COMMITTED and is_at_outpost(self._service.access, record):
             headers = {CONSISTENCY_HEADER: Consistency.LOCAL.value}
             return answer(state_of(record).model_copy(update={"outcome": "outpost"}), headers=headers)
         return answer(state_of(record), headers=headers)
 
 
-def is_outposts(access: AccessControl, record: TransactionRecord) -> bool:
+def is_at_outpost(access: AccessControl, record: TransactionRecord) -> bool:
     return access.snapshot.lists.home_id(record.repository) != record.repository
 
 
@@ -81,7 +79,7 @@ async def find(service: Service, by: Credential, txn: TxnId, base: Base | None, 
     record = await service.transaction(txn, by=by, earlier=admin)
     if base is not None:
         open_there = record is None or (record.outcome is OutcomeKind.UNKNOWN and record.repository == base.repository)
-        return _together(record, await service.outcome_at(txn, base, by=by)) if open_there else record
+        return _with_outcome(record, await service.outcome_at(txn, base, by=by)) if open_there else record
     if record is None:
         await _confirm_rights(service.access, by)
         if service.access.snapshot is not judged_by:
@@ -104,11 +102,11 @@ def base_of(repo: str | None, version: int | None) -> Base | None:
     return Base(RepositoryName.parse(repo).key, version)
 
 
-def _together(record: TransactionRecord | None, told: TransactionRecord | None) -> TransactionRecord | None:
+def _with_outcome(record: TransactionRecord | None, found: TransactionRecord | None) -> TransactionRecord | None:
     """Completes the record of an unknown outcome with the outcome that was derived from its base."""
-    if record is None or told is None or told.outcome is OutcomeKind.UNKNOWN:
-        return record or told
-    return replace(record, outcome=told.outcome, position=told.position, reason=told.reason, settled_by=told.settled_by)
+    if record is None or found is None or found.outcome is OutcomeKind.UNKNOWN:
+        return record or found
+    return replace(record, outcome=found.outcome, position=found.position, reason=found.reason, settled_by=found.settled_by)
 
 
 def _timed(vote: VoterReport) -> TimedVote:

@@ -9,7 +9,7 @@ from api.authorization import by, client_of
 from api.freshness import CONSISTENCY_HEADER, DIGEST_HEADER, VERSION_HEADER, VERSION_MAX, position_headers
 from api.problems import problem
 from api.rest.answers import answer, link_next, read_headers
-from api.rest.bodies import check_media_type, decode_json, read_body
+from api.rest.bodies import read_json
 from api.rest.openapi import BODY_PROBLEMS, FRESHNESS_PROBLEMS, WRITE_PROBLEMS, body_of, documented
 from api.rest.outcomes import committed, note, raise_aborted, unsettled
 from api.rest.parameters import Fresh, Limit, Name, only
@@ -28,8 +28,6 @@ Until = Annotated[int, Query(ge=0, le=VERSION_MAX, description="The newest versi
 
 
 class UndoRoutes:
-    """Holds the route handlers, and the ``router`` that the application includes."""
-
     def __init__(self, service: Service, config: Config) -> None:
         self._service = service
         self._config = config
@@ -77,9 +75,7 @@ class UndoRoutes:
 
     async def restore(self, request: Request, name: Name) -> Response:
         """Give a ref a former value. This is a push: protection, pre_receive and webhooks apply."""
-        check_media_type(request)
-        body = await read_body(request, bytes_max=self._config.json_bytes_max, timeout_s=self._config.body_timeout_s)
-        asked = decode_json(body, RestoreRef)
+        asked = await read_json(request, RestoreRef, self._config)
         update = RefUpdate(RefName(asked.ref), ZERO_OID if asked.expected is None else Oid(asked.expected), Oid(asked.to))
         await self._service.read(name, Consistency.LINEARIZABLE, client=self._client(request))
         try:

@@ -31,14 +31,12 @@ class Voters(BaseModel):
     voters: list[str]
     target: list[str] = Field(description="The voters that placement wants. They differ while the repository is moving.")
     read_replicas: list[str] = Field(description="The nodes of other regions that should keep a copy without a vote.")
-    unreachable: list[str] = Field(description="The voters that this node suspects.")
+    unreachable: list[str] = Field(description="The voters that this node suspects to be down.")
     handovers: int = Field(description="How often its voters have changed.")
     version: int
 
 
 class VoterRoutes:
-    """Holds the route handlers, and the ``router`` that the application includes."""
-
     def __init__(self, service: Service) -> None:
         self._service = service
         self.router = APIRouter(tags=["repositories"], route_class=TaggedRoute)

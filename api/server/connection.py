@@ -63,7 +63,7 @@ class ConnectionPhase(Enum):
     """Waiting for the end of the body."""
     ANSWER = "answer"
     """Waiting for the application's response."""
-    DEAF = "deaf"
+    DISCARDING = "discarding"
     """Waiting for the client to disconnect. Further input is discarded."""
 
 
@@ -108,7 +108,7 @@ class Connections:
         for connection in (*self.served, *self.leaving):
             connection.check(now, crowded)
 
-    def let_go(self, connection: "Connection") -> bool:
+    def release(self, connection: "Connection") -> bool:
         """Frees a refused client's slot at once. Returns False if too many are lingering to let it read its refusal."""
         self.served.discard(connection)
         if len(self.leaving) >= self.limits.leaving_max:
@@ -170,15 +170,15 @@ class Connection(HttpToolsProtocol):
         self._connections.served = self.connections
         self._enter(ConnectionPhase.IDLE)
         if not self._connections.admits():
-            self._refuse("busy", "This node serves as many connections as it may; try again later, or ask another node.")
+            self._refuse("busy", "This node has reached its connection limit; try again later, or ask another node.")
 
     def connection_lost(self, exc: Exception | None) -> None:
         self._connections.leaving.discard(self)
-        self._phase = ConnectionPhase.DEAF
+        self._phase = ConnectionPhase.DISCARDING
         super().connection_lost(exc)
 
     def data_received(self, data: bytes) -> None:
-        if self._phase is ConnectionPhase.DEAF:
+        if self._phase is ConnectionPhase.DISCARDING:
             self.transport.drop(len(data))
             return
         self._unset_keepalive_if_required()
@@ -186,9 +186,9 @@ class Connection(HttpToolsProtocol):
             self._feed(data)
         except httptools.HttpParserUpgrade:
             # Upgrades are ignored (RFC 9110, 7.8). Further data may be in the new protocol, so this is the last request.
-            self._hear_no_more()
+            self._ignore_further_input()
         except httptools.HttpParserError as error:
-            self._misunderstood(error)
+            self._on_parse_error(error)
 
     def eof_received(self) -> bool | None:  # type: ignore[override]
         """Keeps a half-closed connection open for the response, unless the request is incomplete or came from a browser."""
@@ -222,7 +222,7 @@ class Connection(HttpToolsProtocol):
                 if self._head_bytes >= self._limits.header_bytes_max:
                     self._refuse("headers-too-large", f"Headers may be at most {self._limits.header_bytes_max} bytes long.")
                 return
-        if not data or self._phase is ConnectionPhase.DEAF:
+        if not data or self._phase is ConnectionPhase.DISCARDING:
             return
         self._wire_bytes += len(data)
         self.parser.feed_data(data)
@@ -231,7 +231,7 @@ class Connection(HttpToolsProtocol):
 
     def on_message_begin(self) -> None:
         if self._phase is not ConnectionPhase.IDLE:
-            raise ValueError("a request before the last one was answered")
+            raise ValueError("a request arrived before the previous one was answered")
         super().on_message_begin()
         self._enter(ConnectionPhase.HEAD)
 
@@ -268,7 +268,7 @@ class Connection(HttpToolsProtocol):
     def on_response_complete(self) -> None:
         if self._phase is not ConnectionPhase.ANSWER:
             # The rest of the body is not wanted. The connection was closed with the answer, and lingers.
-            self._phase = ConnectionPhase.DEAF
+            self._phase = ConnectionPhase.DISCARDING
             self._leave()
         super().on_response_complete()
         if self._phase is ConnectionPhase.ANSWER and not self.transport.is_closing():
@@ -336,7 +336,7 @@ class Connection(HttpToolsProtocol):
                     connected = self.transport.get_extra_info("socket")
                     at += os.sendfile(connected.fileno(), file.fileno(), at, end - at)
             plug = os.pread(file.fileno(), min(plug_bytes, end - at), at)
-            assert plug or at == end, "the file is shorter than was said"
+            assert plug or at == end, "the file is shorter than its declared size"
             self.transport.write(frame + plug)
             at, frame, begun = at + len(plug), b"", True
         if chunked:
@@ -346,20 +346,20 @@ class Connection(HttpToolsProtocol):
     # ------------------------------------------------------------ refusals
 
     def _refusing(self, slug: str, detail: str) -> ValueError:
-        """Returns the error that a callback raises to stop the parser. ``_misunderstood`` then sends the refusal."""
+        """Returns the error that a callback raises to stop the parser. ``_on_parse_error`` then sends the refusal."""
         self._refusal = (slug, detail)
         return ValueError(detail)
 
-    def _misunderstood(self, error: httptools.HttpParserError) -> None:
+    def _on_parse_error(self, error: httptools.HttpParserError) -> None:
         if self._phase is ConnectionPhase.ANSWER:
-            self._hear_no_more()
+            self._ignore_further_input()
             return
         slug, detail = self._refusal or ("bad-framing", f"The request is not well-formed HTTP/1.1: {error}.")
         self._refuse(slug, detail)
 
-    def _hear_no_more(self) -> None:
+    def _ignore_further_input(self) -> None:
         """Ignores further input, and closes once the current request, which is complete, has been answered."""
-        self._phase = ConnectionPhase.DEAF
+        self._phase = ConnectionPhase.DISCARDING
         self.transport.expects_input = True
         if self.cycle is None or self.cycle.response_complete:
             self.transport.close()
@@ -368,7 +368,7 @@ class Connection(HttpToolsProtocol):
 
     def _refuse(self, slug: str, detail: str) -> None:
         """Sends an error without involving the application, and closes. A response that has already started is aborted."""
-        self._phase = ConnectionPhase.DEAF
+        self._phase = ConnectionPhase.DISCARDING
         if self.transport.is_closing():
             return
         cycle = self.cycle
@@ -387,7 +387,7 @@ class Connection(HttpToolsProtocol):
 
     def _leave(self) -> None:
         """Frees the connection's slot. Lingers if the limit allows, and otherwise aborts the connection."""
-        if self._connections.let_go(self):
+        if self._connections.release(self):
             self.transport.close()
         else:
             self.transport.abort()
@@ -398,7 +398,7 @@ class Connection(HttpToolsProtocol):
         """Closes the connection if the client is too slow. Called by the sweep."""
         if self.transport.overdue(now):
             self.transport.abort()
-        elif self.transport.is_closing() or self._phase in (ConnectionPhase.ANSWER, ConnectionPhase.DEAF):
+        elif self.transport.is_closing() or self._phase in (ConnectionPhase.ANSWER, ConnectionPhase.DISCARDING):
             return
         elif self._phase is ConnectionPhase.BODY:
             self._check_body(now)
@@ -461,11 +461,11 @@ def framing_flaw(method: bytes, version: str, headers: Iterable[tuple[bytes, byt
     if version not in ("1.0", "1.1"):
         return "Use HTTP/1.1."
     if method == b"CONNECT":
-        return "This is no proxy."
+        return "This server is not a proxy."
     hosts = [value for name, value in headers if name == b"host"]
     if len(hosts) > 1 or (version == "1.1" and not hosts):
         return "Send exactly one Host header."
     codings = [value for name, value in headers if name == b"transfer-encoding"]
     if codings and (version == "1.0" or [coding.lower() for coding in codings] != [b"chunked"]):
-        return "The only transfer coding is chunked, once, in HTTP/1.1."
+        return "The only supported Transfer-Encoding is a single chunked, over HTTP/1.1."
     return None

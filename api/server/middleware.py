@@ -82,13 +82,13 @@ class RequestMiddleware:
                 check_accept(scope)
             await self._app(scope, receive, answer)
         except ClientDisconnect:
-            log_entry.tell("left")
+            log_entry.record("left")
         except asyncio.CancelledError:
-            log_entry.tell("failed", "this node is stopping")
+            log_entry.record("failed", "this node is stopping")
             raise
         except Exception as error:
             if log_entry.status:
-                log_entry.tell("failed", "the answer broke off")
+                log_entry.record("failed", "the response was interrupted")
                 raise  # the response has started, so let uvicorn log the error and drop the connection
             await self._explain(error, scope)(scope, receive, answer)
         finally:
@@ -182,11 +182,11 @@ def check_accept(scope: Scope) -> None:
     """Raises ``Problem`` (406) if the client wants no JSON at all."""
     given = [value.decode("latin-1") for name, value in scope["headers"] if name == b"accept"]
     ranges = [part for value in given for part in value.split(",") if part.strip()]
-    if ranges and not any(_takes_json(part) for part in ranges):
+    if ranges and not any(_accepts_json(part) for part in ranges):
         raise problem("not-acceptable")
 
 
-def _takes_json(media_range: str) -> bool:
+def _accepts_json(media_range: str) -> bool:
     media, *parameters = (part.strip().lower() for part in media_range.split(";"))
     refused = any(re.fullmatch(r"q\s*=\s*0(\.0*)?", parameter) for parameter in parameters)
     return media in ("*/*", "application/*", "application/json", "application/problem+json") and not refused

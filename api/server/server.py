@@ -223,14 +223,14 @@ class FrontServer(uvicorn.Server):
             return
         loop = asyncio.get_running_loop()
         for number in (signal.SIGTERM, signal.SIGINT):
-            loop.add_signal_handler(number, self._ask_to_exit)
+            loop.add_signal_handler(number, self._on_signal)
         try:
             yield
         finally:
             for number in (signal.SIGTERM, signal.SIGINT):
                 loop.remove_signal_handler(number)
 
-    def _ask_to_exit(self) -> None:
+    def _on_signal(self) -> None:
         self.signalled = True
         self._exit()
 

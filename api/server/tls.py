@@ -38,13 +38,13 @@ class TlsLayer(asyncio.Protocol, asyncio.Transport):
         self._incoming, self._outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
         self._tls = context.wrap_bio(self._incoming, self._outgoing, server_side=True)
         self._inner: asyncio.Transport
-        self._greeted = False
+        self._established = False
         """Whether the handshake is complete."""
         self._early = bytearray()
         """Output that was written before the handshake completed, which is an error response."""
         self._ending = False
         """Whether ``write_eof`` was called."""
-        self._heard_all: bool | None = None
+        self._open_after_eof: bool | None = None
         """``None`` until the client's input ends; then whether the connection stays open for the response."""
 
     # ------------------------------------------------------------ the socket's events
@@ -62,7 +62,7 @@ class TlsLayer(asyncio.Protocol, asyncio.Transport):
         if self._peers is not None and not self._choose_context(self._peers, data):
             return
         try:
-            received, ended = self._decrypted() if self._greeted or self._greet() else (b"", False)
+            received, ended = self._decrypted() if self._established or self._handshake() else (b"", False)
         except ssl.SSLError as error:
             self._give_up(error)
             return
@@ -77,9 +77,9 @@ class TlsLayer(asyncio.Protocol, asyncio.Transport):
 
     def eof_received(self) -> bool:
         """Handles the end of input, whether signaled by TLS or only by TCP. HTTP itself detects truncated messages."""
-        if self._heard_all is None:
-            self._heard_all = bool(self._connection.eof_received())
-        return self._heard_all
+        if self._open_after_eof is None:
+            self._open_after_eof = bool(self._connection.eof_received())
+        return self._open_after_eof
 
     def pause_writing(self) -> None:
         self._connection.pause_writing()
@@ -103,13 +103,13 @@ class TlsLayer(asyncio.Protocol, asyncio.Transport):
         self._hello.clear()
         return True
 
-    def _greet(self) -> bool:
+    def _handshake(self) -> bool:
         """Continues the handshake. Returns whether it is complete."""
         try:
             self._tls.do_handshake()
         except ssl.SSLWantReadError:
             return False
-        self._greeted = True
+        self._established = True
         self.write(self._early)
         if self._ending:
             self.write_eof()
@@ -142,7 +142,7 @@ class TlsLayer(asyncio.Protocol, asyncio.Transport):
     # ------------------------------------------------------------ the connection's transport
 
     def write(self, data: bytes | bytearray | memoryview) -> None:
-        if not self._greeted:
+        if not self._established:
             self._early += data
             return
         rest = memoryview(data)
@@ -155,16 +155,16 @@ class TlsLayer(asyncio.Protocol, asyncio.Transport):
 
     def write_eof(self) -> None:
         self._ending = True
-        if self._greeted:
-            self._say_goodbye()
+        if self._established:
+            self._send_close_notify()
             self._inner.write_eof()
 
     def close(self) -> None:
-        if self._greeted:
-            self._say_goodbye()
+        if self._established:
+            self._send_close_notify()
         self._inner.close()
 
-    def _say_goodbye(self) -> None:
+    def _send_close_notify(self) -> None:
         """Sends close_notify, without which a client cannot distinguish a clean end from a broken connection."""
         with suppress(ssl.SSLError):  # the client has not sent its own close_notify, and does not have to
             self._tls.unwrap()

@@ -75,17 +75,17 @@ class Call:
                 note(access, who, f"ssh {self.program}", self.name.key, scope, reads=self.right is not Right.WRITE)
             yield exchange
         except (ClientGone, ClientStalled) as gone:
-            log_entry.tell("left", str(gone))
+            log_entry.record("left", str(gone))
             raise Failed(str(gone)) from gone
         except FetchRefused as refused:
-            log_entry.tell("refused", str(refused))
+            log_entry.record("refused", str(refused))
             raise Failed(str(refused)) from refused
         except FAILURES as error:
             log_entry.refuse(problem := problem_of(error))
             log_entry.status, said = problem.kind.status, problem.detail or problem.kind.advice
             raise Failed(not_found(said) if problem.kind.slug == "repository-absent" else said) from error
         except asyncio.CancelledError:
-            log_entry.tell("left", "the connection was closed")
+            log_entry.record("left", "the connection was closed")
             raise
         except Elsewhere:
             log_entry.route = "peer"  # the voter counts it
@@ -93,7 +93,7 @@ class Call:
         except Failed:
             raise
         except Exception as error:
-            log_entry.tell("failed", repr(error))
+            log_entry.record("failed", repr(error))
             raise
         finally:
             ssh_context.request_log.end(log_entry, scope)

@@ -44,10 +44,10 @@ class Channel:
         self._skipping: PktParser | None = None
         self.when_gone: Callable[[], object] | None = None
         self._has_gone = asyncio.Event()
-        self._loop.add_reader(exits, self._went)
+        self._loop.add_reader(exits, self._on_disconnect)
 
     def exit(self, code: int, errors: str = "") -> None:
-        ipc.say(self._exits, ipc.Exit(code, printable_lines(errors)[: ipc.TEXT_MAX]))
+        ipc.send(self._exits, ipc.Exit(code, printable_lines(errors)[: ipc.TEXT_MAX]))
 
     async def delivered(self) -> None:
         """Waits after ``exit`` for the client to leave, because megabytes may still be in flight to a slow client."""
@@ -58,7 +58,7 @@ class Channel:
             async with asyncio.timeout(DELIVERY_S):
                 await self._gone()
 
-    def _went(self) -> None:
+    def _on_disconnect(self) -> None:
         self._loop.remove_reader(self._exits)
         self._has_gone.set()
         if self.when_gone is not None:
@@ -115,9 +115,9 @@ class Channel:
         try:
             async with aclosing(self.pieces(bytes_max, what)) as pieces:
                 async for piece in pieces:
-                    await share.take(len(piece))
+                    await share.charge(len(piece))
                     parser.feed(piece)
-                    while (packet := parser.take()) is not None:
+                    while (packet := parser.next_packet()) is not None:
                         yield packet
         finally:
             self.unread(parser.rest())
@@ -170,7 +170,7 @@ class Channel:
         for piece in pieces:
             try:
                 async with asyncio.timeout(self._config.body_timeout_s):
-                    await self._loop.sock_sendall(self._data, self._behind_skipped(piece))
+                    await self._loop.sock_sendall(self._data, self._without_skipped(piece))
             except TimeoutError:
                 raise ClientStalled(f"the client read nothing for {self._config.body_timeout_s:g} s") from None
             except ConnectionError:
@@ -181,11 +181,11 @@ class Channel:
         """Drops the next output up to its first flush packet, because the client has already received it."""
         self._skipping = PktParser(self._config.fetch_request_bytes_max)
 
-    def _behind_skipped(self, piece: bytes) -> bytes:
+    def _without_skipped(self, piece: bytes) -> bytes:
         if (parser := self._skipping) is None:
             return piece
         parser.feed(piece)
-        while (packet := parser.take()) is not None:
+        while (packet := parser.next_packet()) is not None:
             if packet is Special.FLUSH:
                 self._skipping = None
                 return parser.rest()

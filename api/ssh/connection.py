@@ -13,7 +13,7 @@ from node.access.rules import Credential, identify
 from node.common.logs import Throttle
 from node.common.tasks import Tasks
 from node.ssh import ipc
-from node.ssh.ipc import Broke, Command, Goodbye, Known, Offered, Proved, Word
+from node.ssh.ipc import Broke, Command, Goodbye, Known, Offered, Packet, Proved
 
 IDLE_S = 60.0
 """How long a connection may stay open without a command."""
@@ -40,7 +40,7 @@ class SshConnection:
         self._address = address
         self._ssh_context = ssh_context
         self._access = ssh_context.service.access
-        self._asked = False
+        self._refreshed = False
         self._running = Tasks(door="ssh")
         self._readable = asyncio.Event()
         self._idle_since: float | None = None
@@ -56,13 +56,13 @@ class SshConnection:
     async def run(self, admit: Callable[["SshConnection", str], bool]) -> None:
         """Serves the connection. Once the client has signed in, ``admit`` returns whether there is room for it."""
         try:
-            await self._attend(admit)
+            await self._serve_client(admit)
             self._line.shutdown(socket.SHUT_RDWR)
             await self._running.finished()  # a push that is complete goes on without its client
         finally:
             await self._running.end()
 
-    async def _attend(self, admit: Callable[["SshConnection", str], bool]) -> None:
+    async def _serve_client(self, admit: Callable[["SshConnection", str], bool]) -> None:
         try:
             async with asyncio.timeout(ipc.SIGN_IN_S):
                 by = await self._sign_in()
@@ -72,13 +72,13 @@ class SshConnection:
                 raise _Ended(_CROWDED)
             await self._serve(by)
         except TimeoutError:
-            ipc.say(self._line, Goodbye("nothing was asked for in time"))
+            ipc.send(self._line, Goodbye("timed out waiting for a sign-in or a command"))
         except _Ended as ended:
             if ended.args:
-                ipc.say(self._line, Goodbye(str(ended)))
+                ipc.send(self._line, Goodbye(str(ended)))
 
     def evict(self) -> None:
-        ipc.say(self._line, Goodbye(_CROWDED))
+        ipc.send(self._line, Goodbye(_CROWDED))
         self._line.shutdown(socket.SHUT_RDWR)
 
     def close(self) -> None:
@@ -86,9 +86,9 @@ class SshConnection:
 
     async def _sign_in(self) -> Credential:
         while True:
-            match (await self._hear())[0]:
+            match (await self._receive())[0]:
                 case Offered(fingerprint):
-                    ipc.say(self._line, await self._known(fingerprint))
+                    ipc.send(self._line, await self._known(fingerprint))
                 case Proved(fingerprint):
                     return Credential(key=fingerprint)
                 case _:
@@ -98,13 +98,13 @@ class SshConnection:
         """Looks up an offered key. An expired one signs in, so that its commands can explain. An unsure node never refuses, or
         users would create new keys. Agents offer many keys, so only the first unknown one queries a majority."""
         access = self._access
-        if not access.known or (fingerprint not in access.snapshot.keys and not self._asked):
-            self._asked = True
+        if not access.known or (fingerprint not in access.snapshot.keys and not self._refreshed):
+            self._refreshed = True
             for _ in range(TRIES):
                 if await access.try_refresh():
                     break
             else:
-                raise _Ended("this node cannot ask the others for access rights: try again, or ask another node")
+                raise _Ended("this node cannot confirm access rights with its peers: try again, or use another node")
         if fingerprint not in access.snapshot.keys and access.snapshot.unreadable:
             return Known(False, "This node cannot read every access record. If your key is refused, ask another node.")
         return Known(fingerprint in access.snapshot.keys)
@@ -123,8 +123,8 @@ class SshConnection:
         try:
             async with asyncio.timeout(IDLE_S) as idle:
                 while True:
-                    word, sockets = await self._hear()
-                    if not isinstance(word, Command) or len(sockets) != 2:
+                    message, sockets = await self._receive()
+                    if not isinstance(message, Command) or len(sockets) != 2:
                         raise _Ended
                     idle.reschedule(None)
                     channel = Channel(sockets[0], sockets[1], self._address, self._ssh_context.config)
@@ -132,14 +132,14 @@ class SshConnection:
                         channel.exit(1, "ERROR: this connection has too many commands")
                         channel.close()
                         continue
-                    task = self._running.spawn(commands.run(self._ssh_context, word, by, channel))
+                    task = self._running.spawn(commands.run(self._ssh_context, message, by, channel))
                     channel.when_gone = task.cancel  # cancel the command if its client disconnects (S10)
                     task.add_done_callback(channel.close)
                     task.add_done_callback(ended)
         finally:
             waiting = False
 
-    async def _hear(self) -> tuple[Word, list[socket.socket]]:
+    async def _receive(self) -> tuple[Packet, list[socket.socket]]:
         loop = asyncio.get_running_loop()
         self._readable.clear()
         loop.add_reader(self._line, self._readable.set)
@@ -147,9 +147,9 @@ class SshConnection:
             await self._readable.wait()
         finally:
             loop.remove_reader(self._line)
-        word, sockets = ipc.hear(self._line)
-        if isinstance(word, Broke) and _breaks.admits():
-            log.warning("ssh connection broke", address=self._address, reason=word.reason)
-        if word is None:
+        message, sockets = ipc.receive(self._line)
+        if isinstance(message, Broke) and _breaks.admits():
+            log.warning("ssh connection broke", address=self._address, reason=message.reason)
+        if message is None:
             raise _Ended
-        return word, sockets
+        return message, sockets

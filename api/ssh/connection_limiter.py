@@ -23,7 +23,7 @@ class ConnectionLimiter(Generic[Who]):
         self._lead = lead
         self._clients: dict[Who, tuple[str, float]] = {}
         """Each connection's client and start time."""
-        self._taken: dict[str, list[Who]] = {}
+        self._by_client: dict[str, list[Who]] = {}
         """Each client's connections, oldest first."""
 
     def __len__(self) -> int:
@@ -34,25 +34,25 @@ class ConnectionLimiter(Generic[Who]):
         if len(self) < self._count:
             return True
         self.refused += 1
-        most = max(self._taken.values(), key=len)
-        oldest, leads = most[0], len(most) >= len(self._taken.get(client, ())) + self._lead
+        most = max(self._by_client.values(), key=len)
+        oldest, leads = most[0], len(most) >= len(self._by_client.get(client, ())) + self._lead
         if not leads and monotonic() - self._clients[oldest][1] < self._sure_s:
             return False
         self.leave(oldest)
         oldest.evict()
         return True
 
-    def take(self, who: Who, client: str) -> None:
+    def add(self, who: Who, client: str) -> None:
         self._clients[who] = client, monotonic()
-        self._taken.setdefault(client, []).append(who)
+        self._by_client.setdefault(client, []).append(who)
 
     def leave(self, who: Who) -> None:
         """Releases a connection's slot. It is idempotent."""
         if who in self._clients:
             client, _ = self._clients.pop(who)
-            self._taken[client].remove(who)
-            if not self._taken[client]:
-                del self._taken[client]
+            self._by_client[client].remove(who)
+            if not self._by_client[client]:
+                del self._by_client[client]
 
 
 def network_of(address: str) -> str:

@@ -22,7 +22,7 @@ async def fetch_v2(call: Call) -> None:
     """Serves a protocol v2 fetch, in which each request is independent."""
     ssh_context, channel, bytes_max = call.ssh_context, call.channel, call.ssh_context.config.fetch_request_bytes_max
     async with call.request("refs", shows=False) as exchange:
-        await reads.look(ssh_context.service, exchange, call.name, call.fresh)
+        await reads.for_capabilities(ssh_context.service, exchange, call.name, call.fresh)
         await channel.write([advertise.upload_pack_v2()])
     while await channel.more(SILENT_S) and not channel.ends():
         with Share(ssh_context.budget, bytes_max) as share:
@@ -47,5 +47,5 @@ async def _answer(call: Call, exchange: GitExchange, share: Share, version: int,
     answering = answer_fetch(exchange, call.ssh_context.service, share, version, body, partial(call.read, exchange))
     del body  # drop this reference, so that identical requests can share one copy
     await answering
-    if exchange.log_entry.told:
+    if exchange.log_entry.result:
         raise Failed(exchange.log_entry.reason)

@@ -97,7 +97,7 @@ async def _packets(pieces: AsyncIterator[bytes]) -> AsyncIterator[tuple[bytes, b
     parser = PktParser(_UNLIMITED)
     async for piece in pieces:
         parser.feed(piece)
-        while isinstance(packet := parser.take(), bytes):
+        while isinstance(packet := parser.next_packet(), bytes):
             if not packet.startswith(PADDING):
                 yield packet[:1], packet[1:]
 
@@ -131,7 +131,7 @@ class ForwardedCommands:
                     while (await receive())["type"] != "http.disconnect":
                         pass
 
-    async def _run(self, context: _Context, pieces: AsyncIterator[bytes], send: Send) -> ipc.Word | None:
+    async def _run(self, context: _Context, pieces: AsyncIterator[bytes], send: Send) -> ipc.Packet | None:
         loop = asyncio.get_running_loop()
         (data, their_data), (exits, their_exits) = socket.socketpair(), ipc.pair()
         with data, exits, closing(Channel(their_data, their_exits, context.address, self._ssh_context.config)) as channel:
@@ -149,7 +149,7 @@ class ForwardedCommands:
                 feeding.cancel()
             if command.cancelled():
                 raise ClientDisconnect
-            return ipc.hear(exits)[0]
+            return ipc.receive(exits)[0]
 
     async def _command(self, context: _Context, channel: Channel) -> None:
         try:

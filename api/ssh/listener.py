@@ -37,21 +37,21 @@ log = structlog.get_logger(__name__)
 
 
 class SshListener:
-    """Runs the SSH port if there are ``host_keys``. ``serves`` says whether the node serves reads; ``tell`` gets the state."""
+    """Runs the SSH port if there are ``host_keys``. ``serves`` says if the node serves reads; ``report`` gets the state."""
 
     def __init__(
         self,
         ssh_context: SshContext,
         host_keys: HostKeys | None,
         serves: Callable[[], bool],
-        tell: Callable[[SshState], None],
+        report: Callable[[SshState], None],
     ) -> None:
         config = ssh_context.config
         self._address = config.ssh_host or config.host, config.ssh_port or 0
         self._ssh_context = ssh_context
         self._host_keys = host_keys
         self._serves = serves
-        self._tell = tell
+        self._report = report
         self._state = SshState()
         self._fork_server = ForkServer()
         self._signing_in = ConnectionLimiter[SshConnection](SIGNING_IN_MAX, lead=1, sure_s=SIGN_IN_SURE_S)
@@ -75,7 +75,7 @@ class SshListener:
                 listen(*self._address).close()
             except OSError as error:
                 raise OSError(self._not_listening(error)) from error
-            self._watch.spawn(self._keep(self._host_keys))
+            self._watch.spawn(self._maintain_port(self._host_keys))
         try:
             yield
         finally:
@@ -97,7 +97,7 @@ class SshListener:
 
     # ------------------------------------------------------------ the port
 
-    async def _keep(self, host_keys: HostKeys) -> None:
+    async def _maintain_port(self, host_keys: HostKeys) -> None:
         while self._ends_at is None:
             if host_keys.reload():
                 log.info("new host keys in use", keys=" ".join(host_keys.fingerprints))
@@ -109,7 +109,7 @@ class SshListener:
                 else:
                     log.info("ssh port", state=state.word)
                 self._state = state
-                self._tell(state)
+                self._report(state)
             await asyncio.sleep(POLL_S if self._listener or state.problem else CLOSED_POLL_S)
 
     def _adjust(self, host_keys: HostKeys) -> SshState:
@@ -147,7 +147,7 @@ class SshListener:
             with client:
                 if self._signing_in.make_room(network := network_of(address)):
                     connection = SshConnection(self._fork_server.fork(client, host_keys.private), address, self._ssh_context)
-                    self._signing_in.take(connection, network)
+                    self._signing_in.add(connection, network)
                     self._open.add(connection)
                     self._connections.spawn(connection.run(self._admit)).add_done_callback(partial(self._left, connection))
         except (BlockingIOError, ConnectionError):
@@ -162,7 +162,7 @@ class SshListener:
         self._signing_in.leave(connection)
         if not self._signed_in.make_room(client):
             return False
-        self._signed_in.take(connection, client)
+        self._signed_in.add(connection, client)
         return True
 
     def _left(self, connection: SshConnection, _: object) -> None:

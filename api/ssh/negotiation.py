@@ -13,7 +13,7 @@ from api.git.budget import Share
 from api.git.exchange import GitExchange
 from api.git.fetch_request import BadFetchRequest, Objects
 from api.git.pkt import FLUSH_PKT, PktParser, Special, pkt
-from api.git.upload_pack import look_at
+from api.git.upload_pack import parse_request
 from api.ssh.call import Call
 from node.ports.errors import TooSlow
 from node.ports.objects import Stored
@@ -21,8 +21,8 @@ from node.ports.service import UploadPackRequest, Waiting
 from node.protocol.model.register import Register
 
 NAK = pkt(b"NAK\n")
-ASKED_SHARE = 8
-"""git is called once 1/ASKED_SHARE of all haves are new. Clients send 32 per round, and a process per round would cost too much
+CHECK_SHARE = 8
+"""git is called once 1/CHECK_SHARE of all haves are new. Clients send 32 per round, and a process per round would cost too much
 if they have 100,000 commits that this node lacks. So a have may be acknowledged in a later round."""
 HAVES_MAX = 4096
 """The limit on unchecked haves, and on common ones. Further haves are ignored, which only makes the pack larger."""
@@ -32,25 +32,25 @@ _HAVE = re.compile(rb"have [0-9a-f]{40}")
 
 async def negotiate(call: Call, exchange: GitExchange, register: Register, share: Share) -> bytes:
     """Negotiates until the client sends ``done``. Returns the final request, whose response the client then expects."""
-    dialogue, channel = _Dialogue(call, exchange, register), call.channel
+    negotiation, channel = _Negotiation(call, exchange, register), call.channel
     async with aclosing(
         channel.packets(call.ssh_context.config.fetch_request_bytes_max, "the fetch request", share)
     ) as packets:
         async for packet in packets:
             if packet is Special.FLUSH:
-                await channel.write([await dialogue.flush()])
+                await channel.write([await negotiation.flush()])
             elif isinstance(packet, Special):
-                raise BadFetchRequest("a v0 fetch has no delimiter packets")
+                raise BadFetchRequest("a v0 fetch must not contain delimiter packets")
             elif packet == b"done":
                 break
             else:
-                dialogue.take(packet)
-    if dialogue.deepens:
+                negotiation.add_line(packet)
+    if negotiation.deepens:
         channel.skip_section()
-    return dialogue.request(pkt(b"done"))
+    return negotiation.request(pkt(b"done"))
 
 
-class _Dialogue:
+class _Negotiation:
     def __init__(self, call: Call, exchange: GitExchange, register: Register) -> None:
         self.deepens = False
         """Whether the fetch sets a depth. If so, each of git's responses starts with the list of shallow commits."""
@@ -62,16 +62,16 @@ class _Dialogue:
         self._acknowledges = False
         """Whether the client supports ``multi_ack``. Without it, common commits are acknowledged only at the end."""
         self._common: dict[bytes, None] = {}
-        self._unasked: list[bytes] = []
+        self._unchecked: list[bytes] = []
         self._haves = 0
-        self._said: set[bytes] = set()
+        self._acked: set[bytes] = set()
 
-    def take(self, line: bytes) -> None:
+    def add_line(self, line: bytes) -> None:
         if not self._wanting:
             if not _HAVE.fullmatch(line):
                 raise BadFetchRequest(f"unexpected line: {line[:100]!r}")
-            if max(len(self._unasked), len(self._common)) < HAVES_MAX:
-                self._unasked.append(line)
+            if max(len(self._unchecked), len(self._common)) < HAVES_MAX:
+                self._unchecked.append(line)
             self._haves += 1
             return
         if not self._wants:
@@ -81,25 +81,25 @@ class _Dialogue:
         self._wants += pkt(line)
 
     def request(self, end: bytes) -> bytes:
-        return b"".join((self._wants, FLUSH_PKT, *map(pkt, (*self._common, *self._unasked)), end))
+        return b"".join((self._wants, FLUSH_PKT, *map(pkt, (*self._common, *self._unchecked)), end))
 
     async def flush(self) -> bytes:
         """Returns the reply to a flush packet, which ends either the wants or a round of haves."""
         if self._wanting:
             self._wanting = False
-            return b"".join(map(pkt, (await self._ask(b""))[0])) + FLUSH_PKT if self.deepens else b""
-        if not (self._acknowledges and self._unasked) or len(self._unasked) < min(self._haves / ASKED_SHARE, HAVES_MAX / 2):
+            return b"".join(map(pkt, (await self._call_git(b""))[0])) + FLUSH_PKT if self.deepens else b""
+        if not (self._acknowledges and self._unchecked) or len(self._unchecked) < min(self._haves / CHECK_SHARE, HAVES_MAX / 2):
             return NAK
-        new = [line for line in (await self._ask(FLUSH_PKT))[1] if line.startswith(b"ACK ") and line not in self._said]
-        self._said.update(new)
+        new = [line for line in (await self._call_git(FLUSH_PKT))[1] if line.startswith(b"ACK ") and line not in self._acked]
+        self._acked.update(new)
         self._common |= dict.fromkeys(b"have " + line.split(b" ")[1] for line in new)
-        self._unasked.clear()
+        self._unchecked.clear()
         return b"".join(pkt(line + b"\n") for line in new) + NAK
 
-    async def _ask(self, end: bytes) -> tuple[list[bytes], list[bytes]]:
+    async def _call_git(self, end: bytes) -> tuple[list[bytes], list[bytes]]:
         """Sends the current request to git, and returns the response's lines before and after its flush packet."""
         ssh_context, body = self._call.ssh_context, self.request(end)
-        asked = await look_at(body, 0)
+        asked = await parse_request(body, 0)
         assert isinstance(asked, Objects), "it begins with a want"
         await self._call.check()
         ssh_context.rate_limiter.count(self._exchange.client)
@@ -111,7 +111,7 @@ class _Dialogue:
             async for piece in answer:
                 await asyncio.sleep(0)
                 parser.feed(_bytes(piece))
-                while (packet := parser.take()) is not None:
+                while (packet := parser.next_packet()) is not None:
                     if isinstance(packet, bytes):
                         lines.append(packet)
                     else:

@@ -5,7 +5,7 @@ from typing import Literal
 from starlette.responses import Response
 
 from api.web import forms, keys, sign_in
-from api.web.forms import Fields, NotDone, Typed
+from api.web.forms import Fields, NotDone, SubmittedForm
 from api.web.page_request import Page, PageRequest
 from node.access.edit import TokenExists
 from node.access.records import tokens_of
@@ -21,9 +21,9 @@ MAY: dict[Literal["read", "write", "all"], str] = {
 DAYS = {"7": "a week", "30": "30 days", "90": "90 days", "365": "a year", "never": "until it is revoked"}
 
 
-async def show(req: PageRequest, typed: Typed | None = None) -> Page:
+async def show(req: PageRequest, typed: SubmittedForm | None = None) -> Page:
     """Shows the account. As in REST, only a token with full permissions can list the other tokens."""
-    access, typed = req.service.access, typed or Typed()
+    access, typed = req.service.access, typed or SubmittedForm()
     await access.try_refresh()  # refresh if possible; without a majority, local records are still useful
     who = req.who = await access.require(req.by, Right.FETCH, SELF)
     snapshot, current = access.snapshot, who.name.rpartition("/")[2]
@@ -53,13 +53,13 @@ async def change(req: PageRequest) -> Page | Response:
                 raise NotDone("Not done: only an account can create and revoke tokens here.", 403)
             if (what := fields.get("do", "")) in keys.CHANGES:
                 asked = await keys.CHANGES[what](req, req.who.holder, fields)
-                return asked or forms.onward(f"{req.root}/-/account?done={what}#{what}")
-            return await (_revoke if fields.get("do") == "revoke" else _make)(req, fields)
+                return asked or forms.redirect(f"{req.root}/-/account?done={what}#{what}")
+            return await (_revoke if fields.get("do") == "revoke" else _create)(req, fields)
     except NotDone as why:
-        return await show(req, Typed(fields, why))
+        return await show(req, SubmittedForm(fields, why))
 
 
-async def _make(req: PageRequest, fields: Fields) -> Page:
+async def _create(req: PageRequest, fields: Fields) -> Page:
     """Creates a token. There is no redirect, which would require storing the secret. Resubmitting creates no second token."""
     name, days = fields.get("name", "").strip(), fields.get("days", "")
     may = next((each for each in MAY if each == fields.get("may")), None)
@@ -70,8 +70,8 @@ async def _make(req: PageRequest, fields: Fields) -> Page:
     try:
         made = await req.service.create_token(req.by, wish)
     except TokenExists:
-        said = f"Not done: you have a token {name} already. Choose another name, or revoke that one if you never saw it."
-        raise NotDone(said, 409, "name") from None
+        message = f"Not done: you already have a token named {name}. Choose another name, or revoke it if you never saw it."
+        raise NotDone(message, 409, "name") from None
     forms.check(req, made.outcome, then=f"If {name} appears in the list, revoke it: its secret was never shown.")
     page = req.page("token.html", "Your new token", status=201, tab="account", made=made, MAY=MAY)
     page.secret = True
@@ -82,9 +82,9 @@ async def _revoke(req: PageRequest, fields: Fields) -> Page | Response:
     """Revokes a token, together with the one that it replaced in a rotation, as the CLI does."""
     name = check_token_name(fields.get("name", ""))
     own = req.who.name.rpartition("/")[2] in (name, f"{name}~")
-    said = "Clients that use it lose access. That cannot be undone."
-    said += " You are signed in with it: you need another token to come back." if own else ""
-    if asked := forms.question(req, fields, f"Revoke {name}", said):
+    message = "Clients that use it lose access. That cannot be undone."
+    message += " You are signed in with it: you need another token to come back." if own else ""
+    if asked := forms.question(req, fields, f"Revoke {name}", message):
         return asked
     forms.check(req, await req.service.edit_access(req.by, {req.who.holder: {"tokens": {name: None, f"{name}~": None}}}))
-    return await sign_in.end(req) if own else forms.onward(f"{req.root}/-/account?done=revoke#revoke")
+    return await sign_in.end(req) if own else forms.redirect(f"{req.root}/-/account?done=revoke#revoke")

@@ -38,7 +38,7 @@ class Web:
         self._watchers = authorization.Watchers(64)
         self._ready: asyncio.Task[None] | None = None
 
-    def takes(self, scope: Scope) -> bool:
+    def handles(self, scope: Scope) -> bool:
         path: str = scope["path"]
         if static.has(path):
             return True
@@ -95,7 +95,7 @@ class Web:
             return RedirectResponse(f"{req.links()}{rest}?{query}".removesuffix("?"), 302)
         answer = await address.answer(req)
         if req.found is not None and req.request.method != "POST":  # access may have been revoked during rendering
-            await authorization.may_still_see(req, req.name)
+            await authorization.require_visible(req, req.name)
         return answer
 
 

@@ -51,13 +51,13 @@ async def admit(req: PageRequest, address: Address | None, rate_limiter: RateLim
         await access.require(req.by, right, CLUSTER if on is On.CLUSTER else SELF)
     if address.answer is downloads.archive and not req.signed_in:
         rate_limiter.count_anonymous_archive(req.client)
-    if address.answer is cluster.show and _watches_on(req, watchers):
+    if address.answer is cluster.show and _is_repeat_visit(req, watchers):
         return
     repository = req.found.repository if req.found else ""
     note(access, req.who, f"page {address.answer.__name__}", repository, scope, reads=req.request.method != "POST")
 
 
-def _watches_on(req: PageRequest, watchers: Watchers) -> bool:
+def _is_repeat_visit(req: PageRequest, watchers: Watchers) -> bool:
     """Whether this is an operator's repeated visit to the cluster page, which need not be logged again."""
     if not req.by.operator:
         return False
@@ -92,7 +92,7 @@ async def _open(req: PageRequest, right: Right) -> None:
     except BadRepositoryName:
         raise NotFound from None
     log_entry_of(req.request.scope).repository = name.key
-    await may_still_see(req, name)
+    await require_visible(req, name)
     await require_local(name.key, read=right <= Right.READ and req.request.method != "POST")
     wanted = freshness_of((), (), req.config).consistency
     try:
@@ -102,12 +102,12 @@ async def _open(req: PageRequest, right: Right) -> None:
             )
     except (ReadUnavailable, TimeoutError):
         register, req.old = await req.service.read(name, Consistency.LOCAL), True
-    await may_still_see(req, name)
+    await require_visible(req, name)
     req.found = register
     await access.require(req.by, right, name.key)
 
 
-async def may_still_see(req: PageRequest, name: RepositoryName) -> None:
+async def require_visible(req: PageRequest, name: RepositoryName) -> None:
     """Raises ``NotFound``, or ``AccessRefused`` if this node cannot tell."""
     decision = await req.service.access.decide(req.by, Right.FETCH, name.key)
     if decision.answer is Ruling.UNKNOWN:

@@ -13,18 +13,19 @@ from urllib.parse import quote
 from starlette.responses import Response
 from starlette.types import ASGIApp, Receive, Scope, Send
 
-from api.etags import is_kept
+from api.etags import is_cached
 from api.git.exchange import ClientStalled, GitExchange
 from api.problems import problem
-from api.web.contents import make
+from api.web.contents import run_page
 from api.web.frame import GUARDS
 from api.web.page_request import Page, PageRequest
-from api.web.revisions import place_of, rev_of
+from api.web.revisions import rev_and_path, rev_of
 from node.ports.errors import Busy, FetchFailed, NodeError, TooSlow
 from node.ports.object_reader import Export
 from node.protocol.model.ids import Digest
 from node.protocol.model.lfs import LargeFile
-from node.workers.jobs import BEYOND_GIT, IMAGES, Made
+from node.workers.html.job import PageResult
+from node.workers.jobs import BEYOND_GIT, IMAGES
 from node.workers.revisions import short_name
 
 TEXT = "text/plain; charset=utf-8"
@@ -35,36 +36,36 @@ BEGIN_S = 30.0
 
 
 async def raw(req: PageRequest) -> Page | ASGIApp:
-    rev, path = place_of(req.register, req.parts["place"])
-    made = await make(req, "blob", rev, path)
-    if not made.oid:
-        return _absent(made)
-    file = PurePosixPath(path or made.oid)
-    large = req.register.files.get(Digest(made.large_file))  # a pointer must not expose another repository's file (L3)
-    if made.large_file and not large:
-        said = "This file is stored by Git LFS, and was not uploaded here. In a clone that has it, run:"
+    rev, path = rev_and_path(req.register, req.parts["location"])
+    result = await run_page(req, "blob", rev, path)
+    if not result.oid:
+        return _absent(result)
+    file = PurePosixPath(path or result.oid)
+    large = req.register.files.get(Digest(result.large_file))  # a pointer must not expose another repository's file (L3)
+    if result.large_file and not large:
+        message = "This file is stored by Git LFS, and was not uploaded here. In a clone that has it, run:"
         return req.page(
-            "trouble.html", "Not uploaded", status=404, said=said, sign_in=False, command="git lfs push --all origin"
+            "trouble.html", "Not uploaded", status=404, message=message, sign_in=False, command="git lfs push --all origin"
         )
     media_type = IMAGES.get(file.suffix.lower()) or (
-        f"text/plain; charset={made.charset.lower()}" if made.charset and not large else ""
+        f"text/plain; charset={result.charset.lower()}" if result.charset and not large else ""
     )
-    wanted = large.file if large else Export("blob", made.oid)
+    wanted = large.file if large else Export("blob", result.oid)
     return await download(req, wanted, media_type or "application/octet-stream", "" if media_type else file.name)
 
 
 async def patch(req: PageRequest) -> Page | ASGIApp:
-    made = await make(req, "patch", rev_of(req.register, req.parts["rev"]))
-    return await download(req, Export("patch", made.oid), TEXT) if made.oid else _absent(made)
+    result = await run_page(req, "patch", rev_of(req.register, req.parts["rev"]))
+    return await download(req, Export("patch", result.oid), TEXT) if result.oid else _absent(result)
 
 
 async def archive(req: PageRequest) -> Page | ASGIApp:
     rev, form = rev_of(req.register, req.parts["rev"]), req.parts["form"]
-    made = await make(req, "archive", rev)
-    if not made.oid:
-        return _absent(made)
+    result = await run_page(req, "archive", rev)
+    if not result.oid:
+        return _absent(result)
     stem = f"{req.name.name}-{short_name(rev.word).replace('/', '-')}"
-    export = Export("zip" if form == "zip" else "tar.gz", made.oid, f"{stem}/")
+    export = Export("zip" if form == "zip" else "tar.gz", result.oid, f"{stem}/")
     return await download(req, export, ARCHIVES[form], f"{stem}.{form}")
 
 
@@ -75,15 +76,15 @@ def _attachment(name: str) -> str:
     return f"attachment; filename=\"{fallback}\"; filename*=UTF-8''{quote(name, safe='')}"
 
 
-def _absent(made: Made) -> Page:
-    return Page(made.title, made.html, made.status)
+def _absent(result: PageResult) -> Page:
+    return Page(result.title, result.html, result.status)
 
 
 async def download(req: PageRequest, wanted: Export | LargeFile, media_type: str, save_as: str = "") -> ASGIApp:
     """Returns a response that streams the download. The object id or hash identifies the content, so it is the ``ETag``."""
     name = wanted.oid if isinstance(wanted, Export) else wanted.sha256
     headers = {**GUARDS, "content-security-policy": POLICY, "etag": f'W/"{name}"'}
-    if is_kept(req.request, headers["etag"]):
+    if is_cached(req.request, headers["etag"]):
         return Response(None, 304, headers)
     if save_as:
         headers["content-disposition"] = _attachment(save_as)
@@ -102,14 +103,14 @@ async def download(req: PageRequest, wanted: Export | LargeFile, media_type: str
                 await exchange.start(HTTPStatus.OK, media_type.encode(), sent)
             await exchange.end()
         except (ClientStalled, TooSlow) as error:
-            exchange.log_entry.tell("left", str(error))
+            exchange.log_entry.record("left", str(error))
         except NodeError as error:
             beyond = isinstance(error, FetchFailed) and BEYOND_GIT.search(str(error))
             if beyond and not exchange.started:
                 raise problem("invalid-request", "Git cannot make this download. Clone the repository.") from error
             if not exchange.started:
                 raise
-            exchange.log_entry.tell("refused" if beyond else "failed", f"the answer was cut short: {error}")
+            exchange.log_entry.record("refused" if beyond else "failed", f"the answer was cut short: {error}")
 
     async def stream_to(exchange: GitExchange) -> None:
         service = req.service

@@ -16,29 +16,34 @@ def page(req: PageRequest, error: Exception) -> Page:
         isinstance(error, AccessRefused) and error.decision.answer is Ruling.HIDDEN
     ):
         req.found, req.old = None, False
-        return req.page("trouble.html", "Not found", status=404, said=NOTHING, sign_in=not req.signed_in, command="")
+        return req.page("trouble.html", "Not found", status=404, message=NOTHING, sign_in=not req.signed_in, command="")
     if isinstance(error, AccessRefused) and error.decision.answer is Ruling.UNKNOWN:
         req.found, req.old = None, False
     what, scope = noted(error, req.request.scope), req.request.scope
-    title, said, command = what.kind.title, what.detail or what.kind.advice, ""
+    title, message, command = what.kind.title, what.detail or what.kind.advice, ""
     match error:
         case AccessRefused() if error.decision.answer is Ruling.UNKNOWN and not req.service.access.known:
             alone = (
                 f"has had no majority for {number(req.service.contents.alone_s)} s and " if req.service.contents.alone_s else ""
             )
-            said, command = f"This node {alone}cannot check permissions. Try another node. Operators can run:", "gitquorum open"
+            message, command = (
+                f"This node {alone}cannot check permissions. Try another node. Operators can run:",
+                "gitquorum open",
+            )
         case AccessRefused() if not req.signed_in:
-            title, said = (
+            title, message = (
                 "Sign in",
                 "Sign in to see this page." if req.from_browser and not req.by.sha256 else refusal(error.decision).detail,
             )
         case ReadUnavailable() if "set aside" in str(error) or "repair" in str(error):
-            title, said = "Being repaired", "This replica is being repaired. Try another node."
+            title, message = "Being repaired", "This replica is being repaired. Try another node."
         case Busy():
-            said = "This node is busy. Try again in a second."
+            message = "This node is busy. Try again in a second."
         case _ if what.kind.slug == "internal-error":
-            said = f"Internal error. The node logged it with request id {log_entry_of(scope).request_id}."
-    made = req.page("trouble.html", title, status=what.kind.status, said=said, sign_in=what.kind.status == 401, command=command)
+            message = f"Internal error. The node logged it with request id {log_entry_of(scope).request_id}."
+    made = req.page(
+        "trouble.html", title, status=what.kind.status, message=message, sign_in=what.kind.status == 401, command=command
+    )
     if what.kind.retry_after_s is not None:
         made.headers["retry-after"] = what.headers.get("Retry-After", str(what.kind.retry_after_s))
     if what.kind.status == 401:

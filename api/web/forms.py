@@ -24,7 +24,7 @@ from node.protocol.model.ids import RefName
 from node.protocol.model.names import NameRefused, check_writable_ref
 
 ROWS_MAX = 200
-SAID_LENGTH_MAX = 400
+MESSAGE_LENGTH_MAX = 400
 
 Fields = Mapping[str, str]
 
@@ -33,7 +33,7 @@ Fields = Mapping[str, str]
 class NotDone(Exception):
     """A change was refused, or its outcome is not known."""
 
-    said: str
+    message: str
     status: int = 422
     at: str = ""
     """The field that is wrong."""
@@ -46,7 +46,7 @@ class NotDone(Exception):
 
 
 @dataclass(frozen=True, slots=True)
-class Typed:
+class SubmittedForm:
     """The form that was sent, for showing it again. Templates never print its field ``token``."""
 
     fields: Fields = field(default_factory=dict)
@@ -66,8 +66,8 @@ def refusals(req: PageRequest, at: str = "") -> Iterator[None]:
         if isinstance(error, AccessRefused) and error.decision.answer is not Ruling.FORBIDDEN:
             raise
         what = noted(error, req.request.scope)
-        said = what.detail if isinstance(error, Problem) else f"Not done: {shortened(str(error), SAID_LENGTH_MAX)}."
-        raise NotDone(said, what.kind.status, at if what.kind.status in (409, 422) else "") from error
+        message = what.detail if isinstance(error, Problem) else f"Not done: {shortened(str(error), MESSAGE_LENGTH_MAX)}."
+        raise NotDone(message, what.kind.status, at if what.kind.status in (409, 422) else "") from error
 
 
 def check(req: PageRequest, outcome: Outcome | None, then: str = "") -> None:
@@ -77,8 +77,8 @@ def check(req: PageRequest, outcome: Outcome | None, then: str = "") -> None:
         return
     if outcome.kind is OutcomeKind.UNKNOWN:
         push = transaction_path(outcome).replace("/transactions/", f"{req.root}/-/push/", 1)
-        said = "The outcome is unknown: too few nodes answered in time, and it may still be done."
-        raise NotDone(f"{said} {then or 'It is safe to send it again.'}", 202, push=push)
+        message = "The outcome is unknown: too few nodes answered in time, and the change may still take effect."
+        raise NotDone(f"{message} {then or 'It is safe to send it again.'}", 202, push=push)
     if outcome.kind is OutcomeKind.ABORTED:
         raise problem("quorum-not-reached", f"Not done: {outcome.reason or 'quorum not reached'}. Send it again.")
     raise problem("invalid-request", f"Not done: {outcome.reason}.")
@@ -89,31 +89,31 @@ def check_token(req: PageRequest, fields: Fields) -> None:
     secret = unquote(fields.get("token", "").rpartition("#")[2].strip())  # an operator may paste the whole address
     shown = req.service.access.signing_in(secret)
     if not (shown.operator if req.by.operator else shown == req.by):
-        wanted = "an address of gitquorum open from the last minute" if req.by.operator else f"the token {req.who.name}"
+        wanted = "an address that gitquorum open printed in the last minute" if req.by.operator else f"the token {req.who.name}"
         raise NotDone(f"Not done: that is not {wanted}.", 403, "token")
 
 
-def question(req: PageRequest, fields: Fields, title: str, said: str, *, opens: bool = False, back: str = "") -> Page | None:
+def question(req: PageRequest, fields: Fields, title: str, message: str, *, opens: bool = False, back: str = "") -> Page | None:
     """Returns a confirmation page, or ``None`` once the user has confirmed. The page resubmits the fields, with ``sure``."""
     if req.service.access.open or ("sure" in fields and not opens):
         return None
-    typed = Typed(fields)
+    typed = SubmittedForm(fields)
     if "sure" in fields:
         try:
             check_token(req, fields)
         except NotDone as why:
-            typed = Typed(fields, why)
+            typed = SubmittedForm(fields, why)
         else:
             return None
     kept = {name: value for name, value in fields.items() if name not in ("account", "token", "sure")}
     tab = "settings" if req.found else "" if back else "account"
     back = back or (req.links("settings") if req.found else f"{req.root}/-/account")
     return req.page(
-        "question.html", title, status=typed.status, tab=tab, said=said, opens=opens, kept=kept, back=back, typed=typed
+        "question.html", title, status=typed.status, tab=tab, message=message, opens=opens, kept=kept, back=back, typed=typed
     )
 
 
-def onward(address: str) -> Response:
+def redirect(address: str) -> Response:
     """Redirects after a change, so that reloading the resulting page does not repeat it."""
     return RedirectResponse(address, 303)
 

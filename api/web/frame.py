@@ -9,7 +9,7 @@ import time
 from starlette.requests import Request
 from starlette.responses import Response
 
-from api.etags import ASK_AGAIN, etag_of, is_kept
+from api.etags import REVALIDATE, etag_of, is_cached
 from api.web import static
 from api.web.compression import digest, gzipped
 from api.web.page_request import Page, PageRequest
@@ -28,7 +28,7 @@ GUARDS = {
     "x-content-type-options": "nosniff",
     "referrer-policy": "same-origin",  # with no-referrer browsers send "Origin: null", and every form would fail
     "cross-origin-resource-policy": "same-origin",
-    "cache-control": ASK_AGAIN,
+    "cache-control": REVALIDATE,
 }
 
 
@@ -50,7 +50,7 @@ def _answer(request: Request, page: Page, parts: tuple[bytes, ...]) -> Response:
         return Response(before + middle + after, page.status, {**headers, "cache-control": "no-store"}, "text/html")
     if page.status == 200 and request.method != "POST":
         headers["etag"] = etag_of(before + digest(middle) + after)
-        if is_kept(request, headers["etag"]):
+        if is_cached(request, headers["etag"]):
             return Response(None, 304, headers)
     if "gzip" in request.headers.get("accept-encoding", ""):
         return Response(gzipped(before, middle, after), page.status, {**headers, "content-encoding": "gzip"}, "text/html")

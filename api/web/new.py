@@ -7,7 +7,7 @@ from itertools import islice
 from starlette.responses import Response
 
 from api.web import forms
-from api.web.forms import NotDone, Typed
+from api.web.forms import NotDone, SubmittedForm
 from api.web.page_request import Page, PageRequest
 from node.access.records import Group, User
 from node.access.rules import CLUSTER, Right
@@ -21,7 +21,7 @@ _KEY = re.compile(r"[0-9a-f]{32}")
 
 
 async def ask(req: PageRequest) -> Page:
-    return _form(req, Typed())
+    return _form(req, SubmittedForm())
 
 
 async def create(req: PageRequest) -> Page | Response:
@@ -29,8 +29,8 @@ async def create(req: PageRequest) -> Page | Response:
     try:
         name = await _create(req, fields)
     except NotDone as why:
-        return _form(req, Typed(fields, why))
-    return forms.onward(f"{req.root}/{name}")
+        return _form(req, SubmittedForm(fields, why))
+    return forms.redirect(f"{req.root}/{name}")
 
 
 def owners(req: PageRequest) -> list[str]:
@@ -44,7 +44,7 @@ def may_create(req: PageRequest) -> bool:
     return req.may(Right.ADMIN, CLUSTER) or bool(owners(req))
 
 
-def _form(req: PageRequest, typed: Typed) -> Page:
+def _form(req: PageRequest, typed: SubmittedForm) -> Page:
     if not may_create(req):
         return req.page("new_refused.html", "New repository", status=403)
     own, anywhere, key = owners(req), req.may(Right.ADMIN, CLUSTER), typed.fields.get("key", "")
@@ -81,9 +81,13 @@ async def _create(req: PageRequest, fields: dict[str, str]) -> RepositoryName:
             await _describe(req, name, about)
     except RepositoryAbsent:
         del fields["key"]
-        raise NotDone(f"This form has created {name} before, and it was deleted. Send it again for a new one.", 409) from None
+        raise NotDone(
+            f"This form already created {name}, which was then deleted. Resubmit it to create a new one.", 409
+        ) from None
     except NotDone as why:
-        raise NotDone(f"{name} is created. Only its description is missing. {why.said}", why.status, push=why.push) from why
+        raise NotDone(
+            f"{name} was created, but its description was not saved. {why.message}", why.status, push=why.push
+        ) from why
     return name
 
 

@@ -20,7 +20,7 @@ from node.ports.service import Service
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.register import Register
 from node.workers.html.formatting import environment
-from node.workers.html.links import Links
+from node.workers.links import Links
 from node.workers.pool import Workers
 
 FORM_BYTES_MAX = 16 * 1024

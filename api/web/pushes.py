@@ -6,7 +6,7 @@ from typing import Any
 from urllib.parse import urlencode
 
 from api.freshness import VERSION_MAX
-from api.rest.transactions import base_of, find, is_outposts, state_of
+from api.rest.transactions import base_of, find, is_at_outpost, state_of
 from api.web.page_request import NotFound, Page, PageRequest
 from node.access.records import REGISTER
 from node.access.rules import CLUSTER, Right
@@ -20,7 +20,7 @@ from node.protocol.messages import HistoryEntry
 from node.protocol.model.change import ChangeKind, RefUpdate
 from node.protocol.model.ids import ZERO_OID
 from node.protocol.model.names import BadIdentifier, RepositoryName, check_txn_id
-from node.workers.html.links import Links
+from node.workers.links import Links
 
 CHANGES_SHOWN = 30
 ROWS_MAX = 136
@@ -90,7 +90,7 @@ async def one(req: PageRequest) -> Page:
         "push.html",
         f"Push {txn}",
         record=record,
-        at_outpost=is_outposts(req.service.access, record),
+        at_outpost=is_at_outpost(req.service.access, record),
         steps=steps,
         width_ms=max((step.at_ms + step.ms for step in steps), default=0.0) or 1.0,
         causes=timeline.causes(body),

@@ -40,7 +40,7 @@ def rev_of(register: Register, word: str) -> Rev:
     return Rev(word, word.lower() if _SHORT.fullmatch(word) else "")
 
 
-def place_of(register: Register, text: str) -> tuple[Rev, str]:
+def rev_and_path(register: Register, text: str) -> tuple[Rev, str]:
     """The revision and path of ``REV:PATH``, or of the forms that ``guess`` takes."""
     word, colon, path = text.partition(":")
     rev = rev_of(register, word or "HEAD")

@@ -11,7 +11,7 @@ from starlette.responses import Response
 
 from api.problems import problem, shortened
 from api.web import forms, keys
-from api.web.forms import ROWS_MAX, Fields, NotDone, Typed
+from api.web.forms import ROWS_MAX, Fields, NotDone, SubmittedForm
 from api.web.page_request import Page, PageRequest
 from node.access.edit import HookAbsent
 from node.access.hooks import hook_name, patterns_of
@@ -24,9 +24,9 @@ from node.protocol.model.names import RepositoryName
 HEADS = "refs/heads/"
 
 
-async def show(req: PageRequest, typed: Typed | None = None) -> Page:
+async def show(req: PageRequest, typed: SubmittedForm | None = None) -> Page:
     """Shows the settings, with the same hooks that REST lists: the viewer's own, or all for a cluster admin."""
-    access, key, typed = req.service.access, req.name.key, typed or Typed()
+    access, key, typed = req.service.access, req.name.key, typed or SubmittedForm()
     hooks = await req.service.hooks.states(req.by)  # this asks a majority for the newest records
     await access.require(req.by, Right.ADMIN, key)
     snapshot, now, refs = access.snapshot, access.now, req.register.refs
@@ -61,10 +61,10 @@ async def change(req: PageRequest) -> Page | Response:
         with forms.refusals(req):
             asked = await _CHANGES[what](req, fields)
     except NotDone as why:
-        return await show(req, Typed(fields, why))
+        return await show(req, SubmittedForm(fields, why))
     if what == "delete" and not asked:
-        return forms.onward(f"{req.root}/-/trash")
-    return asked or forms.onward(f"{req.links('settings')}?done={what}#{what}")
+        return forms.redirect(f"{req.root}/-/trash")
+    return asked or forms.redirect(f"{req.links('settings')}?done={what}#{what}")
 
 
 async def _describe(req: PageRequest, fields: Fields) -> Page | None:
@@ -76,8 +76,8 @@ async def _set_head(req: PageRequest, fields: Fields) -> Page | None:
     head, old = forms.branch_in(fields), req.register.head
     if head == old and not req.old:
         return None
-    said = f"The rule for the default branch then no longer protects {old.removeprefix(HEADS)}."
-    if asked := forms.question(req, fields, f"Make {head.removeprefix(HEADS)} the default branch", said, opens=True):
+    message = f"The rule for the default branch then no longer protects {old.removeprefix(HEADS)}."
+    if asked := forms.question(req, fields, f"Make {head.removeprefix(HEADS)} the default branch", message, opens=True):
         return asked
     forms.check(req, await req.service.set_head(req.name, head, by=req.by))
     return None
@@ -87,10 +87,10 @@ async def _rename(req: PageRequest, fields: Fields) -> Page | None:
     old, new = req.name, RepositoryName.new(fields.get("name", "").strip())
     if str(old) == str(new):
         return None
-    said = "The old name keeps working until it is used again."
+    message = "The old name keeps working until it is used again."
     if new.owner_id != old.owner_id:
-        said += f" The repository then belongs to {new.owner}, and loses its grants, tokens, deploy keys and CI jobs."
-    if asked := forms.question(req, fields, f"Rename {old} to {new}", said, opens=True):
+        message += f" The repository then belongs to {new.owner}, and loses its grants, tokens, deploy keys and CI jobs."
+    if asked := forms.question(req, fields, f"Rename {old} to {new}", message, opens=True):
         return asked
     forms.check(req, await req.service.names.rename(old, new, by=req.by))
     return None
@@ -100,8 +100,8 @@ async def _delete(req: PageRequest, fields: Fields) -> Page | None:
     """Moves the repository to the trash. The web UI never deletes one permanently."""
     if not _trash_days(req):
         raise NotDone("Not done: there is no trash for this repository.")
-    said = f"Clones and pushes stop working. An admin of {req.name.owner} can undelete it."
-    if asked := forms.question(req, fields, f"Move {req.name} to the trash", said, opens=True):
+    message = f"Clones and pushes stop working. An admin of {req.name.owner} can undelete it."
+    if asked := forms.question(req, fields, f"Move {req.name} to the trash", message, opens=True):
         return asked
     forms.check(req, await req.service.delete(req.name, by=req.by, key=None))
     return None
@@ -118,9 +118,9 @@ async def _protect(req: PageRequest, fields: Fields) -> Page | None:
     try:
         RepositoryRecord(protect={full_pattern(typed): Protection(**{how: tuple(names) for how, names in lists.items()})})
     except ValueError as error:
-        raise NotDone(f"Not done: {shortened(str(error), forms.SAID_LENGTH_MAX)}.") from error
-    said = " ".join(f"Who may {how}: {', '.join(names)}." for how, names in lists.items())
-    if lists and (asked := forms.question(req, fields, f"Set the rule for {typed}", said, opens=True)):
+        raise NotDone(f"Not done: {shortened(str(error), forms.MESSAGE_LENGTH_MAX)}.") from error
+    message = " ".join(f"Who may {how}: {', '.join(names)}." for how, names in lists.items())
+    if lists and (asked := forms.question(req, fields, f"Set the rule for {typed}", message, opens=True)):
         return asked
     await _patch(req, {"protect": {full_pattern(typed): lists}})
     return None
@@ -128,8 +128,8 @@ async def _protect(req: PageRequest, fields: Fields) -> Page | None:
 
 async def _unprotect(req: PageRequest, fields: Fields) -> Page | None:
     pattern = fields.get("pattern", "")
-    said = "The default rule applies again." if pattern in ALWAYS else "Other rules still apply."
-    if asked := forms.question(req, fields, f"Remove the rule for {pattern.removeprefix(HEADS)}", said, opens=True):
+    message = "The default rule applies again." if pattern in ALWAYS else "Other rules still apply."
+    if asked := forms.question(req, fields, f"Remove the rule for {pattern.removeprefix(HEADS)}", message, opens=True):
         return asked
     await _patch(req, {"protect": {pattern: None}})
     return None
@@ -138,8 +138,8 @@ async def _unprotect(req: PageRequest, fields: Fields) -> Page | None:
 async def _end_hook(req: PageRequest, fields: Fields) -> Page | None:
     name = fields.get("name", "")
     hook_name(name)
-    said = "It is removed from all its repositories. Pending events are discarded."
-    if asked := forms.question(req, fields, f"Remove the webhook {name}", said):
+    message = "It is removed from all its repositories. Pending events are discarded."
+    if asked := forms.question(req, fields, f"Remove the webhook {name}", message):
         return asked
     try:
         forms.check(req, await req.service.hooks.remove(req.by, name))

@@ -4,14 +4,14 @@ from starlette.responses import Response
 
 from api.rest.schemas.common import at
 from api.web import forms
-from api.web.forms import ROWS_MAX, NotDone, Typed
+from api.web.forms import ROWS_MAX, NotDone, SubmittedForm
 from api.web.page_request import Page, PageRequest
 from node.ports.errors import RepositoryAbsent
 from node.protocol.model.names import RepositoryName, check_repo_id
 
 
-async def show(req: PageRequest, typed: Typed | None = None) -> Page:
-    typed, rows = typed or Typed(), await req.service.names.trash(req.by, req.query("after"), ROWS_MAX + 1)
+async def show(req: PageRequest, typed: SubmittedForm | None = None) -> Page:
+    typed, rows = typed or SubmittedForm(), await req.service.names.trash(req.by, req.query("after"), ROWS_MAX + 1)
     return req.page(
         "trash.html",
         "Trash",
@@ -30,12 +30,14 @@ async def undelete(req: PageRequest) -> Page | Response:
     try:
         with forms.refusals(req):
             repository, name = check_repo_id(fields.get("id", "")), RepositoryName.new(fields.get("name", "").strip())
-            said = "Its settings come back too. Grants, tokens, deploy keys and CI jobs do so only under the same owner."
-            if asked := forms.question(req, fields, f"Undelete {name}", said, opens=True, back=f"{req.root}/-/trash"):
+            message = (
+                "Its settings are restored too. Grants, tokens, deploy keys and CI jobs are restored only for the same owner."
+            )
+            if asked := forms.question(req, fields, f"Undelete {name}", message, opens=True, back=f"{req.root}/-/trash"):
                 return asked
             forms.check(req, await req.service.names.undelete(repository, name, by=req.by))
     except NotDone as why:
-        return await show(req, Typed(fields, why))
+        return await show(req, SubmittedForm(fields, why))
     except RepositoryAbsent:
-        return await show(req, Typed(fields, NotDone("Not done: it is no longer in the trash.", 404)))
-    return forms.onward(f"{req.root}/{name}")
+        return await show(req, SubmittedForm(fields, NotDone("Not done: it is no longer in the trash.", 404)))
+    return forms.redirect(f"{req.root}/{name}")

@@ -4,7 +4,7 @@ from starlette.responses import Response
 
 from api.problems import problem
 from api.web import forms
-from api.web.forms import Fields, NotDone, Typed
+from api.web.forms import Fields, NotDone, SubmittedForm
 from api.web.page_request import Page, PageRequest
 from node.protocol.model.change import RefUpdate
 from node.protocol.model.ids import ZERO_OID, Oid, RefName
@@ -12,7 +12,7 @@ from node.service.write.undo import NotRestored, restore_ref
 
 
 async def ask(req: PageRequest) -> Page:
-    return _page(req, Typed(req.request.query_params))
+    return _page(req, SubmittedForm(req.request.query_params))
 
 
 async def restore(req: PageRequest) -> Page | Response:
@@ -26,11 +26,11 @@ async def restore(req: PageRequest) -> Page | Response:
             except NotRestored as error:
                 raise problem("ref-not-restored", f"Not restored: {error}.") from error
     except NotDone as why:
-        return _page(req, Typed(fields, why))
-    return forms.onward(req.links("pushes"))
+        return _page(req, SubmittedForm(fields, why))
+    return forms.redirect(req.links("pushes"))
 
 
-def _page(req: PageRequest, typed: Typed) -> Page:
+def _page(req: PageRequest, typed: SubmittedForm) -> Page:
     current = req.register.refs.get(RefName(typed.fields.get("ref", "")))
     update = _update(typed.fields, current.oid if current else ZERO_OID)
     return req.page("restore.html", "Restore", status=typed.status, tab="pushes", typed=typed, update=update, current=current)

@@ -50,7 +50,7 @@ WINDOW_BYTES = 1024**2
 """How far a client may send ahead in one command. The process buffers four times as much for each command."""
 UNSENT_BYTES_MAX = 256 * 1024
 """Limits unsent data in the kernel. With megabytes buffered there, a slow client would seem idle for a minute."""
-LAST_WORDS_S = 2.0
+LINGER_S = 2.0
 """How long the connection stays open after the node has stopped, so that its last output can reach the client."""
 
 
@@ -90,7 +90,7 @@ async def serve(options: Options, client: socket.socket, line: socket.socket) ->
     client.setsockopt(socket.IPPROTO_TCP, TCP_NOTSENT_LOWAT, UNSENT_BYTES_MAX)
     options.protocol_factory = lambda: server
     transport, _ = await loop.connect_accepted_socket(partial(_Connection, loop, options, server.has_room), client)
-    loop.add_reader(line, server.hear)
+    loop.add_reader(line, server.receive)
     await server.ended.wait()
     transport.close()
 
@@ -133,7 +133,7 @@ class Server(asyncssh.SSHServer):
         self.ended.set()
 
     def broke(self, error: object) -> None:
-        ipc.say(self._line, Broke(repr(error)[: ipc.TEXT_MAX]))
+        ipc.send(self._line, Broke(repr(error)[: ipc.TEXT_MAX]))
         self.ended.set()
 
     # ------------------------------------------------------------ signing in
@@ -153,7 +153,7 @@ class Server(asyncssh.SSHServer):
         key.verify = noting  # type: ignore[method-assign]
         answer: asyncio.Future[Known] = asyncio.get_running_loop().create_future()
         self._answers.append(answer)
-        ipc.say(self._line, Offered(fingerprint))
+        ipc.send(self._line, Offered(fingerprint))
         known = await asyncio.shield(answer)
         if known.remark:
             self._connection.send_auth_banner(f"{known.remark}\n")
@@ -161,7 +161,7 @@ class Server(asyncssh.SSHServer):
 
     def auth_completed(self) -> None:
         if self._proved:
-            self._signed_in = ipc.say(self._line, Proved(self._proved))
+            self._signed_in = ipc.send(self._line, Proved(self._proved))
             signal.alarm(0)
 
     # ------------------------------------------------------------ after signing in
@@ -169,9 +169,9 @@ class Server(asyncssh.SSHServer):
     def session_requested(self) -> asyncssh.SSHServerProcess[bytes] | bool:
         return self._signed_in and asyncssh.SSHServerProcess(partial(relay, self._line, self.has_room), None, 0, False)
 
-    def hear(self) -> None:
+    def receive(self) -> None:
         loop = asyncio.get_running_loop()
-        match ipc.hear(self._line)[0]:
+        match ipc.receive(self._line)[0]:
             case Known() as known:
                 self._answers.pop(0).set_result(known)
             case Goodbye(reason):
@@ -179,7 +179,7 @@ class Server(asyncssh.SSHServer):
                 self._leave(reason)
             case _:
                 loop.remove_reader(self._line)
-                loop.call_later(LAST_WORDS_S if self._signed_in else 0, self._leave, "this node has stopped: try again")
+                loop.call_later(LINGER_S if self._signed_in else 0, self._leave, "this node has stopped: try again")
 
     def _leave(self, reason: str) -> None:
         with suppress(asyncssh.Error):

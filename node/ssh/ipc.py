@@ -61,25 +61,25 @@ class Broke(msgspec.Struct, frozen=True, tag=True):
     reason: str
 
 
-Word = Offered | Known | Proved | Command | Exit | Goodbye | Broke
+Packet = Offered | Known | Proved | Command | Exit | Goodbye | Broke
 
-_DECODER = msgspec.msgpack.Decoder(Word)
+_DECODER = msgspec.msgpack.Decoder(Packet)
 
 
 def pair() -> tuple[socket.socket, socket.socket]:
     return socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
 
 
-def say(line: socket.socket, word: Word, sockets: Sequence[socket.socket] = ()) -> bool:
+def send(line: socket.socket, message: Packet, sockets: Sequence[socket.socket] = ()) -> bool:
     """Sends a message. Returns false if the other side has closed its socket or is not reading."""
     try:
-        socket.send_fds(line, [msgspec.msgpack.encode(word)], [each.fileno() for each in sockets])
+        socket.send_fds(line, [msgspec.msgpack.encode(message)], [each.fileno() for each in sockets])
     except OSError:
         return False
     return True
 
 
-def hear(line: socket.socket) -> tuple[Word | None, list[socket.socket]]:
+def receive(line: socket.socket) -> tuple[Packet | None, list[socket.socket]]:
     """Receives a message, or ``None`` if the other side has closed its socket. Raises ``BlockingIOError``."""
     try:
         packet, descriptors, _, _ = socket.recv_fds(line, BYTES_MAX, 2)
@@ -88,6 +88,6 @@ def hear(line: socket.socket) -> tuple[Word | None, list[socket.socket]]:
     return read(packet), [socket.socket(fileno=each) for each in descriptors]
 
 
-def read(packet: bytes) -> Word | None:
-    word: Word | None = _DECODER.decode(packet) if packet else None
-    return word
+def read(packet: bytes) -> Packet | None:
+    message: Packet | None = _DECODER.decode(packet) if packet else None
+    return message

@@ -58,7 +58,7 @@ def _child(options: Options, memory_bytes: int, client: socket.socket, line: soc
         signal.alarm(ipc.SIGN_IN_S + 5)  # ends it even if its loop is stuck
         asyncio.new_event_loop().run_until_complete(serve(options, client, line))
     except Exception:
-        ipc.say(line, ipc.Broke(traceback.format_exc()[-ipc.TEXT_MAX :]))
+        ipc.send(line, ipc.Broke(traceback.format_exc()[-ipc.TEXT_MAX :]))
     finally:
         os._exit(0)
 

@@ -13,7 +13,7 @@ READ_BYTES = 256 * 1024
 ALL_BYTES = 2**30
 """Each read drains the buffer, because asyncssh reopens the client's whole window on any read, however much is left."""
 
-NODE_GONE = Exit(1, "ERROR: this node has ended the command, or has stopped: a push may or may not have been taken")
+NODE_GONE = Exit(1, "ERROR: this node has ended the command, or has stopped: a push may or may not have been committed")
 
 Process = asyncssh.SSHServerProcess[bytes]
 
@@ -25,7 +25,7 @@ async def relay(line: socket.socket, has_room: asyncio.Event, process: Process) 
         with their_data, their_exits:
             protocol = process.channel.get_environment_bytes().get(b"GIT_PROTOCOL", b"").decode("latin-1")
             command = Command((process.command or process.subsystem or "")[:TEXT_MAX], protocol[:TEXT_MAX])
-            ipc.say(line, command, (their_data, their_exits))
+            ipc.send(line, command, (their_data, their_exits))
         data.setblocking(False)
         exits.setblocking(False)
         up, down, closed = map(

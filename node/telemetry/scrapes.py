@@ -40,7 +40,7 @@ class Scrapes:
         """A separate pool, because all other threads may be blocked on the disk."""
         self._making = asyncio.Lock()
         self._text, self._made_at = b"", -KEEP_S
-        self._looking: asyncio.Future[list[Reading]] | None = None
+        self._sampling: asyncio.Future[list[Reading]] | None = None
         self._hardware: list[Reading] = []
 
     async def text(self) -> bytes:
@@ -57,18 +57,18 @@ class Scrapes:
         self._threads.shutdown(wait=False, cancel_futures=True)
 
     async def _sample_hardware(self) -> None:
-        looking = self._looking = self._looking or self._loop.run_in_executor(self._threads, hardware, self._config.data_dir)
-        await asyncio.wait((looking,), timeout=DISK_WAIT_S)
-        if looking.done():
-            self._looking = None
-            self._hardware = looking.result()
+        sampling = self._sampling = self._sampling or self._loop.run_in_executor(self._threads, hardware, self._config.data_dir)
+        await asyncio.wait((sampling,), timeout=DISK_WAIT_S)
+        if sampling.done():
+            self._sampling = None
+            self._hardware = sampling.result()
 
     def _write(self, readings: list[Reading]) -> bytes:
         return bytes(Text(readings, self._nodes.others))
 
 
 class LoopDelay:
-    """Sleeps again and again, and measures how late it wakes up."""
+    """Sleeps repeatedly, and measures how late it wakes up."""
 
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
         self._loop = loop

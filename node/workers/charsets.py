@@ -1,9 +1,10 @@
 """Decodes text of unknown encoding: by its byte order mark, as UTF-8, or as chardetng (Firefox's detector) guesses.
 
-Undecodable bytes are kept, and ``html.visible`` shows them as escapes. Paths are never guessed: links need their exact bytes.
+Undecodable bytes are kept, and ``visible`` shows them as escapes. Paths are never guessed: links need their exact bytes.
 """
 
 import codecs
+import re
 from contextlib import suppress
 
 from chardetng_py import detect  # type: ignore[import-untyped]
@@ -13,6 +14,7 @@ SNIFF_BYTES = 8000
 SAMPLE_BYTES = 64 * 1024
 UTF_8 = "UTF-8"
 
+INVISIBLE = re.compile("[\x00-\x08\x0b-\x1f\x7f-\x9f\u061c\u200e\u200f\u2028-\u202e\u2066-\u2069\ud800-\udfff]")
 _WIDE = {
     codecs.BOM_UTF32_LE: "UTF-32LE",
     codecs.BOM_UTF32_BE: "UTF-32BE",
@@ -61,6 +63,21 @@ def wide_charset(raw: bytes) -> str:
 
 def is_binary(raw: bytes) -> bool:
     return b"\0" in raw[:SNIFF_BYTES] and not wide_charset(raw)
+
+
+def text_of(raw: bytes) -> str:
+    """Decodes UTF-8. Invalid bytes are kept, and ``visible`` shows them as escapes."""
+    return raw.decode("utf-8", "surrogateescape")
+
+
+def visible(text: str) -> str:
+    """Escapes control characters, bidi controls, and bytes that are not UTF-8."""
+    return INVISIBLE.sub(_escaped, text)
+
+
+def _escaped(found: re.Match[str]) -> str:
+    code = ord(found[0])
+    return f"\\x{code & 0xFF:02x}" if code < 0x100 or 0xDC80 <= code <= 0xDCFF else f"\\u{code:04x}"
 
 
 def _is_mostly_utf_8(raw: bytes) -> bool:

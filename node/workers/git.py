@@ -1,9 +1,10 @@
-"""Runs git for one page. Every process has a time limit and an output limit, and has ended when its call returns.
+"""Runs git for one job. Every process has a time limit and an output limit, and has ended when its call returns.
 
 Git gets object ids, never user input as an option or a revision. Paths come after ``--``, and are literal.
 """
 
 import os
+import re
 import select
 import shlex
 import subprocess
@@ -13,13 +14,13 @@ from contextlib import contextmanager, suppress
 from copy import copy
 from dataclasses import dataclass
 from tempfile import TemporaryFile
-from typing import IO
+from typing import IO, Any
 
-from node.workers.charsets import decode
-from node.workers.html.formatting import text_of, visible
+from node.workers.charsets import decode, text_of, visible
 from node.workers.jobs import BEYOND_GIT, GIT_S, Job
 
 OUTPUT_BYTES_MAX = 8 * 1024**2
+GREP_BYTES_MAX = 2 * 1024**2
 READ_BYTES = 256 * 1024
 WORD_LENGTH_MAX = 16 * 1024
 """The longest argument. A name in a tree may be longer than the system allows for an argument."""
@@ -27,7 +28,11 @@ WORD_LENGTH_MAX = 16 * 1024
 COMMIT_FORMAT = "--format=%H%x00%P%x00%aN%x00%at%x00%ct%x00%<(400,trunc)%s%x00"
 COMMIT_FIELDS = 6
 
+EMPTY_TREE = "4b825dc642cb6eb9a060e54bf8d69288fbee4904"
 FOLDER, SUBMODULE, LINK = "040000", "160000", "120000"
+Match = tuple[bytes, bytes, bytes]
+"""The path, number and text of a line that ``git grep`` found."""
+_MATCH = re.compile(rb"[0-9a-f]{40}:([^\0]*)\0(\d+)\0([^\n]*)\n")
 
 
 class Absent(Exception):
@@ -101,7 +106,7 @@ class ObjectReader:
 
 
 class Git:
-    """Runs git in one repository. ``advice`` is the command that shows this page in a clone."""
+    """Runs git in one repository. ``advice`` is the command that shows the same content in a clone."""
 
     def __init__(self, folder: str) -> None:
         self.advice = "git log"
@@ -122,16 +127,16 @@ class Git:
     def advise(self, *words: str) -> None:
         self.advice = shlex.join(("git", *words))
 
-    def whole(
+    def output(
         self, *words: str, bytes_max: int = OUTPUT_BYTES_MAX, stdin: bytes = b"", may_find_nothing: bool = False
     ) -> bytes:
-        """Raises ``TooMuch``, ``Unreadable``."""
-        output, whole = self.some(*words, bytes_max=bytes_max, stdin=stdin, may_find_nothing=may_find_nothing)
-        if not whole:
+        """Returns all of git's output. Raises ``TooMuch``, ``Unreadable``."""
+        output, complete = self.limited_output(*words, bytes_max=bytes_max, stdin=stdin, may_find_nothing=may_find_nothing)
+        if not complete:
             raise TooMuch
         return output
 
-    def some(
+    def limited_output(
         self,
         *words: str,
         for_s: float = GIT_S,
@@ -143,13 +148,13 @@ class Git:
         """Returns git's limited output, and whether it is complete. ``enough`` gets each chunk; ``stdin`` must fit a pipe."""
         with TemporaryFile() as errors, self._start(words, errors.fileno()) as git:
             try:
-                output, whole = _read(git, stdin, min(self._ends_at, time.monotonic() + for_s), bytes_max, enough)
-                code = self.exit_code = git.wait() if whole else 0
+                output, complete = _read(git, stdin, min(self._ends_at, time.monotonic() + for_s), bytes_max, enough)
+                code = self.exit_code = git.wait() if complete else 0
             finally:
                 git.kill()
             if code and not (code == 1 and may_find_nothing):
                 raise _failure(words[0], code, errors)
-        return output, whole
+        return output, complete
 
     @contextmanager
     def reader(self) -> Iterator[ObjectReader]:
@@ -171,11 +176,11 @@ class Git:
         pipe = subprocess.PIPE
         return subprocess.Popen(("git", *words), stdin=pipe, stdout=pipe, stderr=errors, env=self._environment, bufsize=0)
 
-    # ------------------------------------------------------------ queries that many pages share
+    # ------------------------------------------------------------ queries that many jobs share
 
     def object(self, oid: str, word: str) -> Entry:
         """Looks up an object by id. A commit has the mode ``SUBMODULE``, as in a tree. Raises ``Absent``."""
-        found = self.whole("cat-file", "--batch-check", stdin=f"{oid}^{{}}\n".encode()).decode().split() if oid else []
+        found = self.output("cat-file", "--batch-check", stdin=f"{oid}^{{}}\n".encode()).decode().split() if oid else []
         if len(found) != 3 and oid not in ("", word.lower()):  # a ref names it
             raise Unreadable(f"missing object {oid}")
         if len(found) != 3:
@@ -189,7 +194,7 @@ class Git:
             raise Absent(f"{visible(word)} is not a commit.")
         return found.oid
 
-    def place(self, job: Job) -> tuple[str, Entry]:
+    def locate(self, job: Job[Any]) -> tuple[str, Entry]:
         """Returns the commit (empty if the job names a tree or file by id) and the entry at the path. Raises ``Absent``."""
         top = self.object(job.oid, job.rev)
         commit = top.oid if top.mode == SUBMODULE else ""
@@ -201,15 +206,24 @@ class Git:
         raise Absent(f"There is no {visible(job.path)} in {visible(job.rev)}.")
 
     def entries(self, *words: str) -> list[Entry]:
-        return entries_of(self.whole("ls-tree", "-z", "-l", *words))
+        return entries_of(self.output("ls-tree", "-z", "-l", *words))
 
     def commits(self, *words: str) -> list[Commit]:
-        return commits_of(self.whole("log", COMMIT_FORMAT, *words))
+        return commits_of(self.output("log", COMMIT_FORMAT, *words))
+
+    def grep(
+        self, query: str, top: str, path: str, for_s: float, *, regex: bool = False, ignore_case: bool = True
+    ) -> tuple[list[Match], bool]:
+        """Returns the matching lines below ``path``, and whether the search was complete."""
+        how = ("-E" if regex else "-F", *(("-i",) if ignore_case else ()))
+        words = ("grep", "--threads=1", "-I", "-n", "-z", *how, "-e", query, top, "--", *((path,) if path else ()))
+        output, complete = self.limited_output(*words, for_s=for_s, bytes_max=GREP_BYTES_MAX, may_find_nothing=True)
+        return _MATCH.findall(output), complete
 
     def blob(self, oid: str, bytes_max: int) -> bytes:
         """Returns the first ``bytes_max`` bytes of a blob."""
-        output, whole = self.some("cat-file", "blob", oid, bytes_max=bytes_max)
-        if not whole and len(output) < bytes_max:
+        output, complete = self.limited_output("cat-file", "blob", oid, bytes_max=bytes_max)
+        if not complete and len(output) < bytes_max:
             raise TooMuch
         return output
 

@@ -1,15 +1,19 @@
-"""The job that a node sends to a page worker, and its result. Both are sent as length-prefixed MessagePack."""
+"""The base types of a worker's jobs and results. Both are sent as length-prefixed MessagePack."""
 
 import re
+from math import inf
+from typing import Any, ClassVar, Generic, TypeVar
 
 import msgspec
 
 HEAD_BYTES = 4
-HTML_BYTES_MAX = 8 * 1024**2
-"""The blame of a long file with many commits is the largest page."""
+RESULT_BYTES_MAX = 8 * 1024**2
+"""The limit on a page or a JSON body. The blame of a long file with many commits is the largest page."""
+PARTIAL_CACHE_S = 60.0
+"""How long a result is cached if something was left out for lack of time."""
 
 GIT_S = 4.5
-"""The time limit for a whole page. The node kills the process half a second later."""
+"""The time limit for a whole job. The node kills the process half a second later."""
 
 BEYOND_GIT = re.compile(r"Timestamp (too large|before)|path too long|working-tree-encoding|memory")
 """Git's errors for content that it can store but not show. Anyone who may push can cause them, and they are not damage."""
@@ -26,76 +30,37 @@ IMAGES = {
 }
 
 
-class Job(msgspec.Struct, frozen=True):
-    """Everything that a page depends on. It is therefore also the page's cache key."""
+class Result(msgspec.Struct, kw_only=True):
+    """The fields that the results of all jobs have."""
 
-    kind: str
+    cache_s: float = inf
+    """How long the node may cache the result."""
+    unreadable: str = ""
+    """Why git could not read the repository."""
+    fault: str = ""
+    """The traceback of a bug."""
+
+
+R = TypeVar("R", bound=Result)
+
+
+class Job(msgspec.Struct, Generic[R], frozen=True, tag=True):
+    """Work on one revision of a repository. A job holds everything that its result depends on, so it is also the cache key."""
+
+    result_type: ClassVar[type[Result]]
     folder: str
-    repository: str
     copy: tuple[int, ...]
     """The value of ``Folder.copy``."""
     rev: str
     oid: str
     """The object id that ``rev`` resolves to, possibly abbreviated, or empty if there is none."""
     path: str = ""
-    version: int = 0
-    """The repository's version. It is set only for pages that read refs."""
-    page: int = 1
-    query: str = ""
-    names_only: bool = False
-    regex: bool = False
-    ignore_case: bool = True
-    lines: int = 0
-    """The most matches that a search returns."""
-    source: bool = False
-    """Show the source of a document or an SVG image."""
-    base: str = ""
-    base_oid: str = ""
-    ignore_spaces: bool = False
-    file: int = 0
-    """Only this file of a diff, counted from 1."""
-    root: str = ""
-    """The path of ``public_url``."""
-    request: bytes = b""
-    """An encoded ``github.calls.Call``."""
+
+    def too_large(self) -> R:
+        """Returns the result to use if the job exceeds its limit on time, memory or output."""
+        raise NotImplementedError
 
 
-class Made(msgspec.Struct):
-    """The result of a job, usually the main content of a page."""
-
-    title: str = ""
-    html: bytes = b""
-    status: int = 200
-    commit: str = ""
-    """The full id of the commit that is shown."""
-    oid: str = ""
-    """The id of the object to download."""
-    large_file: str = ""
-    """The large file that the object points to, if it is a Git LFS pointer."""
-    charset: str = ""
-    """The encoding of a raw file, or empty if it is binary."""
-    has_blame: bool = False
-    is_file: bool = False
-    facts: str = ""
-    """A file's line count and size."""
-    hurried: bool = False
-    """Whether something was left out for lack of time. The page is then cached only for a minute."""
-    unfinished: bool = False
-    """The next request continues the work, so the page is not cached."""
-    unreadable: str = ""
-    """Why git could not read the repository."""
-    fault: str = ""
-    """The traceback of a bug."""
-    problem: str = ""
-    """The kind of refusal; ``title`` has the reason. This field and those below are for REST."""
-    compressed: bool = False
-    """Whether ``html`` is gzipped."""
-    total: int | None = 0
-    """The number of items on all pages. ``None`` means that more follow, and they were not counted."""
-    pack: bytes = b""
-    """The objects to push."""
-
-
-def framed(message: Job | Made) -> bytes:
+def framed(message: Job[Any] | Result) -> bytes:
     encoded = msgspec.msgpack.encode(message)
     return len(encoded).to_bytes(HEAD_BYTES) + encoded

@@ -1,4 +1,4 @@
-"""The pool of page worker processes: starts them on demand, limits and stops them, and caches their pages.
+"""The pool of worker processes: starts them on demand, limits and stops them, and caches their results.
 
 This node's votes depend on its event loop. A large diff takes tens of milliseconds, and a malicious file can make a regular
 expression hold the interpreter lock indefinitely. So none of that runs in this process.
@@ -13,14 +13,16 @@ from collections import OrderedDict
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from math import inf
+from typing import Any, cast
 
 import msgspec
+from msgspec.structs import astuple
 
 from node.common.concurrency_limiter import ConcurrencyLimiter
 from node.common.tasks import Tasks
 from node.ports.errors import Busy
 from node.protocol.model.ids import RepoId
-from node.workers.jobs import GIT_S, HEAD_BYTES, Job, Made, framed
+from node.workers.jobs import GIT_S, HEAD_BYTES, Job, R, Result, framed
 
 AT_ONCE = 2
 """The number of concurrent jobs. Each client gets at most one, and all anonymous users count as one client."""
@@ -28,16 +30,11 @@ WAITING, WAIT_S = 64, 5.0
 """One client may fill a quarter of the queue. It is long enough that abandoned requests leave room for a waiting user."""
 NICE = 10
 START_S = 20.0
-MAKE_S = GIT_S + 0.5
+JOB_S = GIT_S + 0.5
 IDLE_S = 600.0
 
-KEPT_BYTES_MAX = 32 * 1024**2
+CACHE_BYTES_MAX = 32 * 1024**2
 ENTRY_BYTES = 2048
-HURRIED_S = 60.0
-
-TOO_MUCH = Made(
-    "Too large to show", b'<p class="empty">Too large to show here. Clone the repository to see it.</p>', 422, hurried=True
-)
 
 
 class Workers:
@@ -49,26 +46,26 @@ class Workers:
         self._environment = environment
         self._idle: dict[Process, asyncio.TimerHandle] = {}
         self._ending = Tasks()
-        self._kept: OrderedDict[Job, tuple[Made, float]] = OrderedDict()
-        """The cached pages with their expiry times, the most recently used last."""
-        self._kept_bytes = 0
+        self._cache: OrderedDict[Job[Any], tuple[Result, float]] = OrderedDict()
+        """The cached results with their expiry times, the most recently used last."""
+        self._cache_bytes = 0
 
-    async def make(self, job: Job, client: str | None, begins: Callable[[], object] = lambda: None) -> Made:
+    async def run(self, job: Job[R], client: str | None, begins: Callable[[], object] = lambda: None) -> R:
         """Returns a job's result. ``client`` is ``None`` if anonymous. ``begins`` is called when the job leaves the queue.
 
         The caller has checked the rights. Raises ``Busy``.
         """
-        if (made := self._recall(job)) is not None:
-            return made
+        if (result := self._cached(job)) is not None:
+            return result
         who = "strangers" if client is None else f"account {client}"
         async with self.limiter.turn(RepoId(who), who):
             begins()
-            made = self._recall(job) or await self._by_a_process(job)
-        if made.fault:
-            raise RuntimeError(f"a page could not be made:\n{made.fault}")
-        if not made.unreadable and job not in self._kept:
-            self._keep(job, made)
-        return made
+            result = self._cached(job) or await self._run_in_process(job)
+        if result.fault:
+            raise RuntimeError(f"a worker failed:\n{result.fault}")
+        if result.cache_s and not result.unreadable and job not in self._cache:
+            self._store(job, result)
+        return result
 
     async def close(self) -> None:
         """Stops the workers. Call this after the front end has stopped."""
@@ -78,26 +75,26 @@ class Workers:
 
     # ------------------------------------------------------------ processes
 
-    async def _by_a_process(self, job: Job) -> Made:
-        process = await self._take()
+    async def _run_in_process(self, job: Job[R]) -> R:
+        process = await self._acquire_process()
         assert process.stdin is not None
-        made = None
+        result = None
         try:
             process.stdin.write(framed(job))
-            async with asyncio.timeout(MAKE_S):
-                made = await _answer(process)
+            async with asyncio.timeout(JOB_S):
+                result = cast(R, msgspec.msgpack.decode(await _read_frame(process), type=job.result_type))
         except TimeoutError:
-            return TOO_MUCH
+            return job.too_large()
         except asyncio.IncompleteReadError as error:
-            raise Busy("the process that makes pages was ended; try again") from error
+            raise Busy("the worker process exited unexpectedly; try again") from error
         finally:
-            if made is None:
+            if result is None:
                 self._end(process)
             else:
                 self._idle[process] = asyncio.get_running_loop().call_later(IDLE_S, self._end, process)
-        return made
+        return result
 
-    async def _take(self) -> Process:
+    async def _acquire_process(self) -> Process:
         while self._idle:
             process, timer = self._idle.popitem()  # reuse the newest, so that a spare one times out
             timer.cancel()
@@ -112,7 +109,7 @@ class Workers:
         )
         try:
             async with asyncio.timeout(START_S):
-                await _answer(process)
+                await _read_frame(process)
             os.setpriority(os.PRIO_PROCESS, process.pid, os.nice(0) + self._nice)
         except BaseException:
             self._end(process)
@@ -128,34 +125,31 @@ class Workers:
                 os.killpg(process.pid, signal.SIGKILL)
         self._ending.spawn(process.communicate(b""))
 
-    # ------------------------------------------------------------ the page cache
+    # ------------------------------------------------------------ the cache
 
-    def _recall(self, job: Job) -> Made | None:
-        made, until = self._kept.get(job, (None, inf))
+    def _cached(self, job: Job[R]) -> R | None:
+        result, until = self._cache.get(job, (None, inf))
         if until < asyncio.get_running_loop().time():
             self._forget(job)
             return None
-        if made is not None:
-            self._kept.move_to_end(job)
-        return made
+        if result is not None:
+            self._cache.move_to_end(job)
+        return cast("R | None", result)
 
-    def _keep(self, job: Job, made: Made) -> None:
-        """Caches a page. A 404 is not cached, because the missing item may be pushed a moment later."""
-        if made.status != 404 and not made.unfinished and not (job.request and made.hurried):
-            self._kept[job] = made, asyncio.get_running_loop().time() + HURRIED_S if made.hurried else inf
-            self._kept_bytes += _weight(job, made)
-        while self._kept_bytes > KEPT_BYTES_MAX:
-            self._forget(next(iter(self._kept)))
+    def _store(self, job: Job[R], result: R) -> None:
+        self._cache[job] = result, asyncio.get_running_loop().time() + result.cache_s
+        self._cache_bytes += _weight(job, result)
+        while self._cache_bytes > CACHE_BYTES_MAX:
+            self._forget(next(iter(self._cache)))
 
-    def _forget(self, job: Job) -> None:
-        self._kept_bytes -= _weight(job, self._kept.pop(job)[0])
+    def _forget(self, job: Job[Any]) -> None:
+        self._cache_bytes -= _weight(job, self._cache.pop(job)[0])
 
 
-def _weight(job: Job, made: Made) -> int:
-    return ENTRY_BYTES + len(job.path) + len(job.request) + len(made.title) + len(made.html)
+def _weight(job: Job[Any], result: Result) -> int:
+    return ENTRY_BYTES + len(framed(job)) + sum(len(each) for each in astuple(result) if isinstance(each, str | bytes))
 
 
-async def _answer(process: Process) -> Made:
+async def _read_frame(process: Process) -> bytes:
     assert process.stdout is not None
-    size = int.from_bytes(await process.stdout.readexactly(HEAD_BYTES))
-    return msgspec.msgpack.decode(await process.stdout.readexactly(size), type=Made)
+    return await process.stdout.readexactly(int.from_bytes(await process.stdout.readexactly(HEAD_BYTES)))

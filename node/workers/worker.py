@@ -1,54 +1,36 @@
-"""The worker process that renders pages. It reads one job at a time, and exits when the node closes its input."""
+"""A worker process. It reads one job at a time, and exits when the node closes its input."""
 
 import os
 import resource
 import sys
 import traceback
-from collections.abc import Callable, Mapping
 
 import msgspec
 
-from node.workers.git import Absent, Git, TooMuch, Unreadable
-from node.workers.html import blame, commits, downloads, files, refs, search
-from node.workers.html.rendering import render, templates
-from node.workers.jobs import HEAD_BYTES, HTML_BYTES_MAX, Job, Made, framed
-from node.workers.objects import operations
+from node.workers.git import Git, TooMuch, Unreadable
+from node.workers.html import pages
+from node.workers.html.job import PageJob
+from node.workers.html.rendering import templates
+from node.workers.jobs import HEAD_BYTES, Result, framed
+from node.workers.objects import operations, search
+from node.workers.objects.calls import Call, Search
 
 MEMORY_BYTES_MAX = 512 * 1024**2
 """The memory limit for this process, and for each git process."""
 
-MAKERS: Mapping[str, Callable[[Git, Job], Made]] = {
-    "files": files.make,
-    "log": commits.log,
-    "commit": commits.one,
-    "compare": commits.compare,
-    "refs": refs.make,
-    "find": search.make,
-    "grep": search.as_json,
-    "blame": blame.make,
-    "blob": downloads.blob,
-    "patch": downloads.patch,
-    "archive": downloads.archive,
-    "github": operations.make,
-}
 
-
-def make(job: Job) -> Made:
+def run(job: PageJob | Call | Search) -> Result:
     git = Git(job.folder)
     try:
-        made = MAKERS[job.kind](git, job)
-        if len(made.html) > HTML_BYTES_MAX:
-            raise TooMuch
-    except Absent as absent:
-        return Made("Not found", render("instead.html", job, said=str(absent), command=""), 404)
+        if isinstance(job, PageJob):
+            return pages.run(git, job)
+        return operations.run(git, job) if isinstance(job, Call) else search.run(git, job)
     except (TooMuch, MemoryError):
-        html = render("instead.html", job, said="Too large to show here. In a clone, run:", command=git.advice)
-        return Made("Too large to show", html, 422, hurried=True)
+        return job.too_large()
     except Unreadable as error:
-        return Made(unreadable=str(error))
+        return job.result_type(unreadable=str(error))
     except Exception:
-        return Made(fault=traceback.format_exc().encode(errors="replace").decode())
-    return made
+        return job.result_type(fault=traceback.format_exc().encode(errors="replace").decode())
 
 
 def main() -> None:
@@ -56,13 +38,13 @@ def main() -> None:
         templates().get_template(name)
     resource.setrlimit(resource.RLIMIT_DATA, (MEMORY_BYTES_MAX, MEMORY_BYTES_MAX))
     resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
-    jobs, answers, made = sys.stdin.buffer, sys.stdout.buffer, Made()
+    jobs, answers, result = sys.stdin.buffer, sys.stdout.buffer, Result()
     while True:
-        answers.write(framed(made))  # the first answer signals that this process is ready
+        answers.write(framed(result))  # the first answer signals that this process is ready
         answers.flush()
         if not (head := jobs.read(HEAD_BYTES)):
             return
-        made = make(msgspec.msgpack.decode(jobs.read(int.from_bytes(head)), type=Job))
+        result = run(msgspec.msgpack.decode(jobs.read(int.from_bytes(head)), type=PageJob | Call | Search))
 
 
 if __name__ == "__main__":

@@ -12,8 +12,6 @@ from node.ports.service import Service
 
 
 class BucketRoutes:
-    """Holds the route handlers, and the ``router`` that the application includes."""
-
     def __init__(self, service: Service) -> None:
         self._service = service
         self.router = APIRouter(include_in_schema=False)

@@ -13,7 +13,7 @@ from pydantic import BaseModel
 
 from api.problems import problem
 from api.rest.answers import answer
-from api.rest.bodies import check_media_type, decode_json, read_body
+from api.rest.bodies import read_json
 from node.config import Config
 from node.peers.partition import ISOLATION_S_MAX, Isolation
 
@@ -31,8 +31,6 @@ class Isolated(BaseModel):
 
 
 class DrillRoutes:
-    """Holds the route handlers, and the ``router`` that the application includes."""
-
     def __init__(self, isolation: Isolation, config: Config) -> None:
         self._isolation = isolation
         self._config = config
@@ -42,9 +40,7 @@ class DrillRoutes:
 
     async def begin(self, request: Request) -> Response:
         """Isolates the node from now on."""
-        check_media_type(request)
-        body = await read_body(request, bytes_max=self._config.json_bytes_max, timeout_s=self._config.body_timeout_s)
-        self._isolation.begin(decode_json(body, _IsolationBody).seconds)
+        self._isolation.begin((await read_json(request, _IsolationBody, self._config)).seconds)
         return self._state()
 
     async def end(self) -> Response:

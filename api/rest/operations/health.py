@@ -22,12 +22,10 @@ from node.common.platform.machine import Sampler
 from node.common.platform.system import VERSION
 from node.ports.service import NodeState, Service
 
-Role = Annotated[Literal["read", "write"], Query(description="read: this node serves; write: a quorum is reachable as well.")]
+Role = Annotated[Literal["read", "write"], Query(description="read checks that this node serves; write also needs a quorum.")]
 
 
 class HealthRoutes:
-    """Holds the route handlers, and the ``router`` that the application includes."""
-
     def __init__(self, service: Service, sampler: Sampler) -> None:
         self._service = service
         self._sampler = sampler
@@ -127,7 +125,7 @@ class HealthRoutes:
         return answer(shown)
 
     async def livez(self) -> Response:
-        """The process answers."""
+        """Check that the process is responding."""
         return answer(Alive())
 
     async def readyz(self, request: Request, role: Role = "read") -> Response:
@@ -142,7 +140,7 @@ class HealthRoutes:
         elif access.known or await access.try_refresh():
             return answer(Ready(role=role))
         else:
-            kind, reason = "access-unknown", "this node cannot ask the others for access rights"
+            kind, reason = "access-unknown", "this node cannot confirm access rights with its peers"
         if state.problem and await sees_all(access, by(request)):  # the problem may name a private repository
             reason = state.problem
         raise problem(kind, f"{reason[:1].upper()}{reason[1:]}. Try again, or ask another node.", role=role)

@@ -11,7 +11,7 @@ from pydantic import BaseModel
 
 from api.problems import problem
 from api.rest.answers import answer
-from api.rest.bodies import check_media_type, decode_json, read_body
+from api.rest.bodies import read_json
 from api.rest.openapi import BODY_PROBLEMS, COMMON_PROBLEMS, body_of, documented
 from api.rest.parameters import only
 from api.rest.schemas.common import at
@@ -64,7 +64,7 @@ class UpdateNode(msgspec.Struct, forbid_unknown_fields=True):
 
 
 class SetPlacement(msgspec.Struct, forbid_unknown_fields=True):
-    """Omitted values are kept. The name of another region moves the home there; until there is one, a name renames it."""
+    """Omitted values are kept. Setting home moves the home to that region, or renames the region if there is only one."""
 
     replicas: int | Literal["all"] | None = None
     read_replicas: int | None = None
@@ -83,8 +83,6 @@ _EXAMPLES: dict[type, dict[str, Any]] = {
 
 
 class NodeRoutes:
-    """Holds the route handlers, and the ``router`` that the application includes."""
-
     def __init__(self, service: Service, config: Config) -> None:
         self._service = service
         self._config = config
@@ -171,8 +169,7 @@ class NodeRoutes:
         return await self._listed()
 
     async def _body(self, request: Request, shape: type[Body]) -> Body:
-        check_media_type(request)
-        return decode_json(await read_body(request, bytes_max=BODY_BYTES_MAX, timeout_s=self._config.body_timeout_s), shape)
+        return await read_json(request, shape, self._config, BODY_BYTES_MAX)
 
     async def _node_body(self, request: Request, shape: type[NodeBody]) -> NodeBody:
         body = await self._body(request, shape)

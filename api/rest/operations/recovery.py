@@ -13,7 +13,7 @@ from pydantic import BaseModel, Field
 
 from api.problems import problem
 from api.rest.answers import answer
-from api.rest.bodies import check_media_type, decode_json, read_body
+from api.rest.bodies import read_json
 from api.rest.openapi import BODY_PROBLEMS, COMMON_PROBLEMS, body_of, documented
 from api.rest.parameters import Name, only
 from api.rest.schemas.common import example
@@ -58,21 +58,19 @@ class Recovered(BaseModel):
     state: Literal["planned", "copying", "done"]
     old_id: str
     new_id: str | None = Field(description="Null if no repository continues under a new ID.")
-    version: int = Field(description="Of this node's copy. Later changes are lost.")
+    version: int = Field(description="The version of this node's copy. Later changes are lost.")
     refs: int
     lost_voters: list[str]
     refs_in_doubt: list[str] = Field(description="Up to 20 refs of a push that is left out, but may have been acknowledged.")
     missing_files: int = Field(description="Large files that this node lacks.")
     old_state: State = Field(description="The state of the old ID before this request. If abandoned, nothing was left to do.")
-    reference: str = Field(description="How messages name the repository.")
+    reference: str = Field(description="The name that messages use for the repository.")
     kept_in: str = Field(description="The name of the repository that has the kept refs. Empty if nothing is kept.")
-    old_copies: list[str] = Field(description="The answering nodes on whose disks the files of the old ID stay.")
+    old_copies: list[str] = Field(description="The reachable nodes that keep the files of the old ID on disk.")
     unusable_copies: list[str] = Field(description="The nodes with a newer copy that is set aside.")
 
 
 class RecoveryRoutes:
-    """The recovery routes. The application includes ``router``."""
-
     def __init__(self, service: Service, config: Config) -> None:
         self._service = service
         self._config = config
@@ -104,8 +102,7 @@ class RecoveryRoutes:
     async def recover(self, request: Request) -> Response:
         """Continue a repository from this node's copy, after a majority of its voters is lost for good. Repeat the request
         while the state is copying."""
-        check_media_type(request)
-        body = decode_json(await read_body(request, bytes_max=BODY_BYTES_MAX, timeout_s=self._config.body_timeout_s), Recover)
+        body = await read_json(request, Recover, self._config, BODY_BYTES_MAX)
         name = RepositoryName.parse(body.repo_id)
         try:
             report = await self._service.recovery.recover(

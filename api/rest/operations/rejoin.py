@@ -13,7 +13,7 @@ import msgspec
 from fastapi import APIRouter, Request, Response
 
 from api.problems import problem
-from api.rest.bodies import check_media_type, decode_json, read_body
+from api.rest.bodies import read_json
 from node.config import Config
 from node.ports.errors import RejoinRefused
 from node.ports.maintenance import Rejoins
@@ -29,8 +29,6 @@ class _RejoinBody(msgspec.Struct, forbid_unknown_fields=True):
 
 
 class RejoinRoutes:
-    """Holds the route handlers, and the ``router`` that the application includes."""
-
     def __init__(self, rejoins: Rejoins, config: Config) -> None:
         self._rejoins = rejoins
         self._config = config
@@ -41,9 +39,7 @@ class RejoinRoutes:
         """Returns the plan, with status 202 if the rejoin has started, or 409 and the reason if it is not allowed."""
         if self._config.access == "open" and (request.client is None or not _loopback(request.client.host)):
             raise problem("no-such-path")
-        check_media_type(request)
-        body = await read_body(request, bytes_max=self._config.json_bytes_max, timeout_s=self._config.body_timeout_s)
-        wanted = decode_json(body, _RejoinBody)
+        wanted = await read_json(request, _RejoinBody, self._config)
         sources = frozenset(NodeId(source) for source in wanted.sources)
         try:
             plan = self._rejoins.plan(sources, accept_loss=wanted.accept_loss)

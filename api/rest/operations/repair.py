@@ -16,8 +16,6 @@ from node.ports.maintenance import IntegrityCheck, RepairReport
 
 
 class RepairRoutes:
-    """The scrub and repair routes. The application includes ``router``."""
-
     def __init__(self, integrity: IntegrityCheck) -> None:
         self._integrity = integrity
         self.router = APIRouter(dependencies=[Depends(only("id"))], include_in_schema=False)

@@ -10,7 +10,7 @@ from fastapi import APIRouter, Request, Response
 
 from api.problems import problem
 from api.rest.answers import answer
-from api.rest.bodies import check_media_type, decode_json, read_body
+from api.rest.bodies import read_json
 from api.rest.schemas.members import NodeWelcome
 from node.config import Config
 from node.crypto.key_exchange import PATH, KeyRequest
@@ -22,8 +22,6 @@ Exchange = Callable[[KeyRequest], Awaitable[bytes]]
 
 
 class SharedKeyRoutes:
-    """The routes; ``router`` is what the application includes."""
-
     def __init__(self, exchange: Exchange, config: Config) -> None:
         self._exchange = exchange
         self._config = config
@@ -32,10 +30,8 @@ class SharedKeyRoutes:
 
     async def exchange(self, request: Request) -> Response:
         """The answer has the same form as that of ``/-/join``."""
-        check_media_type(request)
-        body = await read_body(request, bytes_max=BODY_BYTES_MAX, timeout_s=self._config.body_timeout_s)
         try:
-            sealed = await self._exchange(decode_json(body, KeyRequest))
+            sealed = await self._exchange(await read_json(request, KeyRequest, self._config, BODY_BYTES_MAX))
         except KeyRefused as error:
             raise problem("node-change-refused", str(error)) from error
         return answer(NodeWelcome(sealed=b64encode(sealed).decode()))

@@ -37,8 +37,6 @@ Local = Annotated[bool, Depends(_route)]
 
 
 class SnapshotRoutes:
-    """Holds the route handlers, and the ``router`` that the application includes."""
-
     def __init__(self, service: Service) -> None:
         self._service = service
         self.router = APIRouter(include_in_schema=False)
@@ -56,7 +54,7 @@ class SnapshotRoutes:
             self.router.add_api_route(path, endpoint, methods=["GET"], dependencies=[Depends(only(*parameters))])
 
     async def signers(self) -> Response:
-        """The members with their public keys, and the highest cluster level of what this node may serve."""
+        """The members with their public keys, and the highest cluster level of the data that this node may serve."""
         return _json({**msgspec.to_builtins(self._service.snapshots.signers), "level": self._service.state().levels.sending})
 
     async def copies(self, after: str = "", name: str = "", fresh: bool = False) -> Response:

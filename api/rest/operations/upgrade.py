@@ -7,7 +7,7 @@ from fastapi import APIRouter, Depends, Request, Response
 
 from api.problems import problem
 from api.rest.answers import answer
-from api.rest.bodies import check_media_type, decode_json, read_body
+from api.rest.bodies import read_json
 from api.rest.openapi import BODY_PROBLEMS, COMMON_PROBLEMS, body_of, documented
 from api.rest.parameters import only
 from api.rest.schemas.upgrade import UpgradeMember, UpgradeStatus
@@ -37,8 +37,6 @@ FINALIZE_BODY = {
 
 
 class UpgradeRoutes:
-    """Holds the route handlers, and the ``router`` that the application includes."""
-
     def __init__(self, service: Service, config: Config) -> None:
         self._service = service
         self._config = config
@@ -68,10 +66,8 @@ class UpgradeRoutes:
     async def finalize(self, request: Request) -> Response:
         """Raise the cluster level. Older programs cannot run in the cluster afterwards. Safe to repeat. 202: the nodes have
         begun, and finish by themselves."""
-        check_media_type(request)
-        body = await read_body(request, bytes_max=self._config.json_bytes_max, timeout_s=self._config.body_timeout_s)
         try:
-            state = await self._service.upgrade.finalize(decode_json(body, _FinalizeBody).level)
+            state = await self._service.upgrade.finalize((await read_json(request, _FinalizeBody, self._config)).level)
         except UpgradeRefused as refusal:
             raise problem("upgrade-blocked", f"Nothing was changed. {refusal}.") from refusal
         return answer(_status(state), 202 if state.in_progress else 200)

@@ -21,14 +21,14 @@ class WhoAmI(BaseModel):
             "ends": "2027-12-17",
         }
     )
-    access: Literal["tokens", "open"] = Field(description="open: everybody may do everything.")
-    name: str = Field(description="As history shows it: account and token, operator and node, or anonymous.")
-    account: str = Field(description="Empty for an operator, and for nobody in particular.")
+    access: Literal["tokens", "open"] = Field(description="open means that authentication is off.")
+    name: str = Field(description="The name that history records: account and token, operator and node, or anonymous.")
+    account: str = Field(description="Empty for operators and anonymous callers.")
     may: str = Field(description="The most that the token allows: read, write or admin.")
     cluster_admin: bool
     ends: date | None = Field(description="The last day on which the token works.")
-    expires_at: datetime | None = Field(default=None, description="The exact end of a lifetime in minutes.")
-    refs: list[str] = Field(default=[], description="The only refs that the token may write. Empty: any.")
+    expires_at: datetime | None = Field(default=None, description="The expiry time, if the lifetime was given in minutes.")
+    refs: list[str] = Field(default=[], description="The only refs that the token may write. Empty if it may write any.")
 
 
 class AccessPage(BaseModel):
@@ -54,14 +54,14 @@ class AccessChange(BaseModel):
             "problem": "",
         }
     )
-    version: int = Field(description="Of the access records as a whole. Records that changed together have the same.")
+    version: int = Field(description="The version of all access records. Records that changed together share it.")
     at: datetime
     actor: str
     node_id: str = Field(description="The node that took the request.")
     record: str = Field(description="An account, a group or a repository.")
-    before: dict[str, Any] | None = Field(description="null: there was no record.")
-    after: dict[str, Any] | None = Field(description="null: it was removed.")
-    problem: str = Field(description="Why this node does not know one of them; or empty.")
+    before: dict[str, Any] | None = Field(description="Null if there was no record.")
+    after: dict[str, Any] | None = Field(description="Null if the record was removed.")
+    problem: str = Field(description="Why this node cannot show before or after. Empty if it can.")
 
 
 class AccessLog(BaseModel):
@@ -73,12 +73,12 @@ class AccessLog(BaseModel):
 
 
 class AccessChanged(BaseModel):
-    """The change of access rights is on a quorum of disks."""
+    """The change of access rights is stored on a quorum of nodes."""
 
     model_config = example(
         {"changed": True, "version": 7, "transaction_id": TXN, "committed_on": ["node-1", "node-2", "node-3"], "quorum": 2}
     )
-    changed: bool = Field(description="False: everything was so already, and nothing was written.")
+    changed: bool = Field(description="False if nothing needed to change, so nothing was written.")
     version: int
     transaction_id: str
     committed_on: list[str]
@@ -91,12 +91,12 @@ class TokenMade(BaseModel):
     model_config = example(
         {"token": "gqt_0pXvHq5Yt1mR8sKd2bLw9cNfAeUjGi3Z", "name": "alice/project/ci", "may": "read", "ends": "2027-03-17"}
     )
-    token: str = Field(description="The secret. No other answer has it.")
+    token: str = Field(description="The secret. It is shown only once.")
     name: str
     may: str
     ends: date | None
-    expires_at: datetime | None = Field(default=None, description="The exact end of a lifetime in minutes.")
-    refs: list[str] = Field(default=[], description="The only refs that the token may write. Empty: any.")
+    expires_at: datetime | None = Field(default=None, description="The expiry time, if the lifetime was given in minutes.")
+    refs: list[str] = Field(default=[], description="The only refs that the token may write. Empty if it may write any.")
 
 
 class Role(BaseModel):

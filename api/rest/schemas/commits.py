@@ -34,6 +34,6 @@ class FilesCommitted(CommittedChange):
     tree: str
     parent: str | None
     outcome: Literal["committed", "outpost"] = Field(
-        default="committed", description="outpost: it is not home yet, and the version is the outpost's."
+        default="committed", description="outpost means that only an outpost has the commit so far. The version is its own."
     )
     outpost: str | None = Field(default=None, exclude_if=lambda region: region is None, description="The outpost's region.")

@@ -10,7 +10,7 @@ from api.rest.schemas.outcomes import TIMED_VOTE, TimedVote
 
 
 class Update(BaseModel):
-    """One ref from old to new; forty zeros stand for "no object"."""
+    """An update of one ref. Forty zeros stand for "no object"."""
 
     model_config = example({"ref": "refs/heads/main", "old": "0" * 40, "new": SHA1, "peeled": None})
     ref: str
@@ -35,10 +35,10 @@ class Submission(BaseModel):
     )
     transaction_id: str
     actor: str
-    node_id: str = Field(description="The node that took it.")
+    node_id: str = Field(description="The node that received the request.")
     at: datetime
     head: str | None
-    updates: list[Update] = Field(description="The first thousand.")
+    updates: list[Update] = Field(description="The first 1,000 ref updates.")
     update_count: int
 
 
@@ -52,7 +52,7 @@ class SignatureBy(BaseModel):
 
 
 class CertificateState(BaseModel):
-    """Why a change is committed; checkable offline with the nodes' public keys (docs/api.md says how)."""
+    """The proof that a change is committed. It can be verified offline with the nodes' public keys (see docs/api.md)."""
 
     model_config = example(
         {
@@ -84,7 +84,7 @@ class VoterSetState(BaseModel):
 
     model_config = example(_VOTERS)
     nodes: list[str]
-    number: int = Field(description="How many handovers have led to it.")
+    number: int = Field(description="The number of handovers before this set.")
     listed: int = Field(description="The version of the list of nodes that it was computed from.")
 
 
@@ -117,7 +117,7 @@ class Entry(BaseModel):
     kind: Literal["create", "update", "delete", "pack", "mark", "sweep", "upload", "drop", "lock", "handover", "label"]
     committed_at: datetime = Field(description="When this node learned of the decision.")
     requests: list[Submission]
-    certificate: CertificateState | None = Field(description="Absent where this node inferred the commit from a later one.")
+    certificate: CertificateState | None = Field(description="Null if this node inferred the commit from a later one.")
     handover: HandoverState | None = None
 
 
@@ -126,7 +126,7 @@ class HistoryAnswer(BaseModel):
 
     model_config = example({"repo_id": "alice/project", "version": 42, "changes": [], "next": None})
     repo_id: str
-    version: int = Field(description="The newest there is.")
+    version: int = Field(description="The repository's current version.")
     changes: list[Entry]
     next: int | None = Field(description="``since`` of the next page; the Link header has it too.")
 
@@ -140,7 +140,7 @@ class Rejection(BaseModel):
 
 
 class TransactionState(BaseModel):
-    """What became of one request."""
+    """The outcome of one request."""
 
     model_config = example(
         {
@@ -171,7 +171,7 @@ class TransactionState(BaseModel):
     actor: str
     submitted_at: datetime | None
     outcome: Literal["committed", "outpost", "aborted", "unknown", "rejected"] | None = Field(
-        description="null while it runs. outpost: an outpost has committed it, and sends it home by another transaction."
+        description="Null while it runs. outpost means that an outpost has committed it, and sends it home separately."
     )
     reason: str
     version: int | None
@@ -183,6 +183,6 @@ class TransactionState(BaseModel):
     phases_ms: dict[str, float] = Field(
         description="How long each phase took, in their order: judge, stage, queue, prepare, then decide and answer, or abort."
     )
-    retry_of: str | None = Field(description="The aborted transaction that this one tried again.")
+    retry_of: str | None = Field(description="The aborted transaction that this one retried.")
     settled_at: datetime | None
-    settled_by: str = Field(description="Who found or made the decision of a doubtful one, and how.")
+    settled_by: str = Field(description="For a transaction that was in doubt, which node settled it and how.")

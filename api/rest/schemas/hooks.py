@@ -17,22 +17,22 @@ class HookMade(BaseModel):
     name: str
     target: str = Field(description="Scheme, host and port of its URL.")
     repos: list[str]
-    secret: str = Field(description="For the receiver, which checks signatures with it. It is never shown again.")
+    secret: str = Field(description="The secret with which the receiver verifies signatures. It is never shown again.")
 
 
 class HookShown(BaseModel):
-    """A hook, and how it is doing."""
+    """A hook and its delivery status."""
 
     model_config = example(_HOOK_SHOWN)
     name: str
     target: str = Field(description="Scheme, host and port of its URL.")
     repos: list[str]
-    format: str = Field(default="gitquorum", description="Of its events: gitquorum, github or slack.")
-    by: str = Field(description="The account that made it, or operator. It hears only of what its maker may read.")
+    format: str = Field(default="gitquorum", description="The payload format: gitquorum, github or slack.")
+    by: str = Field(description="The account that created it, or operator. It gets events only for what its creator may read.")
     since: datetime
-    waiting: int = Field(description="Repositories whose event is not taken yet; counted up to 100.")
-    waited_s: float = Field(description="How long this node has known of the oldest of them.")
-    problem: str = Field(description="Why events are not sent or not taken; or empty.")
+    waiting: int = Field(description="The number of repositories with a pending event, counted up to 100.")
+    waited_s: float = Field(description="How long this node has known of the oldest pending event.")
+    problem: str = Field(description="Why events are not being delivered. Empty if they are.")
 
 
 class HookList(BaseModel):
@@ -47,6 +47,6 @@ class HookTested(BaseModel):
 
     model_config = example({"name": "ci", "ok": True, "status": 204, "detail": "the receiver answered 204"})
     name: str
-    ok: bool = Field(description="It answered 2xx in time.")
-    status: int | None = Field(description="Of its answer; null if there was none.")
+    ok: bool = Field(description="Whether the receiver answered with a 2xx status in time.")
+    status: int | None = Field(description="The HTTP status of the response, or null if there was none.")
     detail: str

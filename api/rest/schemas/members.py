@@ -28,7 +28,7 @@ _NODE = {
 
 
 class ListedNode(BaseModel):
-    """One member. What only the node itself knows is null if it is unreachable, or has not counted yet."""
+    """One member. The fields that it reports itself are null while it is unreachable or still counting."""
 
     model_config = example(_NODE)
     node_id: str
@@ -40,9 +40,9 @@ class ListedNode(BaseModel):
     weight: float
     reachable: bool
     free_bytes: int | None
-    repositories: int | None = Field(description="How many it votes on.")
-    read_replicas: int | None = Field(description="How many it keeps without a vote.")
-    behind_s: float | None = Field(description="How old its copies may be; 0 while it keeps up.")
+    repositories: int | None = Field(description="The number of repositories that it votes on.")
+    read_replicas: int | None = Field(description="The number of repositories that it stores without voting.")
+    behind_s: float | None = Field(description="Upper bound on the age of its copies, in seconds; 0 while it keeps up.")
     incoming: int = Field(description="Repositories that have yet to move to it.")
     outgoing: int | None = Field(description="Repositories that have yet to leave it.")
     problem: str = Field(description="Why it cannot take repositories; empty if it can.")
@@ -63,10 +63,10 @@ class ListedNodes(BaseModel):
             "settled": True,
         }
     )
-    version: int = Field(description="Counts the changes of the list. 0: the members setting still applies.")
+    version: int = Field(description="The number of changes to the list. While it is 0, the members setting applies.")
     replicas: int | Literal["all"]
     read_replicas: int = Field(description="Copies of a repository in each region other than its home.")
-    home: str = Field(description="The region that votes on repositories that name no other.")
+    home: str = Field(description="The default home region of repositories.")
     nodes: list[ListedNode]
     invited: list[str] = Field(description="Names with an unused invitation.")
     under_replicated: int = Field(description="Repositories with too few copies.")

@@ -20,7 +20,7 @@ class Named(BaseModel):
 
     model_config = example({"repo_id": "acme/shop", "id": "alice/project", "changed": True, "transaction_id": TXN})
     repo_id: str = Field(description="Its name.")
-    id: str = Field(description="Never changes.")
+    id: str = Field(description="Its permanent id.")
     changed: bool
     transaction_id: str
 
@@ -40,7 +40,7 @@ class TrashSettings(BaseModel):
     """How long deleted repositories are kept."""
 
     model_config = example({"days": 7})
-    days: int = Field(description="0: deletion is permanent.")
+    days: int = Field(description="The number of days. If it is 0, deletion is permanent.")
 
 
 class TrashPage(TrashSettings):

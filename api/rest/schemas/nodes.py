@@ -10,7 +10,7 @@ from node import __version__
 
 
 class Peer(BaseModel):
-    """What this node thinks of a peer."""
+    """This node's view of a peer."""
 
     model_config = example(
         {"node_id": "node-2", "url": "http://127.0.0.1:3002", "state": "alive", "reason": "", "last_seen_s": 0.2}
@@ -23,7 +23,7 @@ class Peer(BaseModel):
 
 
 class Broker(BaseModel):
-    """How nodes talk: RabbitMQ, or directly."""
+    """The transport between nodes: RabbitMQ or direct HTTP."""
 
     model_config = example({"name": "rabbitmq", "state": "up", "detail": "127.0.0.1:5672", "fallback": []})
     name: str = Field(description="rabbitmq or direct")
@@ -35,7 +35,7 @@ class Broker(BaseModel):
 
 
 class Health(BaseModel):
-    """How a node is. Admins of the cluster see all of it, everybody else only status, ready, write_ready and timestamp."""
+    """A node's health. Cluster admins see all fields, and other callers only status, ready, write_ready and timestamp."""
 
     model_config = example(
         {
@@ -85,52 +85,52 @@ class Health(BaseModel):
         }
     )
     status: Literal["ok", "degraded", "starting"] = Field(description="degraded: a peer, the broker or the quorum is missing.")
-    ready: bool = Field(description="Replayed, swept, serving.")
-    write_ready: bool = Field(description="A quorum is reachable.")
-    timestamp: datetime = Field(description="Now, by this node's clock.")
+    ready: bool = Field(description="Whether the node has finished starting, and serves requests.")
+    write_ready: bool = Field(description="Whether a quorum is reachable.")
+    timestamp: datetime = Field(description="The current time on this node's clock.")
     node_id: str = ""
-    cpu_percent: float = Field(default=0.0, description="Of the whole machine, sampled every two seconds.")
+    cpu_percent: float = Field(default=0.0, description="CPU use of the whole machine, sampled every two seconds.")
     memory_percent: float = 0.0
     peer_count: int = 0
     peers: list[Peer] = []
     broker: Broker | None = None
     cluster: str = ""
     incarnation: int = 0
-    quorum: int = Field(default=0, description="Yes votes a change needs.")
+    quorum: int = Field(default=0, description="The number of yes votes that a change needs.")
     voters: list[str] = []
     problem: str = ""
     standing: Literal["member", "new", "starting", "rejoining", "stopped"] = Field(
         default="member", description="Only a member serves repositories and votes."
     )
     standing_reason: str = ""
-    standing_since: datetime | None = Field(default=None, description="By this node's clock; null where it is not kept.")
-    waits_for: str = Field(default="", description="Who or what a node that is no member waits for.")
+    standing_since: datetime | None = Field(default=None, description="When this standing began. Null if it is not recorded.")
+    waits_for: str = Field(default="", description="What the node is waiting for, if it is not a member yet.")
     last_repair: str = Field(
-        default="", description="What was damaged last on this node's disk and is repaired, and when; or empty."
+        default="", description="The last damage that was repaired on this node's disk, and when. Empty if there was none."
     )
     maintenance: str = Field(default="", description="Running repacks and sweeps, and the space saved since the start.")
     encrypted: bool | None = Field(
-        default=None, description="Whether data_dir lies on an encrypted disk (LUKS, fscrypt). null: the node cannot tell."
+        default=None, description="Whether data_dir lies on an encrypted disk (LUKS, fscrypt). Null if the node cannot tell."
     )
     pre_receive: str = Field(default="", description="SHA-256 of the program that may refuse pushes, or why it cannot be read.")
-    version: str = Field(default="", description="Of the program.")
+    version: str = Field(default="", description="The version of the program.")
     level: int = Field(default=1, description="The cluster level that this node works at.")
     prepared_level: int = Field(default=1, description="Only programs that support this level can open this node's data.")
     supported_level: int = Field(default=1, description="The highest cluster level that the program supports.")
     hook_key: str = Field(default="", description="Fingerprint of the key of webhooks; empty without hook_targets.")
-    hook_targets: list[str] = Field(default=[], description="Where webhooks may send.")
+    hook_targets: list[str] = Field(default=[], description="The origins to which webhooks may be sent.")
     open_to_network: bool = Field(default=False, description="Warning: other machines can read and write without a token.")
     ssh: Literal["off", "open", "closed"] = Field(default="off", description="The state of ssh_port.")
-    history_whole: bool = Field(default=True, description="false: this disk still lacks a part of the list of past changes.")
+    history_whole: bool = Field(default=True, description="False while this node lacks part of the history of changes.")
     clock_skew_s: float = Field(default=0.0, description="Seconds that this clock is ahead of the median of all members.")
-    repositories: int | None = Field(default=None, description="Those that this node votes on. null: not counted.")
-    without_quorum: int = Field(default=0, description="How many of them have no reachable quorum.")
+    repositories: int | None = Field(default=None, description="How many repositories this node votes on. Null until counted.")
+    without_quorum: int = Field(default=0, description="How many of this node's repositories have no reachable quorum.")
     region: str = Field(default="", description="Empty if the cluster has only one.")
     read_replicas: int = Field(default=0, description="Repositories that this node keeps without a vote.")
-    behind_s: float = Field(default=0, description="How old this node's copies may be; 0 while it keeps up.")
+    behind_s: float = Field(default=0, description="Upper bound on the age of this node's copies; 0 while it keeps up.")
     cluster_id: str = Field(default="", description="Identifies the founding of this node's cluster. Empty until it has one.")
     other_clusters: dict[str, str] = Field(default={}, description="Peers that belong to another cluster, with its ID.")
-    lfs_missing: int | None = Field(default=0, description="Large files that are not on this disk yet. null: not counted yet.")
+    lfs_missing: int | None = Field(default=0, description="Large files that are not on this disk yet. Null until counted.")
     lfs_store_problem: str | None = Field(default=None, description="Why the bucket does not work; empty if it does.")
     lfs_store: str = Field(default="", description="The bucket for new large files; empty without one.")
 
@@ -146,14 +146,14 @@ class Ssh(BaseModel):
 
 
 class Alive(BaseModel):
-    """The process answers."""
+    """The process is responding."""
 
     model_config = example({"status": "alive"})
     status: Literal["alive"] = "alive"
 
 
 class Ready(BaseModel):
-    """The node serves what was asked about."""
+    """The node is ready for the requested role."""
 
     model_config = example({"status": "ready", "role": "write"})
     status: Literal["ready"] = "ready"

@@ -9,13 +9,13 @@ from api.rest.schemas.common import TXN, example
 
 
 class CommittedChange(BaseModel):
-    """A change that is on a quorum of disks."""
+    """A change that is stored on a quorum of nodes."""
 
     model_config = ConfigDict(extra="forbid")
     repo_id: str
-    replicated: bool = Field(description="On more than one node's disk. False only where the cluster is one node.")
-    peers_confirmed: int = Field(description="Peers, other than the node that took the request, known to hold it durably.")
-    quorum: int = Field(description="Yes votes it needed, the node's own included.")
+    replicated: bool = Field(description="Whether more than one node stores it. False only in a single-node cluster.")
+    peers_confirmed: int = Field(description="How many nodes are known to store it durably, besides the receiving node.")
+    quorum: int = Field(description="The number of yes votes that it needed, including the node's own.")
     version: int
     transaction_id: str
     committed_on: list[str] = Field(description="The nodes known to hold it durably when this was answered.")
@@ -43,7 +43,9 @@ class Parent(BaseModel):
     branches: int
     tags: int
     large_files: int
-    copied_bytes: int = Field(description="Of packs that could not be linked, on the nodes that have answered.")
+    copied_bytes: int = Field(
+        description="The size of the packs that were copied instead of linked, on the nodes that answered."
+    )
 
 
 class Created(CommittedChange):
@@ -51,11 +53,13 @@ class Created(CommittedChange):
 
     model_config = example({**COMMITTED, "created": True})
     created: Literal[True] = True
-    parent: Parent | None = Field(default=None, exclude_if=lambda parent: parent is None, description="Only of a fork.")
+    parent: Parent | None = Field(
+        default=None, exclude_if=lambda parent: parent is None, description="Present only for a fork."
+    )
 
 
 class Edited(CommittedChange):
-    """The repository has another default branch."""
+    """The default branch was changed."""
 
     model_config = example({**COMMITTED, "head": "refs/heads/develop", "version": 8})
     head: str
@@ -65,7 +69,7 @@ class Marked(CommittedChange):
     """A sweep has begun."""
 
     model_config = example({**COMMITTED, "keeps_from": 31, "version": 43})
-    keeps_from: int = Field(description="What a ref has reached at this version, or at a later one, stays.")
+    keeps_from: int = Field(description="Objects that were reachable at this version or later are kept.")
 
 
 class Deleted(CommittedChange):
@@ -74,7 +78,7 @@ class Deleted(CommittedChange):
     model_config = example({**COMMITTED, "deleted": True, "version": 7})
     deleted: Literal[True] = True
     expires_at: datetime | None = Field(
-        default=None, exclude_if=lambda time: time is None, description="Only if it is in the trash."
+        default=None, exclude_if=lambda time: time is None, description="Present only if it is in the trash."
     )
 
 
@@ -121,7 +125,9 @@ class TimedVote(NodeVote):
     """One voter's part in a transaction, and where its time went. A time is null if it is not known."""
 
     model_config = example(TIMED_VOTE)
-    after_ms: float | None = Field(description="From when it was first asked until its answer came.")
-    held_ms: float | None = Field(description="How much of that the voter had the request. The rest was the way.")
+    after_ms: float | None = Field(description="The time from the first request to the voter until its answer.")
+    held_ms: float | None = Field(
+        description="The part of after_ms that was spent on the voter. The rest was spent in transit."
+    )
     disk_ms: float | None = Field(description="How much of held_ms it waited for its journal.")
-    after_decision: bool = Field(description="Its answer came when the change was decided or given up already.")
+    after_decision: bool = Field(description="Whether its answer arrived after the change was decided or abandoned.")

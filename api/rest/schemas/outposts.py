@@ -37,14 +37,14 @@ class OutpostInfo(BaseModel):
     writes: Writes
     policy: Policy
     state: Literal["starting", "active", "removing"]
-    reachable: bool = Field(description="Whether one of its voters answers. If not, the counts are unknown, and 0.")
+    reachable: bool = Field(description="Whether one of its voters answers. If not, the counts are unknown and shown as 0.")
     in_use: bool = Field(description="Whether the answering node sends its clients there now.")
-    unsent_refs: int = Field(description="Refs with pushes that are not home yet.")
+    unsent_refs: int = Field(description="The number of refs with pushes that have not reached home yet.")
     unsent_seconds: float = Field(description="The age of the oldest of those pushes.")
-    conflicts: int = Field(description="Its conflict refs.")
+    conflicts: int = Field(description="The number of its conflict refs.")
     problem: str = Field(description="Why the last attempt to reconcile it with home failed, or empty.")
     problem_seconds: float = Field(description="For how long every attempt has failed.")
-    pack_bytes_needed: int = Field(description="If a ref is too large to send: the pack_bytes_max that its nodes need. Else 0.")
+    pack_bytes_needed: int = Field(description="The pack_bytes_max needed for a ref that is too large to send, or else 0.")
 
 
 class OutpostPage(BaseModel):
@@ -61,8 +61,8 @@ class Conflict(BaseModel):
     model_config = example({**_CONFLICT, "held": False, "ref_exists": True})
     name: str
     oid: str
-    region: str = Field(description="Of the outpost.")
-    ref: str | None = Field(description="The ref that it was a value of. null: that did not fit into the name.")
+    region: str = Field(description="The outpost's region.")
+    ref: str | None = Field(description="The original ref. Null if it did not fit into the conflict ref's name.")
     held: bool = Field(description="Whether the outpost's policy is manual, so that it must be merged at home.")
     ref_exists: bool = Field(description="Whether that ref exists. If not, there is nothing to merge the value with.")
 

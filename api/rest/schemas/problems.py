@@ -6,7 +6,7 @@ from api.rest.schemas.common import TXN, example
 
 
 class ProblemDocument(BaseModel):
-    """RFC 9457. Kinds add members of their own, for example ``votes``."""
+    """An error as defined by RFC 9457. Some types add further fields, such as ``votes``."""
 
     model_config = ConfigDict(
         extra="allow",
@@ -16,7 +16,7 @@ class ProblemDocument(BaseModel):
                 "type": "/problems/quorum-not-reached",
                 "title": "Quorum not reached",
                 "status": 503,
-                "detail": "Quorum not reached (1/2): node-2 no answer. Nothing was changed, for certain; send it again.",
+                "detail": "Quorum not reached (1/2): node-2 no answer. Nothing was changed; it is safe to try again.",
                 "instance": "/repos",
                 "request_id": "4f1d2a9c0b7e6d53",
                 "transaction_id": TXN,
@@ -24,11 +24,11 @@ class ProblemDocument(BaseModel):
             }
         },
     )
-    type: str = Field(description="A stable path; GET it for its meaning.")
+    type: str = Field(description="A stable path that identifies the type. GET returns its description.")
     title: str
     status: int
     detail: str = Field(description="What happened, and what to do.")
-    instance: str = Field(description="The path that was asked for.")
+    instance: str = Field(description="The requested path.")
     request_id: str
 
 

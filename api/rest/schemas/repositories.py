@@ -60,11 +60,11 @@ class Repository(BaseModel):
     exists: Literal[True] = True
     head: str
     version: int = Field(description="Number of committed changes.")
-    digest: str = Field(description="Chained over all of them; equal digests, equal repositories.")
+    digest: str = Field(description="The chained hash of all changes. Replicas with equal digests are identical.")
     path: str = Field(default="", description="The bare repository on this node's disk. Empty except for cluster admins.")
     size: int = Field(description="Bytes on this node's disk, without large files.")
-    large_files: int = Field(description="Files of Git LFS.")
-    large_files_size: int = Field(description="Their bytes together.")
+    large_files: int = Field(description="The number of Git LFS files.")
+    large_files_size: int = Field(description="The total size of the Git LFS files, in bytes.")
     about: str = Field(description="Its description, or empty.")
     limits: PushLimits
 
@@ -105,7 +105,7 @@ class ReplicaState(BaseModel):
     state: str = Field(description="current, lagging, divergent, in doubt or offline")
     version: int | None
     digest: str | None
-    applied: int | None = Field(description="Version that the repository on that disk is known to show.")
+    applied: int | None = Field(description="The latest version known to be applied on that node.")
 
 
 class Replicas(BaseModel):
@@ -131,7 +131,7 @@ class SweepState(BaseModel):
     model_config = example({"repo_id": "alice/project", "marked": 43, "running": False, "packs": 1, "size": 123456})
     repo_id: str
     marked: int = Field(description="The version at which it began; 0 if there was none.")
-    running: bool = Field(description="Its pack is not committed yet. Afterwards each node deletes the old files by itself.")
+    running: bool = Field(description="True until the sweep's pack is committed. Each node then deletes its old files.")
     packs: int
     size: int = Field(description="Bytes of the packs that the repository has now, with their indexes.")
 

@@ -29,7 +29,7 @@ RESTORE_BODY = {
         "expected": {
             "type": ["string", "null"],
             "pattern": _OID,
-            "description": "Its current value. Default: it does not exist.",
+            "description": "The ref's current value. If omitted, the ref must not exist.",
         },
     },
     "example": {"ref": _TOPIC, "to": SHA1},
@@ -57,8 +57,8 @@ class RefChange(BaseModel):
     model_config = example(_ENTRY)
     version: int
     ref: str
-    old: str | None = Field(description="null: the ref was created.")
-    new: str | None = Field(description="null: the ref was deleted.")
+    old: str | None = Field(description="Null if the ref was created.")
+    new: str | None = Field(description="Null if the ref was deleted.")
     actor: str
     at_ms: int
     transaction_id: str
@@ -70,4 +70,4 @@ class Reflog(BaseModel):
     model_config = example({"repo_id": "alice/project", "entries": [_ENTRY], "next": 41})
     repo_id: str
     entries: list[RefChange]
-    next: int | None = Field(description="The until of the next page. An empty page may have one too.")
+    next: int | None = Field(description="The value of until for the next page. It may be set even on an empty page.")

@@ -1,4 +1,4 @@
-// Every page is whole without this module. It adds copying, keys, line ranges, and names while one types.
+// Every page works without this module. It adds copy buttons, keyboard shortcuts, line ranges, and search as you type.
 
 const all = (selector, root = document) => [...root.querySelectorAll(selector)];
 const one = (selector, root = document) => root.querySelector(selector);
@@ -13,7 +13,7 @@ async function load(address, signal) {
   }
 }
 
-// ---- copying. Without TLS a browser has no clipboard for scripts, but for this machine.
+// ---- copying. Browsers give scripts the clipboard only over TLS or on localhost.
 
 function offerCopying(root = document) {
   if (navigator.clipboard) all("[data-copy]", root).forEach((button) => (button.hidden = false));
@@ -33,7 +33,7 @@ document.addEventListener("click", async (event) => {
 
 offerCopying();
 
-// ---- keys. They can be switched off (WCAG 2.1.4).
+// ---- keyboard shortcuts. They can be switched off (WCAG 2.1.4).
 
 const keys = one("#keys");
 const keysOn = one("#keys-on");
@@ -111,7 +111,7 @@ if (range()) {
   one(".marked")?.scrollIntoView();
 }
 
-// ---- names while one types. One request at a time; Enter looks into the files as well.
+// ---- search as you type, by file name and one request at a time. Enter searches the contents too.
 
 const find = one("form[data-live]");
 if (find) {
@@ -150,7 +150,7 @@ async function finishFolder() {
 
 finishFolder();
 
-// ---- a double click sends a form once: only the first answer has a new token.
+// ---- a double click submits a form only once, because only the first response contains a new token.
 
 document.addEventListener("submit", (event) => {
   const form = event.target;
@@ -159,14 +159,14 @@ document.addEventListener("submit", (event) => {
   else form.dataset.sentAt = event.timeStamp;
 });
 
-// ---- the cluster is fetched again and again. What somebody has selected or reached by keyboard stays as it is.
+// ---- the cluster page refreshes itself, except while it has a text selection or the keyboard focus.
 
 async function refresh() {
   const page = await load(location.pathname, AbortSignal.timeout(5000));
   const [sentence, now] = [one("#sentence"), one("#now")];
   const fresh = page?.getElementById("now");
   const said = page?.getElementById("sentence") ?? one("#no-answer").content.cloneNode(true);
-  if (said.textContent !== sentence.textContent) sentence.replaceChildren(...said.childNodes); // only this is read out
+  if (said.textContent !== sentence.textContent) sentence.replaceChildren(...said.childNodes); // screen readers announce only this
   if (!fresh) return;
   const selection = getSelection();
   if (one(":focus-visible, :active", now) || (!selection.isCollapsed && selection.containsNode(now, true))) return;
@@ -184,7 +184,7 @@ async function keepRefreshing() {
 
 if (one("#now")) keepRefreshing();
 
-// ---- gitquorum open: the operator's word stands behind "#", where no log sees it.
+// ---- gitquorum open: the operator's secret is in the URL fragment, so it never reaches a log.
 
 const signIn = one("#sign-in");
 if (signIn && location.hash.startsWith("#gqo_")) {

@@ -6,13 +6,12 @@ from typing import NamedTuple
 
 from markupsafe import Markup
 
-from node.workers.charsets import decode, is_binary, wide_charset
+from node.workers.charsets import decode, is_binary, visible, wide_charset
 from node.workers.git import Absent, Commit, Git, TooMuch, seconds
 from node.workers.html.files import TEXT_BYTES_MAX, facts_of, is_too_long
-from node.workers.html.formatting import visible
 from node.workers.html.highlighting import file_lines
+from node.workers.html.job import PageJob, PageResult
 from node.workers.html.rendering import render
-from node.workers.jobs import Job, Made
 
 RESERVE_S = 0.7
 """The part of the page's time reserved for rendering. Lines that git has not traced by then are shown without a commit."""
@@ -28,24 +27,26 @@ class Run(NamedTuple):
     lines: list[Markup]
 
 
-def make(git: Git, job: Job) -> Made:
+def show(git: Git, job: PageJob) -> PageResult:
     git.advise("blame", job.rev, "--", job.path)
-    commit, entry = git.place(job)
+    commit, entry = git.locate(job)
     content = git.blob(entry.oid, TEXT_BYTES_MAX) if entry.is_file and commit else b""
     if not content or is_binary(content):
         raise Absent("Blame is only available for text files.")
     if is_too_long(entry, content):
         raise TooMuch
-    output, whole = git.some("blame", "--incremental", "--no-textconv", commit, "--", job.path, for_s=git.left_s - RESERVE_S)
+    output, complete = git.limited_output(
+        "blame", "--incremental", "--no-textconv", commit, "--", job.path, for_s=git.left_s - RESERVE_S
+    )
     lines, hurried = file_lines(decode(content), entry.name, git.left_s - RESERVE_S)
     commits, runs, at = _commits_by_line(output), [], 0
     for by, group in groupby(map(commits.get, _git_line_numbers(content, len(lines)))):
         count = len(list(group))
         runs.append(Run(by, at + 1, lines[at : at + count]))
         at += count
-    html = render("blame.html", job, runs=runs, command="" if whole else git.advice)
+    html = render("blame.html", job, runs=runs, command="" if complete else git.advice)
     title, facts = visible(f"Blame of {job.path} at {job.rev}"), facts_of(entry, content, len(lines))
-    return Made(title, html, commit=commit, hurried=hurried or not whole, is_file=True, facts=facts)
+    return PageResult(title, html, commit=commit, hurried=hurried or not complete, is_file=True, facts=facts)
 
 
 def _git_line_numbers(content: bytes, count: int) -> list[int]:

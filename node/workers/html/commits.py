@@ -2,13 +2,12 @@
 
 import shlex
 
-from node.workers.charsets import decode
-from node.workers.git import SUBMODULE, Absent, Git, TooMuch, is_plain
+from node.workers.charsets import decode, text_of, visible
+from node.workers.git import EMPTY_TREE, SUBMODULE, Absent, Git, TooMuch, is_plain
 from node.workers.html import diffs, files
-from node.workers.html.formatting import text_of, visible
+from node.workers.html.job import PageJob, PageResult
 from node.workers.html.refs import link_names
 from node.workers.html.rendering import render
-from node.workers.jobs import Job, Made
 
 SHOWN = 50
 MESSAGE_BYTES_MAX = 64 * 1024
@@ -17,7 +16,7 @@ CONTAINS_S = 0.05
 CONTAINS_MAX = 5
 
 
-def log(git: Git, job: Job) -> Made:
+def log(git: Git, job: PageJob) -> PageResult:
     where = ("--", job.path) if job.path else ()
     git.advise("log", job.rev, *where)
     commit = git.commit_id(job.oid, job.rev)
@@ -25,43 +24,43 @@ def log(git: Git, job: Job) -> Made:
     found = git.commits(f"--skip={(job.page - 1) * SHOWN}", f"-n{SHOWN + 1}", commit, *where) if plain else []
     if not found:
         raise Absent(
-            "There are no more commits." if job.page > 1 else f"No commit of {visible(job.rev)} has {visible(job.path)}."
+            "There are no more commits." if job.page > 1 else f"No commit of {visible(job.rev)} contains {visible(job.path)}."
         )
     html = render("log.html", job, commits=found[:SHOWN], more=len(found) > SHOWN)
-    return Made(visible(f"Commits of {job.path + ' at ' if job.path else ''}{job.rev}"), html, commit=commit)
+    return PageResult(visible(f"Commits of {job.path + ' at ' if job.path else ''}{job.rev}"), html, commit=commit)
 
 
-def one(git: Git, job: Job) -> Made:
+def one(git: Git, job: PageJob) -> PageResult:
     """A merge is compared with its first parent. Like ``git show``, this also shows the tree or file of a tag."""
     git.advise("show", job.rev)
     if (found := git.object(job.oid, job.rev)).mode != SUBMODULE:
-        return files.make(git, job)
+        return files.show(git, job)
     (commit,) = git.commits("-n1", found.oid)
-    body, _ = git.some("log", "-n1", "--format=%b", commit.oid, bytes_max=MESSAGE_BYTES_MAX)
-    diff = diffs.between(git, job, next(iter(commit.parents), diffs.EMPTY_TREE), commit.oid)
+    body, _ = git.limited_output("log", "-n1", "--format=%b", commit.oid, bytes_max=MESSAGE_BYTES_MAX)
+    diff = diffs.between(git, job, next(iter(commit.parents), EMPTY_TREE), commit.oid)
     words = ("for-each-ref", "--format=%(refname)", f"--contains={commit.oid}", "refs/heads", "refs/tags")
     try:
-        refs, whole = git.some(*words[:2], "--sort=creatordate", *words[2:], for_s=CONTAINS_S)
+        refs, complete = git.limited_output(*words[:2], "--sort=creatordate", *words[2:], for_s=CONTAINS_S)
     except TooMuch:  # one of them has a date that git cannot sort
-        refs, whole = b"", False
-    having = _having(text_of(refs).split("\n")[:-1] if whole else [], git)
+        refs, complete = b"", False
+    having = _having(text_of(refs).split("\n")[:-1] if complete else [], git)
     html = render("commit.html", job, commit=commit, body=decode(body).strip(), diff=diff, having=having, new=commit.oid)
-    return Made(visible(commit.subject[:100]), html, commit=commit.oid, hurried=not whole)
+    return PageResult(visible(commit.subject[:100]), html, commit=commit.oid, hurried=not complete)
 
 
 def _having(refs: list[str], git: Git) -> list[str]:
     """Selects some branches, the default one first, and the oldest tag, which is the first release with the commit."""
-    head = text_of(git.whole("symbolic-ref", "HEAD")).strip() if refs else ""
+    head = text_of(git.output("symbolic-ref", "HEAD")).strip() if refs else ""
     branches = sorted((ref for ref in refs if ref.startswith("refs/heads/")), key=lambda ref: ref != head)
     tags = [ref for ref in refs if ref.startswith("refs/tags/")]
     return list(link_names(git, [*branches[: 1 if head in refs else CONTAINS_MAX], *tags[:1]]).values())
 
 
-def compare(git: Git, job: Job) -> Made:
+def compare(git: Git, job: PageJob) -> PageResult:
     git.advise("diff", f"{job.base}...{job.rev}")
     base, topic = git.commit_id(job.base_oid, job.base), git.commit_id(job.oid, job.rev)
-    behind, ahead = map(int, git.whole("rev-list", "--left-right", "--count", f"{base}...{topic}").split())
-    fork = git.whole("merge-base", base, topic, may_find_nothing=True).decode().strip()
+    behind, ahead = map(int, git.output("rev-list", "--left-right", "--count", f"{base}...{topic}").split())
+    fork = git.output("merge-base", base, topic, may_find_nothing=True).decode().strip()
     commits = git.commits(f"-n{SHOWN}", topic, f"^{base}")
     diff = diffs.between(git, job, fork, topic) if fork and ahead else None
     merge = "\n".join(
@@ -77,4 +76,4 @@ def compare(git: Git, job: Job) -> Made:
     html = render(
         "compare.html", job, ahead=ahead, behind=behind, related=bool(fork), commits=commits, diff=diff, new=topic, merge=merge
     )
-    return Made(visible(f"{job.rev} compared with {job.base}"), html, commit=topic)
+    return PageResult(visible(f"{job.rev} compared with {job.base}"), html, commit=topic)

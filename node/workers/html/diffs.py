@@ -9,11 +9,12 @@ from typing import Literal, NamedTuple
 
 from markupsafe import Markup
 
-from node.workers.charsets import SNIFF_BYTES, UTF_8, charset_of, decode, is_binary
+from node.workers.charsets import SNIFF_BYTES, UTF_8, charset_of, decode, is_binary, text_of
+from node.workers.diffs import NO_MODE, NO_OID, ChangedFile, patches_of
 from node.workers.git import SUBMODULE, Absent, Git, TooMuch
-from node.workers.html.formatting import text_of
+from node.workers.html.job import PageJob
 from node.workers.html.word_diff import marked
-from node.workers.jobs import IMAGES, Job
+from node.workers.jobs import IMAGES
 
 FOLDED_ABOVE = 400
 """A file with more changed lines than this is shown collapsed."""
@@ -24,11 +25,7 @@ FILES_MAX = 1000
 WIDE_FILES_MAX = 20
 """This many binary files of a diff are checked for UTF-16 text."""
 
-NO_OID, NO_MODE = "0" * 40, "000000"
-EMPTY_TREE = "4b825dc642cb6eb9a060e54bf8d69288fbee4904"
-
 _HUNK = re.compile(r"@@ -(\d+)(?:,\d+)? \+(\d+)")
-_INDEX = re.compile(r"index ([0-9a-f]{40})\.\.([0-9a-f]{40})")
 
 
 class Row(NamedTuple):
@@ -41,17 +38,7 @@ class Row(NamedTuple):
 
 
 @dataclass(slots=True)
-class File:
-    number: int
-    old_mode: str
-    mode: str
-    old_oid: str
-    oid: str
-    old_path: str
-    path: str
-    added: int = 0
-    removed: int = 0
-    binary: bool = False
+class File(ChangedFile):
     rows: list[Row] = field(default_factory=list)
     charsets: tuple[str, ...] = ()
     """The encodings of the sides that are not pure ASCII, the old side first."""
@@ -94,32 +81,32 @@ class Diff:
         return sum(file.removed for file in self.files)
 
 
-def between(git: Git, job: Job, old: str, new: str) -> Diff:
+def between(git: Git, job: PageJob, old: str, new: str) -> Diff:
     """Raises ``TooMuch``, ``Absent``."""
     words = ("diff-tree", "-r", "-M", "--no-ext-diff", "--no-textconv", *(("-w",) if job.ignore_spaces else ()), old, new)
-    files = files_of(git.whole(*words, "-z", "--raw", "--numstat"))
+    files = File.parse(git.output(*words, "-z", "--raw", "--numstat"))
     if job.file > len(files):
         raise Absent("This diff has no such file.")
     shown = files[job.file - 1 : job.file] if job.file else files[:FILES_MAX]
     lines = sum(file.added + file.removed for file in shown)
     if (len(files) > FILES_MAX and not job.file) or lines > (FILE_LINES_MAX if job.file else LINES_MAX):
-        patch, whole = b"", False
+        patch, complete = b"", False
     else:
         paths = (shown[0].old_path, shown[0].path) if job.file else ()
-        patch, whole = git.some(*words, "-p", "--full-index", "--", *paths, bytes_max=BYTES_MAX)
-        whole = whole and patch.count(b"\n") <= FILE_LINES_MAX + 1000
-    if job.file and not whole:
+        patch, complete = git.limited_output(*words, "-p", "--full-index", "--", *paths, bytes_max=BYTES_MAX)
+        complete = complete and patch.count(b"\n") <= FILE_LINES_MAX + 1000
+    if job.file and not complete:
         raise TooMuch
-    hunks = dict(_hunks(text_of(patch))) if whole else {}
+    hunks = dict(_hunks(text_of(patch))) if complete else {}
     for file in shown:  # git shows a file that became a link as deleted, and then as new
         file.rows = hunks.get((file.old_oid, file.oid)) or _both(hunks, file)
         _decode_rows(file)
-    binary = [file for file in shown if whole and file.binary and Path(file.path).suffix.lower() not in IMAGES]
+    binary = [file for file in shown if complete and file.binary and Path(file.path).suffix.lower() not in IMAGES]
     for file in binary[:WIDE_FILES_MAX]:
         if git.left_s > 1 and file.oid != file.old_oid and SUBMODULE not in (file.old_mode, file.mode):
             _compare_as_text(git, job, file, FILE_LINES_MAX - lines)
             lines += len(file.rows)
-    return Diff(files, shown, whole)
+    return Diff(files, shown, complete)
 
 
 def _decode_rows(file: File) -> None:
@@ -134,7 +121,7 @@ def _decode_rows(file: File) -> None:
         file.rows = [row._replace(text=decode(text, old if row.sign == "-" else new)) for row, text in raw]
 
 
-def _compare_as_text(git: Git, job: Job, file: File, rows_max: int) -> None:
+def _compare_as_text(git: Git, job: PageJob, file: File, rows_max: int) -> None:
     """Git treats UTF-16 as binary, so it compares copies in UTF-8. Any other file, or a larger one, stays binary."""
     oids = file.old_oid, file.oid
     if any(is_binary(git.blob(oid, SNIFF_BYTES)) for oid in oids if oid != NO_OID):
@@ -147,9 +134,9 @@ def _compare_as_text(git: Git, job: Job, file: File, rows_max: int) -> None:
         for path, side in zip(paths, sides, strict=True):
             path.write_bytes(decode(side).encode(errors="replace"))
         words = ("diff", "--no-index", "--text", "--full-index", *(("-w",) if job.ignore_spaces else ()), *map(str, paths))
-        patch, whole = git.some(*words, bytes_max=BYTES_MAX // 4, may_find_nothing=True)
+        patch, complete = git.limited_output(*words, bytes_max=BYTES_MAX // 4, may_find_nothing=True)
     rows = [row for _, hunk in _hunks(text_of(patch)) for row in hunk]
-    if whole and len(rows) <= rows_max:
+    if complete and len(rows) <= rows_max:
         file.rows, file.binary, file.charsets = rows, False, tuple(charset_of(side) for side in sides if side)
         file.added, file.removed = (sum(row.sign == sign for row in rows) for sign in "+-")
 
@@ -159,33 +146,8 @@ def _both(hunks: dict[tuple[str, str], list[Row]], file: File) -> list[Row]:
     return hunks.get((file.old_oid, NO_OID), []) + hunks.get((NO_OID, file.oid), []) if changes_kind else []
 
 
-def files_of(output: bytes) -> list[File]:
-    """Parses the output of ``-z --raw --numstat``. With ``-w`` a file may have no counts."""
-    fields, files = iter(text_of(output).split("\0")[:-1]), dict[str, File]()
-    for head in fields:
-        if head.startswith(":"):
-            old_mode, mode, old_oid, oid, status = head[1:].split()
-            old_path = next(fields)
-            path = next(fields) if status[0] in "RC" else old_path
-            files[path] = File(len(files) + 1, old_mode, mode, old_oid, oid, old_path, path)
-            continue
-        added, removed, path = head.split("\t", 2)
-        file = files[path or (next(fields), next(fields))[1]]
-        file.binary = added == "-"
-        file.added, file.removed = (0, 0) if file.binary else (int(added), int(removed))
-    return list(files.values())
-
-
 def _hunks(patch: str) -> Iterator[tuple[tuple[str, str], list[Row]]]:
     return ((oids, list(_rows(text.split("\n")))) for oids, text in patches_of(patch))
-
-
-def patches_of(patch: str) -> Iterator[tuple[tuple[str, str], str]]:
-    """Splits a patch by the object ids of both sides, which identify a file's diff. Names can be quoted in several ways."""
-    for part in f"\n{patch}".split("\ndiff --git ")[1:]:
-        head, found, body = part.partition("\n@@ ")
-        if found and (index := next(filter(None, map(_INDEX.match, head.split("\n"))), None)):
-            yield (index[1], index[2]), f"@@ {body}".removesuffix("\n")
 
 
 def _rows(lines: list[str]) -> Iterator[Row]:

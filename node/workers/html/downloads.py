@@ -3,26 +3,26 @@
 from node.protocol.model.lfs_pointers import file_named_by
 from node.workers.charsets import SAMPLE_BYTES, charset_of, is_binary, sample
 from node.workers.git import Absent, Git
-from node.workers.jobs import Job, Made
+from node.workers.html.job import PageJob, PageResult
 
 
-def blob(git: Git, job: Job) -> Made:
-    _, entry = git.place(job)
+def blob(git: Git, job: PageJob) -> PageResult:
+    _, entry = git.locate(job)
     if not entry.is_file:
         raise Absent("This is not a file.")
     head = git.blob(entry.oid, SAMPLE_BYTES)
     charset = "" if is_binary(head) else charset_of(sample(head))
-    return Made(oid=entry.oid, charset=charset, large_file=file_named_by(head) or "")
+    return PageResult(oid=entry.oid, charset=charset, large_file=file_named_by(head) or "")
 
 
-def patch(git: Git, job: Job) -> Made:
+def patch(git: Git, job: PageJob) -> PageResult:
     (commit,) = git.commits("-n1", git.commit_id(job.oid, job.rev))
     if len(commit.parents) > 1:
         raise Absent("A merge has no patch.")
     git.advise("format-patch", "-1", job.rev)
-    git.whole("diff-tree", "-r", "--root", "--name-only", commit.oid)  # a few trees can name more files than fit into memory
-    return Made(oid=commit.oid)
+    git.output("diff-tree", "-r", "--root", "--name-only", commit.oid)  # a few trees can name more files than fit into memory
+    return PageResult(oid=commit.oid)
 
 
-def archive(git: Git, job: Job) -> Made:
-    return Made(oid=git.commit_id(job.oid, job.rev))
+def archive(git: Git, job: PageJob) -> PageResult:
+    return PageResult(oid=git.commit_id(job.oid, job.rev))

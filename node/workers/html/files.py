@@ -6,14 +6,15 @@ from pathlib import PurePosixPath
 
 from markupsafe import Markup
 
-from node.workers.charsets import SNIFF_BYTES, UTF_8, charset_of, decode, is_binary
+from node.workers.charsets import SNIFF_BYTES, UTF_8, charset_of, decode, is_binary, text_of, visible
 from node.workers.git import LINK, Entry, Git
 from node.workers.html import folders
-from node.workers.html.formatting import counted, size, text_of, visible
+from node.workers.html.formatting import counted, size
 from node.workers.html.highlighting import file_lines
+from node.workers.html.job import PageJob, PageResult
 from node.workers.html.markup import formats
 from node.workers.html.rendering import render
-from node.workers.jobs import IMAGES, Job, Made
+from node.workers.jobs import IMAGES
 
 TEXT_BYTES_MAX, LINES_MAX = 1024**2, 15_000
 
@@ -31,34 +32,34 @@ class Shown:
     command: str = ""
 
 
-def make(git: Git, job: Job) -> Made:
+def show(git: Git, job: PageJob) -> PageResult:
     git.advise("show", f"{job.rev}:{job.path}")
-    commit, entry = git.place(job)
-    made = Made(visible(f"{job.path or 'Files'} at {job.rev}"), commit=commit, is_file=entry.is_file)
+    commit, entry = git.locate(job)
+    result = PageResult(visible(f"{job.path or 'Files'} at {job.rev}"), commit=commit, is_file=entry.is_file)
     if entry.is_folder:
-        folders.fill(git, job, made)
+        folders.fill(git, job, result)
     elif entry.is_file:
-        _file(git, job, entry, made)
+        _file(git, job, entry, result)
     else:
-        said = f"This is a submodule: commit {entry.oid[:12]} of another repository. In a clone, run:"
+        message = f"This is a submodule: commit {entry.oid[:12]} of another repository. In a clone, run:"
         git.advise("submodule", "update", "--init", "--", job.path)
-        made.html = render("instead.html", job, said=said, command=git.advice)
-    return made
+        result.html = render("instead.html", job, message=message, command=git.advice)
+    return result
 
 
-def _file(git: Git, job: Job, entry: Entry, made: Made) -> None:
+def _file(git: Git, job: PageJob, entry: Entry, result: PageResult) -> None:
     content = git.blob(entry.oid, TEXT_BYTES_MAX if entry.size <= TEXT_BYTES_MAX else SNIFF_BYTES)
-    made.facts = size(entry.size)
-    made.has_blame = bool(content) and not is_binary(content) and not is_too_long(entry, content)
+    result.facts = size(entry.size)
+    result.has_blame = bool(content) and not is_binary(content) and not is_too_long(entry, content)
     shown, document = _without_lines(git, job, entry, content), formats.is_rendered(entry.name)
     if shown is None:
         lines, hurried = file_lines(decode(content), entry.name, git.left_s)
-        made.hurried = hurried or (document and not job.source)
-        made.facts, shown = facts_of(entry, content, len(lines)), Shown(lines)
-    made.html = render("file.html", job, entry=entry, shown=shown, document=document)
+        result.hurried = hurried or (document and not job.source)
+        result.facts, shown = facts_of(entry, content, len(lines)), Shown(lines)
+    result.html = render("file.html", job, entry=entry, shown=shown, document=document)
 
 
-def _without_lines(git: Git, job: Job, entry: Entry, content: bytes) -> Shown | None:
+def _without_lines(git: Git, job: PageJob, entry: Entry, content: bytes) -> Shown | None:
     if entry.mode == LINK:
         return Shown(instead=f"This is a symbolic link to {visible(text_of(content[:1000]))}")
     if large := _LFS.fullmatch(content):

@@ -12,7 +12,8 @@ from pathlib import Path
 from jinja2 import Environment, FileSystemLoader, StrictUndefined
 from markupsafe import Markup, escape
 
-from node.workers.html.links import fits
+from node.workers.charsets import INVISIBLE, visible
+from node.workers.links import fits
 from node.workers.revisions import short_name
 
 DAY_S = 86_400
@@ -22,7 +23,6 @@ TIME_MAX_S = 253_402_300_799
 
 TEMPLATES = Path(__file__).with_name("templates")
 
-_INVISIBLE = re.compile("[\x00-\x08\x0b-\x1f\x7f-\x9f\u061c\u200e\u200f\u2028-\u202e\u2066-\u2069\ud800-\udfff]")
 _RECENT = re.compile(rb"\x00(\d{1,12})\x00")
 
 
@@ -50,7 +50,7 @@ def _printed(value: object) -> object:
 def exact(value: str) -> Markup:
     """A form value that is not displayed and must come back unchanged. HTML has no references for C1 controls."""
     return Markup(
-        _INVISIBLE.sub(lambda found: found[0] if "\x80" <= found[0] <= "\x9f" else f"&#{ord(found[0])};", escape(value))
+        INVISIBLE.sub(lambda found: found[0] if "\x80" <= found[0] <= "\x9f" else f"&#{ord(found[0])};", escape(value))
     )
 
 
@@ -61,21 +61,6 @@ def numbered(lines: Iterable[Markup], first: int = 1) -> Markup:
         f'<span id="L{n}"><a href="#L{n}" data-n="{n}" {link}{escape(line)}\n</span>' for n, line in enumerate(lines, first)
     ]
     return Markup("".join(rows))
-
-
-def text_of(raw: bytes) -> str:
-    """Decodes UTF-8. Invalid bytes are kept, and ``visible`` shows them as escapes."""
-    return raw.decode("utf-8", "surrogateescape")
-
-
-def visible(text: str) -> str:
-    """Escapes control characters, bidi controls, and bytes that are not UTF-8."""
-    return _INVISIBLE.sub(_escaped, text)
-
-
-def _escaped(found: re.Match[str]) -> str:
-    code = ord(found[0])
-    return f"\\x{code & 0xFF:02x}" if code < 0x100 or 0xDC80 <= code <= 0xDCFF else f"\\u{code:04x}"
 
 
 def name(text: object) -> Markup:

@@ -18,7 +18,7 @@ from pygments.lexers import get_lexer_by_name, get_lexer_for_filename
 from pygments.token import Comment, Generic, Keyword, Name, Operator, String, _TokenType
 from pygments.util import ClassNotFound
 
-from node.workers.html.formatting import visible
+from node.workers.charsets import visible
 
 _ALARMS = ((signal.ITIMER_PROF, signal.SIGPROF, 1.5), (signal.ITIMER_REAL, signal.SIGALRM, 3.5))
 """The limits in CPU time and wall-clock time. On a busy machine a harmless file needs more wall-clock time."""

@@ -12,9 +12,9 @@ from collections.abc import Collection
 from functools import lru_cache
 
 from node.common.bounded_dict import BoundedDict
+from node.workers.charsets import text_of
 from node.workers.git import Commit, Git, ObjectReader, Unreadable
-from node.workers.html.formatting import text_of
-from node.workers.jobs import Job
+from node.workers.html.job import PageJob
 
 WALK_S = 3.5
 RESERVE_S = 0.6
@@ -31,7 +31,7 @@ _progress = BoundedDict[tuple[object, ...], dict[bytes, str]](128)
 """For each folder and starting commit, the oldest commit that each entry was traced to."""
 
 
-def last_commits(git: Git, job: Job, start: str, names: Collection[str]) -> dict[str, Commit]:
+def last_commits(git: Git, job: PageJob, start: str, names: Collection[str]) -> dict[str, Commit]:
     """Returns each entry's last commit by name; the empty name is the folder itself. Entries not traced in time are missing."""
     ends_at = time.monotonic() + min(WALK_S, git.left_s - RESERVE_S)
     with git.reader() as reader:
@@ -48,7 +48,7 @@ def last_commits(git: Git, job: Job, start: str, names: Collection[str]) -> dict
 class _Walk:
     """Visits the newest commit first, so entries that took different branches meet again."""
 
-    def __init__(self, reader: ObjectReader, job: Job, start: str) -> None:
+    def __init__(self, reader: ObjectReader, job: PageJob, start: str) -> None:
         self._reader = reader
         self._start = start
         self._path = f"{job.path}/".lstrip("/")

@@ -4,11 +4,10 @@ import re
 from itertools import takewhile
 from typing import NamedTuple
 
-from node.workers.charsets import decode
+from node.workers.charsets import decode, text_of
 from node.workers.git import Git, TooMuch, seconds
-from node.workers.html.formatting import text_of
+from node.workers.html.job import PageJob, PageResult
 from node.workers.html.rendering import render
-from node.workers.jobs import Job, Made
 from node.workers.revisions import candidates, link_name, short_name
 
 SHOWN = 100
@@ -26,14 +25,14 @@ class Ref(NamedTuple):
     is_commit: bool
 
 
-def make(git: Git, job: Job) -> Made:
+def show(git: Git, job: PageJob) -> PageResult:
     """``job.rev`` is the full name of the default branch. ``job.query`` filters the names."""
     git.advise("for-each-ref", "--sort=-creatordate")
     branches, tags = (_newest(git, job.page, _named(prefix, job.query)) for prefix in ("refs/heads", "refs/tags"))
     more = max(len(branches), len(tags)) > SHOWN
     shown = sorted(branches[:SHOWN], key=lambda ref: ref.name != job.rev)
     names = link_names(git, [ref.name for ref in (*shown, *tags)] + ([job.rev] if job.oid else []))
-    return Made("Branches and tags", render("refs.html", job, branches=shown, tags=tags[:SHOWN], names=names, more=more))
+    return PageResult("Branches and tags", render("refs.html", job, branches=shown, tags=tags[:SHOWN], names=names, more=more))
 
 
 def link_names(git: Git, refs: list[str]) -> dict[str, str]:
@@ -41,7 +40,7 @@ def link_names(git: Git, refs: list[str]) -> dict[str, str]:
     rivals = [
         rival for ref in refs for rival in takewhile(ref.__ne__, candidates(short_name(ref))) if rival.startswith("refs/")
     ]
-    listed = git.whole("for-each-ref", "--format=%(refname)", *rivals) if rivals else b""
+    listed = git.output("for-each-ref", "--format=%(refname)", *rivals) if rivals else b""
     existing = {*refs, *text_of(listed).split("\n")}
     return {ref: link_name(ref, existing) for ref in refs}
 
@@ -57,9 +56,9 @@ def _named(prefix: str, part: str) -> tuple[str, ...]:
 def _newest(git: Git, page: int, named: tuple[str, ...]) -> list[Ref]:
     words = ("for-each-ref", f"--count={page * SHOWN + 1}", _FORMAT)
     try:
-        output = git.whole(*words, "--sort=-creatordate", *named)
+        output = git.output(*words, "--sort=-creatordate", *named)
     except TooMuch:  # sort by name if a ref has a date that git cannot sort
-        output = git.whole(*words, *named)
+        output = git.output(*words, *named)
     fields, width = output.split(b"\0"), len(_FIELDS)
     rows = (map(decode, fields[at : at + width]) for at in range((page - 1) * SHOWN * width, len(fields) - width, width))
     return [

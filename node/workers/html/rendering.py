@@ -4,15 +4,15 @@ from functools import cache
 from typing import Any
 
 from node.workers.html.formatting import environment
-from node.workers.html.links import Links
-from node.workers.jobs import Job
+from node.workers.html.job import PageJob
+from node.workers.links import Links
 
 templates = cache(environment)
 
 
-def links_of(job: Job) -> Links:
+def links_of(job: PageJob) -> Links:
     return Links(job.repository, job.rev, job.root)
 
 
-def render(template: str, job: Job, **values: Any) -> bytes:
+def render(template: str, job: PageJob, **values: Any) -> bytes:
     return templates().get_template(template).render(job=job, links=links_of(job), **values).encode("utf-8", "replace")

@@ -6,7 +6,7 @@ from itertools import takewhile
 
 from markupsafe import Markup, escape
 
-from node.workers.html.formatting import visible
+from node.workers.charsets import visible
 
 LENGTH_MAX = 400
 

@@ -1,12 +1,15 @@
-"""The call that a node sends to a worker for one REST request, and the request bodies that the worker decodes."""
+"""The jobs that a node sends to a worker for REST requests, their result, and the request bodies that the worker decodes."""
 
 import json
 from datetime import datetime
-from typing import Annotated, Literal, TypeVar
+from typing import Annotated, ClassVar, Literal, TypeVar
 
 import msgspec
 from msgspec import UNSET, Meta, Struct, UnsetType
 
+from node.workers.jobs import PARTIAL_CACHE_S, Job, Result
+
+TOO_LARGE = "This request exceeds the limits on time or size. Use git instead."
 FILES_MAX = 10_000
 """The most files in one commit or tree request."""
 
@@ -24,14 +27,37 @@ class Refused(Exception):
         self.problem = problem
 
 
-class Call(Struct):
-    """One REST operation and its parameters, encoded in ``Job.request``."""
+class CallResult(Result):
+    """A REST response, with the objects to push first if the request is a write."""
 
+    body: bytes = b""
+    compressed: bool = False
+    """Whether ``body`` is gzipped."""
+    status: int = 200
+    total: int | None = 0
+    """The number of items on all pages. ``None`` means that more follow, and they were not counted."""
+    oid: str = ""
+    """The main object of a write, or the blob to stream if ``raw`` is set."""
+    raw: bool = False
+    charset: str = ""
+    pack: bytes = b""
+    problem: str = ""
+    """If the request is refused, the kind of problem. ``detail`` has the reason."""
+    detail: str = ""
+
+
+class Call(Job[CallResult], frozen=True, kw_only=True):
+    """One operation of GitHub's API, and its parameters."""
+
+    result_type: ClassVar = CallResult
     operation: str
     api_url: str
     web_url: str
     """The repository's URL in the web UI. ``api_url`` is its URL in the API."""
     media: str = ""
+    base: str = ""
+    base_oid: str = ""
+    page: int = 1
     per_page: int = 30
     filters: tuple[str, ...] = ()
     """Options for ``git rev-list``, checked by the node."""
@@ -40,6 +66,20 @@ class Call(Struct):
     body: bytes = b""
     login: str = ""
     """The default author."""
+
+    def too_large(self) -> CallResult:
+        return CallResult(problem="invalid-request", detail=TOO_LARGE, cache_s=0)
+
+
+class Search(Job[CallResult], frozen=True, kw_only=True):
+    result_type: ClassVar = CallResult
+    query: str
+    regex: bool
+    ignore_case: bool
+    matches_max: int
+
+    def too_large(self) -> CallResult:
+        return CallResult(problem="invalid-request", detail=TOO_LARGE, cache_s=PARTIAL_CACHE_S)
 
 
 def decoded(body: bytes, shape: type[Body]) -> Body:
@@ -57,7 +97,7 @@ def check_unique_fields(body: bytes) -> None:
 
     def check(pairs: list[tuple[str, object]]) -> None:
         if len(dict(pairs)) != len(pairs):
-            raise Refused("The JSON body has a field twice.")
+            raise Refused("The JSON body has a duplicate field.")
 
     try:
         json.loads(body, object_pairs_hook=check)

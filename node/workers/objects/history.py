@@ -1,13 +1,12 @@
 """Lists of commits, one commit with its files, and comparisons."""
 
 from node.common.bounded_dict import BoundedDict
-from node.workers.git import Absent, Git, is_plain
-from node.workers.html.diffs import EMPTY_TREE, NO_MODE, File, files_of, patches_of
-from node.workers.jobs import Job, Made
+from node.workers.diffs import NO_MODE, ChangedFile, patches_of
+from node.workers.git import EMPTY_TREE, Absent, Git, is_plain
 from node.workers.objects import shapes
-from node.workers.objects.calls import Call
+from node.workers.objects.calls import Call, CallResult
 from node.workers.objects.lookup import merge_base, parse, valid
-from node.workers.objects.shapes import Json, escaped, made_of
+from node.workers.objects.shapes import Json, escaped, result_of
 
 FILES_MAX = 300
 PATCHES_BYTES_MAX = 2 * 1024**2
@@ -19,52 +18,52 @@ _DIFF = ("diff-tree", "-r", "-M", "--no-ext-diff", "--no-textconv")
 _counts = BoundedDict[tuple[object, ...], int | None](256)
 
 
-def log(git: Git, job: Job, call: Call) -> Made:
-    tip = git.commit_id(job.oid, job.rev)
-    if job.path and not is_plain(job.path):
-        return made_of([])
-    words, skipped = (*call.filters, tip, "--", *filter(None, [job.path])), (job.page - 1) * call.per_page
-    oids = git.whole("rev-list", f"--skip={skipped}", f"-n{call.per_page + 1}", *words).decode().split()
+def log(git: Git, call: Call) -> CallResult:
+    tip = git.commit_id(call.oid, call.rev)
+    if call.path and not is_plain(call.path):
+        return result_of([])
+    words, skipped = (*call.filters, tip, "--", *filter(None, [call.path])), (call.page - 1) * call.per_page
+    oids = git.output("rev-list", f"--skip={skipped}", f"-n{call.per_page + 1}", *words).decode().split()
     commits = [shapes.commit(call, each) for each in parse(git, oids[: call.per_page])]
     if len(oids) <= call.per_page:
-        return made_of(commits, total=skipped + len(oids))
+        return result_of(commits, total=skipped + len(oids))
     for_s = ONLY_COUNT_S if call.per_page == 1 else COUNT_S
     if (key := (for_s, *words)) not in _counts:
-        output, whole = git.some("rev-list", "--count", *words, for_s=for_s)
-        _counts[key] = int(output) if whole else None
-    return made_of(commits, total=_counts[key])
+        output, complete = git.limited_output("rev-list", "--count", *words, for_s=for_s)
+        _counts[key] = int(output) if complete else None
+    return result_of(commits, total=_counts[key])
 
 
-def summary(git: Git, job: Job, call: Call) -> Made:
+def summary(git: Git, call: Call) -> CallResult:
     """A commit without its files. The node embeds it in a branch."""
-    return made_of(shapes.commit(call, *parse(git, [job.oid])))
+    return result_of(shapes.commit(call, *parse(git, [call.oid])))
 
 
-def commit(git: Git, job: Job, call: Call) -> Made:
-    oid = git.commit_id(job.oid, job.rev)
+def commit(git: Git, call: Call) -> CallResult:
+    oid = git.commit_id(call.oid, call.rev)
     if call.media == "sha":
-        return made_of(oid.encode())
+        return result_of(oid.encode())
     (found,) = parse(git, [oid])
     parent = found.one("parent") or EMPTY_TREE
     if call.media == "diff":
-        return made_of(git.whole(*_DIFF, "-p", parent, oid))
-    files, shown = _diff(git, call, parent, oid, slice((job.page - 1) * call.per_page, job.page * call.per_page))
+        return result_of(git.output(*_DIFF, "-p", parent, oid))
+    files, shown = _diff(git, call, parent, oid, slice((call.page - 1) * call.per_page, call.page * call.per_page))
     added, removed = sum(file.added for file in files), sum(file.removed for file in files)
     stats = {"additions": added, "deletions": removed, "total": added + removed}
-    return made_of(shapes.commit(call, found) | {"stats": stats, "files": shown}, total=len(files))
+    return result_of(shapes.commit(call, found) | {"stats": stats, "files": shown}, total=len(files))
 
 
-def compare(git: Git, job: Job, call: Call) -> Made:
-    base, head = git.commit_id(job.base_oid, job.base), git.commit_id(job.oid, job.rev)
+def compare(git: Git, call: Call) -> CallResult:
+    base, head = git.commit_id(call.base_oid, call.base), git.commit_id(call.oid, call.rev)
     if not (fork := merge_base(git, base, head)):
-        raise Absent(f"No common ancestor between {job.base} and {job.rev}.")
+        raise Absent(f"No common ancestor between {call.base} and {call.rev}.")
     if call.media == "diff":
-        return made_of(git.whole(*_DIFF, "-p", fork, head))
-    behind = int(git.whole("rev-list", "--count", base, f"^{head}"))
-    ahead = git.whole("rev-list", "--reverse", "--date-order", head, f"^{base}").decode().split()
-    page = ahead[(job.page - 1) * call.per_page : job.page * call.per_page]
+        return result_of(git.output(*_DIFF, "-p", fork, head))
+    behind = int(git.output("rev-list", "--count", base, f"^{head}"))
+    ahead = git.output("rev-list", "--reverse", "--date-order", head, f"^{base}").decode().split()
+    page = ahead[(call.page - 1) * call.per_page : call.page * call.per_page]
     base_commit, fork_commit, *commits = (shapes.commit(call, each) for each in parse(git, [base, fork, *page]))
-    path = f"compare/{escaped(job.base)}...{escaped(job.rev)}"
+    path = f"compare/{escaped(call.base)}...{escaped(call.rev)}"
     shown = {
         **dict.fromkeys(("url", "diff_url", "patch_url"), f"{call.api_url}/{path}"),
         "html_url": f"{call.web_url}/{path}",
@@ -76,20 +75,20 @@ def compare(git: Git, job: Job, call: Call) -> Made:
         "behind_by": behind,
         "total_commits": len(ahead),
         "commits": commits,
-        "files": _diff(git, call, fork, head, slice(FILES_MAX))[1] if job.page == 1 else [],
+        "files": _diff(git, call, fork, head, slice(FILES_MAX))[1] if call.page == 1 else [],
     }
-    return made_of(shown, total=len(ahead))
+    return result_of(shown, total=len(ahead))
 
 
-def _diff(git: Git, call: Call, old: str, new: str, page: slice) -> tuple[list[File], list[Json]]:
+def _diff(git: Git, call: Call, old: str, new: str, page: slice) -> tuple[list[ChangedFile], list[Json]]:
     """All files, and one page of them as JSON. Files beyond the size limit have no patch."""
-    files = files_of(git.whole(*_DIFF, old, new, "-z", "--raw", "--numstat"))
-    output, whole = git.some(*_DIFF, old, new, "-p", "--full-index", bytes_max=PATCHES_BYTES_MAX)
-    patches = dict(patches_of((output if whole else output.rpartition(b"\ndiff --git ")[0]).decode(errors="replace")))
+    files = ChangedFile.parse(git.output(*_DIFF, old, new, "-z", "--raw", "--numstat"))
+    output, complete = git.limited_output(*_DIFF, old, new, "-p", "--full-index", bytes_max=PATCHES_BYTES_MAX)
+    patches = dict(patches_of((output if complete else output.rpartition(b"\ndiff --git ")[0]).decode(errors="replace")))
     return files, [_file(call, old, new, file, patches.get((file.old_oid, file.oid))) for file in files[page]]
 
 
-def _file(call: Call, old: str, new: str, file: File, patch: str | None) -> Json:
+def _file(call: Call, old: str, new: str, file: ChangedFile, patch: str | None) -> Json:
     removed, renamed, path = file.mode == NO_MODE, file.path != file.old_path, escaped(file.path)
     rev = old if removed else new
     return {

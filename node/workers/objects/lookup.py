@@ -53,11 +53,11 @@ def types_of(git: Git, oids: Iterable[str]) -> dict[str, str]:
     """Returns the type of each object by its full id. Absent objects are left out."""
     lines, found = [f"{oid}\n" for oid in set(oids) if oid], {}
     for at in range(0, len(lines), BATCH):
-        output = git.whole("cat-file", "--batch-check", stdin="".join(lines[at : at + BATCH]).encode())
+        output = git.output("cat-file", "--batch-check", stdin="".join(lines[at : at + BATCH]).encode())
         found.update({oid: kind for oid, kind, *size in map(str.split, output.decode().splitlines()) if size})
     return found
 
 
 def merge_base(git: Git, one: str, other: str) -> str:
     """Returns the merge base, or an empty string if the commits are unrelated."""
-    return git.whole("merge-base", one, other, may_find_nothing=True).decode().strip()
+    return git.output("merge-base", one, other, may_find_nothing=True).decode().strip()

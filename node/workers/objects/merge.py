@@ -6,36 +6,35 @@ from tempfile import TemporaryDirectory
 from dulwich.objects import ShaFile
 
 from node.workers.git import Git, Unreadable
-from node.workers.jobs import Job, Made
 from node.workers.objects import shapes
 from node.workers.objects.builder import Builder
-from node.workers.objects.calls import Authored, Call, NewMerge, Refused, decoded
+from node.workers.objects.calls import Authored, Call, CallResult, NewMerge, Refused, decoded
 from node.workers.objects.lookup import merge_base, parse
 
 CONFLICTS_SHOWN = 10
 
 
-def merge(git: Git, job: Job, call: Call) -> Made:
-    """Merges ``job.rev`` into ``job.base``. Like GitHub, it never fast-forwards."""
+def merge(git: Git, call: Call) -> CallResult:
+    """Merges ``call.rev`` into ``call.base``. Like GitHub, it never fast-forwards."""
     asked, builder = decoded(call.body, NewMerge), Builder(call.login)
-    base, head = job.base_oid, git.commit_id(job.oid, job.rev)
+    base, head = call.base_oid, git.commit_id(call.oid, call.rev)
     fork = merge_base(git, base, head)
     if fork == head:
-        return Made(status=204, oid=base)
+        return CallResult(status=204, oid=base)
     if not fork:
-        raise Refused(f"No common ancestor between {job.base} and {job.rev}.", "conflict")
-    tree = parse(git, [head])[0].one("tree") if fork == base else _merged(git, job, builder, base, head)
+        raise Refused(f"No common ancestor between {call.base} and {call.rev}.", "conflict")
+    tree = parse(git, [head])[0].one("tree") if fork == base else _merged(git, call, builder, base, head)
     made = builder.commit(tree, [base, head], Authored(message=asked.commit_message or f"Merge {asked.head} into {asked.base}"))
-    return shapes.made_of(shapes.commit(call, made), status=201, oid=made.oid, pack=builder.pack())
+    return shapes.result_of(shapes.commit(call, made), status=201, oid=made.oid, pack=builder.pack())
 
 
-def _merged(git: Git, job: Job, builder: Builder, base: str, head: str) -> str:
+def _merged(git: Git, call: Call, builder: Builder, base: str, head: str) -> str:
     words = ("merge-tree", "--write-tree", "--name-only", "--no-messages", "-z", base, head)
     with TemporaryDirectory() as folder:
-        _link_packs(Path(job.folder, "objects", "pack").absolute(), Path(folder, "pack"))
+        _link_packs(Path(call.folder, "objects", "pack").absolute(), Path(folder, "pack"))
         git = git.with_variables(GIT_OBJECT_DIRECTORY=folder)
         try:
-            output = git.whole(*words, may_find_nothing=True)
+            output = git.output(*words, may_find_nothing=True)
         except Unreadable as error:
             if str(error).startswith("usage:"):
                 raise Refused("Merging diverged branches needs git 2.38 or newer on the server.") from error

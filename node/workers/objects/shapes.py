@@ -9,8 +9,7 @@ from urllib.parse import quote
 import msgspec
 
 from node.workers.git import FOLDER, LINK, SUBMODULE, Entry
-from node.workers.jobs import Made
-from node.workers.objects.calls import Call
+from node.workers.objects.calls import Call, CallResult
 from node.workers.objects.lookup import Parsed, valid
 
 Json = dict[str, Any]
@@ -21,10 +20,10 @@ COMPRESSED_ABOVE = 256 * 1024
 _DATE = re.compile(r" (\d{1,11})(?: |$)", re.ASCII)
 
 
-def made_of(content: object, **fields: Any) -> Made:
+def result_of(content: object, **fields: Any) -> CallResult:
     body = content if isinstance(content, bytes) else msgspec.json.encode(content)
     large = len(body) > COMPRESSED_ABOVE
-    return Made(html=gzip.compress(body, 1, mtime=0) if large else body, compressed=large, **fields)
+    return CallResult(gzip.compress(body, 1, mtime=0) if large else body, compressed=large, **fields)
 
 
 def timestamp(seconds: int) -> str:

@@ -1,6 +1,6 @@
 """Prepares writes. Each returns a pack, the id of its main object, and the response to send if the push commits.
 
-``job.oid`` is the commit or tree to build on; it is empty in a repository without branches.
+``call.oid`` is the commit or tree to build on; it is empty in a repository without branches.
 """
 
 from base64 import b64decode
@@ -12,67 +12,66 @@ from dulwich.objects import Blob, Commit, Tag, Tree
 
 from node.protocol.model.names import BadRefName, check_ref_format
 from node.workers.git import Absent, Entry, Git
-from node.workers.jobs import Job, Made
 from node.workers.objects import calls, shapes
 from node.workers.objects.builder import Builder, Leaf, TreeEditor, object_id
-from node.workers.objects.calls import Call, Refused, decoded
+from node.workers.objects.calls import Call, CallResult, Refused, decoded
 from node.workers.objects.lookup import Parsed, merge_base, parse, types_of
-from node.workers.objects.shapes import Json, made_of
+from node.workers.objects.shapes import Json, result_of
 
 
-def put_file(git: Git, job: Job, call: Call) -> Made:
+def put_file(git: Git, call: Call) -> CallResult:
     asked, builder = decoded(call.body, calls.PutFile), Builder(call.login)
-    content = _bytes(asked.content, "base64", job.path)
+    content = _bytes(asked.content, "base64", call.path)
     with git.reader() as reader:
-        editor = TreeEditor(reader, job.oid)
-        old = editor.get(job.path)
-        _check_file(job.path, old, asked.sha)
+        editor = TreeEditor(reader, call.oid)
+        old = editor.get(call.path)
+        _check_file(call.path, old, asked.sha)
         mode, oid = _mode(old), builder.blob(content)
-        editor.put(job.path, mode, oid)
-    shown = shapes.content(call, job.rev, Entry(f"{mode:o}", oid, len(content), job.path))
-    return _file_commit(job, call, asked, builder, editor, shown, 200 if old else 201)
+        editor.put(call.path, mode, oid)
+    shown = shapes.content(call, call.rev, Entry(f"{mode:o}", oid, len(content), call.path))
+    return _file_commit(call, asked, builder, editor, shown, 200 if old else 201)
 
 
-def delete_file(git: Git, job: Job, call: Call) -> Made:
+def delete_file(git: Git, call: Call) -> CallResult:
     asked = decoded(call.body, calls.DeleteFile)
     with git.reader() as reader:
-        editor = TreeEditor(reader, job.oid)
-        if not (old := editor.get(job.path)):
-            raise Absent(f"There is no {job.path} in {job.rev}.")
-        _check_file(job.path, old, asked.sha)
-        editor.delete(job.path)
-    return _file_commit(job, call, asked, Builder(call.login), editor, None, 200)
+        editor = TreeEditor(reader, call.oid)
+        if not (old := editor.get(call.path)):
+            raise Absent(f"There is no {call.path} in {call.rev}.")
+        _check_file(call.path, old, asked.sha)
+        editor.delete(call.path)
+    return _file_commit(call, asked, Builder(call.login), editor, None, 200)
 
 
-def commit_files(git: Git, job: Job, call: Call) -> Made:
+def commit_files(git: Git, call: Call) -> CallResult:
     builder = Builder(call.login)
-    parent = git.commit_id(job.base_oid, job.base) if job.base else job.oid
+    parent = git.commit_id(call.base_oid, call.base) if call.base else call.oid
     return _native(_commit_files(git, call, builder, parent), builder.pack())
 
 
-def repeat_commit(git: Git, job: Job, call: Call) -> Made:
-    """Answers a repeat of the request whose idempotency key committed ``job.oid``. Tree and message must be the same."""
-    (first,) = parse(git, [git.commit_id(job.oid, job.rev)])
+def repeat_commit(git: Git, call: Call) -> CallResult:
+    """Answers a repeat of the request whose idempotency key committed ``call.oid``. Tree and message must be the same."""
+    (first,) = parse(git, [git.commit_id(call.oid, call.rev)])
     again = _commit_files(git, call, Builder(call.login), first.one("parent"))
     if (again.one("tree"), again.message) != (first.one("tree"), first.message):
         raise Refused("This key was used for other files or another message.", "key-reused")
     return _native(first, b"")
 
 
-def create_blob(git: Git, job: Job, call: Call) -> Made:
+def create_blob(git: Git, call: Call) -> CallResult:
     asked, builder = decoded(call.body, calls.NewBlob), Builder(call.login)
     oid = builder.blob(_bytes(asked.content, asked.encoding, "the blob"))
-    return made_of(shapes.pointer(call, "blob", oid), oid=oid, pack=builder.pack())
+    return result_of(shapes.pointer(call, "blob", oid), oid=oid, pack=builder.pack())
 
 
-def create_tree(git: Git, job: Job, call: Call) -> Made:
+def create_tree(git: Git, call: Call) -> CallResult:
     entries, builder = decoded(call.body, calls.NewTree).tree, Builder(call.login)
-    if job.rev and not {"tree", "commit"} & set(types_of(git, [job.oid]).values()):
-        raise Refused(f"base_tree {job.rev} is not a tree or a commit of this repository.")
+    if call.rev and not {"tree", "commit"} & set(types_of(git, [call.oid]).values()):
+        raise Refused(f"base_tree {call.rev} is not a tree or a commit of this repository.")
     named = [(entry.sha, shapes.type_of(entry.mode.zfill(6))) for entry in entries if isinstance(entry.sha, str)]
     _require(git, [(oid, kind) for oid, kind in named if kind != "commit"])
     with git.reader() as reader:
-        editor = TreeEditor(reader, job.oid)
+        editor = TreeEditor(reader, call.oid)
         for entry in entries:
             mode = int(entry.mode, 8)
             if entry.content is None and entry.sha is None:
@@ -82,18 +81,18 @@ def create_tree(git: Git, job: Job, call: Call) -> Made:
             elif entry.content is not None and not isinstance(entry.sha, str) and (S_ISREG(mode) or S_ISLNK(mode)):
                 editor.put(entry.path, mode, builder.blob(entry.content.encode()))
             else:
-                raise Refused(f"{entry.path} needs either a sha, or a content and the mode of a file.")
-    return Made(oid=editor.write(builder), pack=builder.pack())
+                raise Refused(f"{entry.path} needs either a sha, or content and a file mode.")
+    return CallResult(oid=editor.write(builder), pack=builder.pack())
 
 
-def create_commit(git: Git, job: Job, call: Call) -> Made:
+def create_commit(git: Git, call: Call) -> CallResult:
     asked, builder = decoded(call.body, calls.NewCommit), Builder(call.login)
     _require(git, [(asked.tree, "tree"), *((parent, "commit") for parent in asked.parents)])
     made = builder.commit(asked.tree, asked.parents, asked, asked.signature)
-    return made_of(shapes.git_commit(call, made), oid=made.oid, pack=builder.pack())
+    return result_of(shapes.git_commit(call, made), oid=made.oid, pack=builder.pack())
 
 
-def create_tag(git: Git, job: Job, call: Call) -> Made:
+def create_tag(git: Git, call: Call) -> CallResult:
     asked, builder, made = decoded(call.body, calls.NewTag), Builder(call.login), Tag()
     try:
         check_ref_format(f"refs/tags/{asked.tag}")
@@ -106,18 +105,18 @@ def create_tag(git: Git, job: Job, call: Call) -> Made:
     made.object = {"commit": Commit, "tree": Tree, "blob": Blob, "tag": Tag}[asked.type], object_id(asked.object)
     made.tagger, made.tag_time, made.tag_timezone = builder.identity(asked.tagger)
     oid = builder.add(made)
-    return made_of(shapes.tag(call, Parsed.of(oid, made.as_raw_string())), oid=oid, pack=builder.pack())
+    return result_of(shapes.tag(call, Parsed.of(oid, made.as_raw_string())), oid=oid, pack=builder.pack())
 
 
-def set_ref(git: Git, job: Job, call: Call) -> Made:
-    """With ``job.base_oid``, the new value must descend from that commit."""
-    ((name, oid),), old = call.refs, job.base_oid
+def set_ref(git: Git, call: Call) -> CallResult:
+    """With ``call.base_oid``, the new value must descend from that commit."""
+    ((name, oid),), old = call.refs, call.base_oid
     types = types_of(git, [oid, old])
     if oid not in types:
         raise Refused("Object does not exist")
     if old not in ("", oid) and not (types.get(old) == types[oid] == "commit" and merge_base(git, old, oid) == old):
         raise Refused("Update is not a fast forward")
-    return made_of(shapes.ref(call, name, types[oid], oid), oid=oid)
+    return result_of(shapes.ref(call, name, types[oid], oid), oid=oid)
 
 
 def _commit_files(git: Git, call: Call, builder: Builder, parent: str) -> Parsed:
@@ -138,17 +137,17 @@ def _commit_files(git: Git, call: Call, builder: Builder, parent: str) -> Parsed
     return builder.commit(editor.write(builder), [parent] if parent else [], authored)
 
 
-def _native(made: Parsed, pack: bytes) -> Made:
+def _native(made: Parsed, pack: bytes) -> CallResult:
     shown = {"commit": made.oid, "tree": made.one("tree"), "parent": made.one("parent") or None}
-    return made_of(shown, oid=made.oid, pack=pack)
+    return result_of(shown, oid=made.oid, pack=pack)
 
 
 def _file_commit(
-    job: Job, call: Call, asked: calls.Authored, builder: Builder, editor: TreeEditor, content: Json | None, status: int
-) -> Made:
-    made = builder.commit(editor.write(builder), [job.oid] if job.oid else [], asked)
+    call: Call, asked: calls.Authored, builder: Builder, editor: TreeEditor, content: Json | None, status: int
+) -> CallResult:
+    made = builder.commit(editor.write(builder), [call.oid] if call.oid else [], asked)
     shown = {"content": content, "commit": shapes.git_commit(call, made)}
-    return made_of(shown, status=status, oid=made.oid, pack=builder.pack())
+    return result_of(shown, status=status, oid=made.oid, pack=builder.pack())
 
 
 def _check_file(path: str, old: Leaf | None, sha: str | None) -> None:

@@ -8,7 +8,7 @@ import shutil
 import subprocess
 from pathlib import PurePosixPath
 
-from node.workers.jobs import HTML_BYTES_MAX
+from node.workers.jobs import RESULT_BYTES_MAX
 
 _ASCIIDOCTOR = ("asciidoctor", "--safe-mode=secure", "--embedded", "-ashowtitle", "-aidprefix=", "-aidseparator=-", "-")
 _PANDOC = ("pandoc", "--sandbox", "--no-highlight", "--wrap=none", "--to=html", "--from")
@@ -48,6 +48,6 @@ def to_html(command: tuple[str, ...], text: str, timeout_s: float) -> str:
         timeout=timeout_s,
         check=True,
     )
-    if len(done.stdout) > HTML_BYTES_MAX:
-        raise subprocess.SubprocessError(f"{command[0]} wrote more than {HTML_BYTES_MAX} bytes")
+    if len(done.stdout) > RESULT_BYTES_MAX:
+        raise subprocess.SubprocessError(f"{command[0]} wrote more than {RESULT_BYTES_MAX} bytes")
     return done.stdout.decode(errors="replace")

@@ -8,23 +8,19 @@ from markupsafe import Markup
 
 from node.workers.git import Git, Unreadable
 from node.workers.html.highlighting import OutOfTime, in_time
+from node.workers.html.job import PageJob
 from node.workers.html.markup import external
 from node.workers.html.markup.sanitize import linkified, sanitized
 from node.workers.html.markup.targets import Targets
 from node.workers.html.rendering import links_of
-from node.workers.jobs import Job
-
-MARKDOWN = (".md", ".markdown", ".mdown", ".mdwn", ".mkd", ".mkdn", ".mkdown", ".mdx", ".rmd", ".qmd", ".livemd", ".litcoffee")
-RST = (".rst", ".rest", ".rst.txt", ".rest.txt")
-PLAIN = (*external.COMMANDS, ".asc", ".pod6", ".txt")
-"""A README in these formats is shown as plain text, unless its converter is installed."""
+from node.workers.readme import MARKDOWN, RST
 
 
 def is_rendered(path: str) -> bool:
     return path.lower().endswith(MARKDOWN + RST) or external.command_for(path) is not None
 
 
-def rendered(git: Git, job: Job, path: str, text: str) -> Markup | None:
+def rendered(git: Git, job: PageJob, path: str, text: str) -> Markup | None:
     """Returns the HTML, or ``None`` if the converter fails or takes too long. Converters are imported on first use."""
     if command := external.command_for(path):
         to_html = partial(external.to_html, command, timeout_s=git.left_s)

@@ -12,7 +12,7 @@ from html.parser import HTMLParser
 import nh3
 from markupsafe import Markup
 
-from node.workers.html.formatting import visible
+from node.workers.charsets import visible
 from node.workers.html.markup.targets import ID_PREFIX, Targets, anchor
 
 _TAGS = """a abbr b blockquote br caption cite code dd del details div dl dt em figcaption figure h2 h3 h4 h5 h6 hr i img ins

@@ -6,7 +6,7 @@ from collections.abc import Container
 from urllib.parse import parse_qs, quote, unquote, urlsplit
 
 from node.workers.git import Entry, Git
-from node.workers.html.links import Links, fits
+from node.workers.links import Links, fits
 
 ID_PREFIX = "md-"
 """Keeps a document's ids apart from those of the page."""

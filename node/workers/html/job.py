@@ -1,0 +1,53 @@
+"""The job that renders a page, and its result."""
+
+from typing import ClassVar
+
+from node.workers.jobs import PARTIAL_CACHE_S, Job, Result
+
+
+class PageResult(Result):
+    """The main content of a page, or the object that a download should stream."""
+
+    title: str = ""
+    html: bytes = b""
+    status: int = 200
+    commit: str = ""
+    """The full id of the commit that is shown."""
+    oid: str = ""
+    """The id of the object to download."""
+    large_file: str = ""
+    """The large file that the object points to, if it is a Git LFS pointer."""
+    charset: str = ""
+    """The encoding of a raw file, or empty if it is binary."""
+    has_blame: bool = False
+    is_file: bool = False
+    facts: str = ""
+    """A file's line count and size."""
+    hurried: bool = False
+    """Whether something was left out for lack of time."""
+    unfinished: bool = False
+    """The next request continues the work, so the page is not cached."""
+
+
+class PageJob(Job[PageResult], frozen=True, kw_only=True):
+    result_type: ClassVar = PageResult
+    kind: str
+    repository: str
+    root: str = ""
+    """The path of ``public_url``."""
+    version: int = 0
+    """The repository's version. It is set only for pages that read refs."""
+    page: int = 1
+    query: str = ""
+    names_only: bool = False
+    source: bool = False
+    """Show the source of a document or an SVG image."""
+    base: str = ""
+    base_oid: str = ""
+    ignore_spaces: bool = False
+    file: int = 0
+    """Only this file of a diff, counted from 1."""
+
+    def too_large(self) -> PageResult:
+        html = b'<p class="empty">Too large to show here. Clone the repository to see it.</p>'
+        return PageResult("Too large to show", html, 422, cache_s=PARTIAL_CACHE_S)

@@ -1,0 +1,36 @@
+"""Searches file contents for the REST API."""
+
+import msgspec
+
+from node.workers.charsets import decode
+from node.workers.git import EMPTY_TREE, Absent, Git, Unreadable
+from node.workers.jobs import PARTIAL_CACHE_S
+from node.workers.objects.calls import CallResult, Search
+from node.workers.objects.lookup import valid
+
+CHECK_S, GREP_S = 0.8, 3.0
+TEXT_LENGTH_MAX = 500
+
+
+def run(git: Git, job: Search) -> CallResult:
+    try:
+        commit, path = git.commit_id(job.oid, job.rev), git.locate(job)[1].path
+    except Absent as absent:
+        return CallResult(problem="no-such-path", detail=str(absent), cache_s=0)
+    if job.regex:
+        try:
+            git.grep(job.query, EMPTY_TREE, "", CHECK_S, regex=True, ignore_case=job.ignore_case)
+        except Unreadable as error:  # here it is not a sign of damage
+            reason = str(error).rpartition(": ")[2]
+            return CallResult(problem="invalid-request", detail=f"The regular expression is not valid: {reason}.")
+    found, complete = git.grep(job.query, commit, path, GREP_S, regex=job.regex, ignore_case=job.ignore_case)
+    matches = [
+        {
+            "path": name.decode(errors="replace"),
+            "line": int(number),
+            "text": valid(decode(text)).removesuffix("\r")[:TEXT_LENGTH_MAX],
+        }
+        for name, number, text in found[: job.matches_max]
+    ]
+    body = msgspec.json.encode({"commit": commit, "matches": matches, "complete": complete and len(found) == len(matches)})
+    return CallResult(body) if complete else CallResult(body, cache_s=PARTIAL_CACHE_S)

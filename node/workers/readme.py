@@ -1,0 +1,47 @@
+"""Finds the README of a folder."""
+
+import posixpath
+import re
+
+from node.workers.charsets import text_of
+from node.workers.git import LINK, Entry, Git, is_plain
+from node.workers.links import fits
+
+MARKDOWN = (".md", ".markdown", ".mdown", ".mdwn", ".mkd", ".mkdn", ".mkdown", ".mdx", ".rmd", ".qmd", ".livemd", ".litcoffee")
+RST = (".rst", ".rest", ".rst.txt", ".rest.txt")
+PLAIN = (".adoc", ".asciidoc", ".creole", ".mediawiki", ".org", ".pod", ".rdoc", ".textile", ".wiki", ".asc", ".pod6", ".txt")
+"""A README in these formats is shown as plain text, unless its converter is installed."""
+SYMLINKS_MAX = 4
+
+_SUFFIXES = (*MARKDOWN, *RST, *PLAIN, "")
+"""In order of preference."""
+_README = re.compile(rf"readme([._-][a-z]{{2}}(?:[_-][a-z]{{2,4}})?)??({'|'.join(map(re.escape, _SUFFIXES))})")
+"""The first group is the language of a translation."""
+
+
+def find_readme(git: Git, top: str, entries: list[Entry]) -> Entry | None:
+    """Searches the commit or tree ``top``. At its root the order is GitHub's: ``.github``, the folder itself, ``docs``."""
+    folders = {entry.path for entry in entries if entry.is_folder}
+    for folder in (".github", "", "docs"):
+        if folder and folder not in folders:
+            continue
+        ranked = {
+            (bool(found[1]), found[1] != ".en", _SUFFIXES.index(found[2]), entry.name): entry
+            for entry in (git.entries(top, "--", f"{folder}/") if folder else entries)
+            if entry.is_file and (found := _README.fullmatch(entry.name.lower()))
+        }
+        if ranked and (readme := follow_symlinks(git, top, ranked[min(ranked)])):
+            return readme
+    return None
+
+
+def follow_symlinks(git: Git, top: str, entry: Entry) -> Entry | None:
+    """Follows symbolic links, but only within the repository's tree."""
+    for _ in range(SYMLINKS_MAX):
+        if entry.mode != LINK:
+            return entry if entry.is_file else None
+        path = posixpath.normpath(posixpath.join(posixpath.dirname(entry.path), text_of(git.blob(entry.oid, 4096))))
+        if not (is_plain(path) and fits(path) and (found := git.entries(top, "--", path))):
+            break
+        entry = found[0]
+    return None
