@@ -321,7 +321,7 @@ def _readings(
     for_rest: Workers,
 ) -> Iterator[Reading]:
     """Yields the adapters' metrics."""
-    yield from each("requests_total", request_log.told)
+    yield from each("requests_total", request_log.counts)
     yield from each("request_seconds", request_log.seconds)
     yield from each("connections", connections.by_side(REPLICATE_PATH))
     yield from of_limiter("connections", connections.load)

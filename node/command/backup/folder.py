@@ -156,7 +156,7 @@ class Folder:
         with self._reading(file), (self.path / file).open("rb") as opened:
             if file_digest(opened, "sha256").hexdigest() != Path(file).stem:
                 raise Damaged(file, "does not match its checksum")
-            return opened.report()
+            return opened.tell()
 
     @contextmanager
     def _reading(self, file: str) -> Iterator[None]:

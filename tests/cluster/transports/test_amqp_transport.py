@@ -277,12 +277,12 @@ async def test_exception_in_a_callback_does_not_close_the_connection(
 
 async def test_a_blocked_publisher_fails_fast_and_says_why(cluster: AmqpCluster) -> None:
     one, _ = await cluster.start(ONE), await cluster.start(TWO)
-    publisher(one)._say(blocked="blocked by the broker: low on memory")
+    publisher(one)._set_state(blocked="blocked by the broker: low on memory")
     with pytest.raises(PeerUnreachable, match="low on memory"):
         one.post(TWO, claim())
     assert not one.transport.up
     assert "low on memory" in one.transport.detail
-    publisher(one)._say(blocked="")
+    publisher(one)._set_state(blocked="")
     assert isinstance(await one.ask(TWO, claim()), Refused)
 
 

@@ -109,7 +109,7 @@ async def test_queries_are_answered_by_the_direct_handler(cluster: DirectCluster
 async def test_an_answer_of_the_wrong_kind_is_rejected(cluster: DirectCluster) -> None:
     await cluster.start(ONE)
     await cluster.start(TWO)
-    with pytest.raises(NoAnswer, match="a pong is no answer to a query"):
+    with pytest.raises(NoAnswer, match="a pong is not a valid answer to a query"):
         await cluster.peers[ONE].request(TWO, Query(REPO), timeout_s=PATIENCE_S)
     assert cluster.received(ONE).refused == {"wrong answer": 1}
 
@@ -150,7 +150,7 @@ async def test_a_stream_that_stalls_ends_too_early_or_too_late_is_an_error(clust
     await cluster.start(TWO, download=serving([BYTES[:400], BYTES[400:1000]], pause_s=2 * PATIENCE_S))
     with pytest.raises(NoAnswer):
         await asyncio.wait_for(drained(cluster.peers[ONE], stall_s=0.3), PATIENCE_S)
-    for chunks, words in (([BYTES[:400]], "600 bytes too few"), ([BYTES[:1001]], "more of")):
+    for chunks, words in (([BYTES[:400]], "600 bytes too few"), ([BYTES[:1001]], "more bytes of")):
         cluster.servers[TWO]._respondent.on_download = serving(chunks)
         with pytest.raises(NoAnswer, match=words):
             await drained(cluster.peers[ONE])

@@ -12,7 +12,7 @@ from urllib.parse import urlsplit
 import pika
 from pika.exceptions import ChannelClosedByBroker
 
-from broker.topology import EXCHANGE, INSPECT_QUEUE, OPERATOR, VHOST, whole
+from broker.topology import EXCHANGE, INSPECT_QUEUE, OPERATOR, VHOST, for_cluster
 from node.protocol.model.ids import NodeId
 from tests.support.cluster.brokers import ADMIN, MEMBERS, Broker, broker_definitions
 from tests.support.cluster.management import Management, word
@@ -67,7 +67,7 @@ class GivenVhost:
             drop_vhost(self._master, self.NAME)
             return
         members = [NodeId(f"node-{number}") for number in (1, 2, 3)]
-        topology = whole(members, 1)
+        topology = for_cluster(members, 1)
         with closing(pika.BlockingConnection(pika.URLParameters(self.url))) as connection:
             channel = connection.channel()
             for queue in (*(queue.name for queue in topology.queues), INSPECT_QUEUE):

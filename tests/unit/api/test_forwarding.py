@@ -157,7 +157,7 @@ async def test_a_push_fails_over_until_its_body_is_sent_and_never_after(site, mo
     told = re.search(r"\x03outcome unknown, transaction (\S+);", (await push(site, push_body("two"))).body.decode())
     assert site.forwarded == [first]
     assert (await call(site, "GET", f"/transactions/{told[1]}")).json["outcome"] == "committed"
-    assert site.ssh_contexts[site.outsider].request_log.told["push", "unknown"] == 1
+    assert site.ssh_contexts[site.outsider].request_log.counts["push", "unknown"] == 1
 
     frozen = asyncio.Event()
 

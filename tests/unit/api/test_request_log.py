@@ -52,7 +52,7 @@ class Front:
 
     @property
     def told(self) -> list[tuple[str, str]]:
-        return sorted(self.request_log.told.elements())
+        return sorted(self.request_log.counts.elements())
 
     async def push(self, body: bytes = PUSH, **options: Any) -> Answer:
         return await ask(

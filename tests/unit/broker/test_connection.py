@@ -97,7 +97,7 @@ async def test_a_problem_is_reported_with_the_broker_that_caused_it() -> None:
     seen: dict[str, set[str]] = {}
     async with server, asyncio.timeout(20):
         while link.reconnects < 6:
-            seen.setdefault(link.place, set()).add(link.problem)
+            seen.setdefault(link.address, set()).add(link.problem)
             await asyncio.sleep(0.001)
         await link.stop()
     refusing, closing = seen["127.0.0.1:1/v"], seen[f"127.0.0.1:{port}/v"]
@@ -127,7 +127,7 @@ async def test_a_broker_that_never_answers_the_handshake_is_given_up_every_time(
                 await asyncio.sleep(0.001)
             for _ in range(3):
                 await ended.acquire()
-        assert any("handshake did not end within 0.3 s" in problem for problem in said), said
+        assert any("handshake did not finish within 0.3 s" in problem for problem in said), said
         await link.stop()
     assert not problems
 

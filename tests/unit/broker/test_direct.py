@@ -102,9 +102,9 @@ async def test_a_response_waits_up_to_a_second_for_outgoing_messages() -> None:
     line = Line()
     transport, loop = await transport_over(line), asyncio.get_running_loop()
     began = loop.time()
-    assert await transport.take(REQUEST) == b""
+    assert await transport.receive(REQUEST) == b""
     assert loop.time() - began == pytest.approx(HOLD_S)
-    assert await transport.take(Opened(TWO, tuple(tag_all(refused())))) == b"", "a reply is not replied to"
+    assert await transport.receive(Opened(TWO, tuple(tag_all(refused())))) == b"", "a reply is not replied to"
     assert loop.time() - began == pytest.approx(HOLD_S)
 
 
@@ -116,7 +116,7 @@ async def test_a_message_posted_just_as_a_response_times_out_is_not_lost() -> No
     for earlier in (True, False):
         if earlier:
             loop.call_later(HOLD_S, transport.post, TWO, tag_all(refused()))
-        waiting = asyncio.create_task(transport.take(REQUEST))
+        waiting = asyncio.create_task(transport.receive(REQUEST))
         await asyncio.sleep(0)
         if not earlier:
             loop.call_later(HOLD_S, transport.post, TWO, tag_all(refused()))
@@ -130,7 +130,7 @@ async def test_a_message_posted_just_as_a_response_times_out_is_not_lost() -> No
 async def test_a_cancelled_response_carries_no_messages() -> None:
     line = Line()
     transport = await transport_over(line)
-    waiting = asyncio.create_task(transport.take(REQUEST))
+    waiting = asyncio.create_task(transport.receive(REQUEST))
     await asyncio.sleep(0.5)
     waiting.cancel()
     await asyncio.wait({waiting})
@@ -142,7 +142,7 @@ async def test_a_cancelled_response_carries_no_messages() -> None:
 @simulated
 async def test_the_oldest_response_ends_when_too_many_wait() -> None:
     transport = await transport_over(Line())
-    waiting = [asyncio.create_task(transport.take(REQUEST)) for _ in range(HELD_MAX + 2)]
+    waiting = [asyncio.create_task(transport.receive(REQUEST)) for _ in range(HELD_MAX + 2)]
     await asyncio.sleep(0.1)
     assert [task.done() for task in waiting] == [True] * 2 + [False] * HELD_MAX
     transport.post(TWO, tag_all(refused()))
@@ -155,7 +155,7 @@ async def test_the_oldest_response_ends_when_too_many_wait() -> None:
 async def test_a_stopping_transport_flushes_its_messages_with_a_bounded_wait(takes_s: float, answered: int) -> None:
     line = Line(takes_s)
     transport, loop = await transport_over(line), asyncio.get_running_loop()
-    waiting = asyncio.create_task(transport.take(REQUEST))
+    waiting = asyncio.create_task(transport.receive(REQUEST))
     await asyncio.sleep(0)
     transport.post(TWO, tag_all(refused()))
     transport.post(TWO, tag_all(refused()))

@@ -158,10 +158,10 @@ async def test_unsolicited_data_on_an_idle_connection_is_not_used_as_a_response(
 @pytest.mark.parametrize(
     ("answer", "said"),
     [
-        (b"SSH-2.0-OpenSSH_9.2\r\n", "no HTTP/1.1 answer"),
+        (b"SSH-2.0-OpenSSH_9.2\r\n", "not valid HTTP/1.1"),
         (b"HTTP/1.1 200 OK\r\nContent-Length: 1001\r\n\r\n" + b"x" * 1001, "more than 1000 bytes"),
         (b"HTTP/1.1 200 OK\r\nX: " + b"x" * (OVERHEAD_BYTES_MAX + 3000), "too much room"),
-        (b"HTTP/1.1 200 OK\r\nContent-Length: 3\r\nContent-Length: 4\r\n\r\nyes", "no HTTP/1.1 answer"),
+        (b"HTTP/1.1 200 OK\r\nContent-Length: 3\r\nContent-Length: 4\r\n\r\nyes", "not valid HTTP/1.1"),
     ],
 )
 async def test_an_invalid_or_oversized_response_is_malformed_and_closes_the_connection(answer: bytes, said: str) -> None:

@@ -14,7 +14,7 @@ from broker.topology import (
     DELIVERIES_MAX,
     EXCHANGE,
     INSPECT_QUEUE,
-    LOOKS_MAX,
+    INSPECTIONS_MAX,
     NODE_CHANNELS_MAX,
     NODE_CONNECTIONS_MAX,
     OPERATOR,
@@ -24,12 +24,12 @@ from broker.topology import (
     VHOST,
     QueueType,
     definitions,
+    for_cluster,
     for_node,
     inbox,
     permissions,
     replies,
     routing_key,
-    whole,
 )
 from node.protocol.model.ids import NodeId
 
@@ -68,7 +68,7 @@ def test_every_queue_is_of_the_kind_asked_for_and_bounded_in_length_bytes_and_ag
 def test_quorum_queues_rely_on_no_defaults_and_inspection_consumes_no_message() -> None:
     for queue in definitions(MEMBERS, PASSWORDS, 1000, queue_type="quorum")["queues"]:
         arguments, shelf = queue["arguments"], queue["name"] in (INSPECT_QUEUE, DEAD_QUEUE)
-        assert arguments["x-delivery-limit"] == (LOOKS_MAX if shelf else DELIVERIES_MAX)
+        assert arguments["x-delivery-limit"] == (INSPECTIONS_MAX if shelf else DELIVERIES_MAX)
         assert arguments["x-quorum-initial-group-size"] == 3
         assert arguments["x-queue-leader-locator"] == "balanced"
         assert ("x-dead-letter-strategy" in arguments) == ("x-dead-letter-exchange" in arguments) == (not shelf)
@@ -109,7 +109,7 @@ def matches(binding: str, key: str) -> bool:
 
 
 def test_every_message_goes_to_its_receivers_queue_and_to_inspect_and_nowhere_else() -> None:
-    topology = whole(MEMBERS, 1000)
+    topology = for_cluster(MEMBERS, 1000)
     every = (*topology.bindings, *topology.inspect_bindings)
     for sender in MEMBERS:
         for receiver in MEMBERS:
@@ -121,7 +121,7 @@ def test_every_message_goes_to_its_receivers_queue_and_to_inspect_and_nowhere_el
 
 
 def test_every_dead_letter_is_routed_to_the_dead_letter_queue() -> None:
-    topology = whole(MEMBERS, 1000)
+    topology = for_cluster(MEMBERS, 1000)
     dead = [b for b in topology.bindings if b.source == DEAD_EXCHANGE]
     for sender in MEMBERS:
         for receiver in MEMBERS:
@@ -130,7 +130,7 @@ def test_every_dead_letter_is_routed_to_the_dead_letter_queue() -> None:
 
 
 def test_a_receiver_without_queues_has_no_inspect_binding_so_mandatory_publishing_fails() -> None:
-    topology = whole(MEMBERS[:2], 1000)
+    topology = for_cluster(MEMBERS[:2], 1000)
     key = routing_key(MEMBERS[0], MEMBERS[2], REQUESTS)
     every = (*topology.bindings, *topology.inspect_bindings)
     assert not [b for b in every if b.source == EXCHANGE and matches(b.key, key)]

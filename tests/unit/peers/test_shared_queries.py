@@ -6,7 +6,7 @@ from typing import Any
 
 from broker.codec import Sealed
 from broker.direct import HttpPeers
-from broker.direct_server import COMPANY_S, DirectServer
+from broker.direct_server import BATCH_WAIT_S, DirectServer
 from node.peers.shared_queries import GATHER_S, SharedQueries
 from node.ports.errors import Busy, NoAnswer, PeerUnreachable
 from node.ports.transport import TOGETHER_MAX
@@ -73,7 +73,7 @@ async def test_a_broken_or_slow_repository_does_not_silence_the_others() -> None
     """Each query in a shared request is handled independently (M3)."""
     pair = Pair()
     _, broken, slow, good = reads = pair.reads(["first", "broken", "slow", "good"])
-    await asyncio.sleep(2 * GATHER_S + COMPANY_S + WAY_BACK_S)
+    await asyncio.sleep(2 * GATHER_S + BATCH_WAIT_S + WAY_BACK_S)
     assert good.result().repository == "a/good"
     await asyncio.wait(reads)
     assert "it is broken" in str(broken.exception())

@@ -4,7 +4,7 @@ import re
 from pathlib import Path
 from typing import get_args
 
-from api.request_log import TIMED, Told
+from api.request_log import TIMED, RequestResult
 from broker.codec import OUTDATED
 from node.common.counts import Histogram
 from node.telemetry.metrics import GIT_COMMANDS, METRICS, REFUSALS, TIMED_ROUTES
@@ -22,7 +22,7 @@ def test_every_value_of_a_label_is_known_from_the_start() -> None:
     assert set(REFUSALS) == found("broker", r'EnvelopeRefused\(\s*"([^"]+)"') | {OUTDATED}
     assert set(GIT_COMMANDS) == found("node/storage/git", r'(?:arguments = |git\.spawn\()\["([a-z][a-z-]+)"') | {"pre-receive"}
     assert set(TIMED_ROUTES) == TIMED
-    assert METRICS["requests_total"].labels["told"] == get_args(Told)
+    assert METRICS["requests_total"].labels["told"] == get_args(RequestResult)
 
 
 def test_a_node_of_three_has_at_most_800_series_and_30_for_each_further_peer() -> None:

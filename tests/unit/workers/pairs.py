@@ -13,11 +13,11 @@ from collections import Counter
 from html import unescape
 from pathlib import Path
 
+from node.workers.charsets import text_of, visible
 from node.workers.git import Git, TooMuch
 from node.workers.html import diffs
-from node.workers.html.formatting import text_of, visible
+from node.workers.html.job import PageJob
 from node.workers.html.rendering import render
-from node.workers.jobs import Job
 from tests.support.in_process.git_node import git
 
 Line = tuple[str, int, int, str]
@@ -28,7 +28,7 @@ _SIGNS = {"ins": "+", "del": "-", "span": " "}
 
 def of_the_page(folder: Path, old: str, new: str, spaces: bool, file: int = 0) -> list[Line]:
     """Returns the diff lines that the page shows. If it only lists file names, reads the page of each file."""
-    job = Job("commit", str(folder), "a/b", (0, 0), new, new, ignore_spaces=spaces, file=file)
+    job = PageJob(str(folder), (0, 0), new, new, kind="commit", repository="a/b", ignore_spaces=spaces, file=file)
     diff = diffs.between(Git(str(folder)), job, old, new)
     if not diff.rows:
         return [line for each in diff.files for line in of_the_page(folder, old, new, spaces, each.number)]

@@ -1,8 +1,8 @@
 """Charset labels and image addresses are ones that a browser can use."""
 
 from node.workers.charsets import charset_of, decode
-from node.workers.html.links import Links
 from node.workers.html.markup.targets import Targets
+from node.workers.links import Links
 
 
 def test_thai_text_has_the_label_of_the_encoding_standard():

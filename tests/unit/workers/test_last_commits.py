@@ -8,7 +8,7 @@ import pytest
 
 from node.workers.git import Git
 from node.workers.html import last_commits as module
-from node.workers.jobs import Job
+from node.workers.html.job import PageJob
 from tests.support.in_process.git_node import git
 
 
@@ -26,7 +26,7 @@ def test_each_entry_gets_the_commit_that_git_names(tmp_path, monkeypatch, folder
     git("fast-import", cwd=tmp_path, stdin=script.encode())
     tip, names = git("rev-parse", "main", cwd=tmp_path).decode().strip(), {"", *(f"f{n}" for n in range(25))}
     monkeypatch.setattr(module, "time", SimpleNamespace(monotonic=count(step=0.12).__next__))
-    job = Job("files", str(tmp_path), "a/b", (), tip, tip, folder)
+    job = PageJob(str(tmp_path), (), tip, tip, folder, kind="files", repository="a/b")
     rounds = [module.last_commits(Git(job.folder), job, tip, names) for _ in range(12)]
     assert rounds[0].keys() < rounds[-1].keys() == names
     for name, commit in rounds[-1].items():

@@ -6,7 +6,7 @@ from html import unescape
 from hypothesis import given
 from hypothesis import strategies as st
 
-from node.workers.html.formatting import visible
+from node.workers.charsets import visible
 from node.workers.html.word_diff import marked
 
 

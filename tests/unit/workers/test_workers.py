@@ -13,14 +13,14 @@ from msgspec.structs import replace
 
 from node.ports.errors import Busy
 from node.workers import pool as module
-from node.workers.jobs import Job
+from node.workers.html.job import PageJob
 from node.workers.pool import Workers
 from tests.support.in_process.runtime import until
 
 
 @pytest.fixture
-def job(tmp_path: Path) -> Job:
-    return Job("refs", str(tmp_path), "a/b", (0, 0), "main", "")
+def job(tmp_path: Path) -> PageJob:
+    return PageJob(str(tmp_path), (0, 0), "main", "", kind="refs", repository="a/b")
 
 
 @pytest.fixture
@@ -47,31 +47,33 @@ def calls(folder: Path) -> list[int]:
 
 
 async def test_a_process_starts_when_needed_and_ends_when_idle(
-    workers: Workers, job: Job, monkeypatch: pytest.MonkeyPatch
+    workers: Workers, job: PageJob, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(module, "IDLE_S", 0.5)
     assert not running()
-    assert (await workers.make(job, None)).status == 200
+    assert (await workers.run(job, None)).status == 200
     (process,) = running()
     assert process.nice() == min(19, os.nice(0) + 1)
     assert process.rlimit(psutil.RLIMIT_DATA) == (512 * 1024**2,) * 2
     await until(lambda: not running(), every_s=0.05)
 
 
-async def test_the_page_cache_is_bounded(workers: Workers, job: Job, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(module, "KEPT_BYTES_MAX", 3 * module.ENTRY_BYTES)
-    await asyncio.gather(*(workers.make(job, None) for _ in range(5)))
+async def test_the_page_cache_is_bounded(
+    workers: Workers, job: PageJob, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(module, "CACHE_BYTES_MAX", 3 * module.ENTRY_BYTES)
+    await asyncio.gather(*(workers.run(job, None) for _ in range(5)))
     assert len(calls(tmp_path)) == 2
     for version in (1, 0, 2, 0, 1):
-        await workers.make(replace(job, version=version), None)
+        await workers.run(replace(job, version=version), None)
     assert len(calls(tmp_path)) == 2 * 4, "1 made room for 2, and 0 was used in between"
 
 
-async def test_anonymous_visitors_use_only_one_of_the_two_processes(workers: Workers, job: Job, tmp_path: Path) -> None:
+async def test_anonymous_visitors_use_only_one_of_the_two_processes(workers: Workers, job: PageJob, tmp_path: Path) -> None:
     (tmp_path / "hold").touch()
-    crowd = asyncio.gather(*(workers.make(replace(job, version=number), None) for number in range(28)), return_exceptions=True)
+    crowd = asyncio.gather(*(workers.run(replace(job, version=number), None) for number in range(28)), return_exceptions=True)
     await until(lambda: len(calls(tmp_path)) == 1, every_s=0.05)
-    signed_in = asyncio.ensure_future(workers.make(replace(job, page=2), "ada"))
+    signed_in = asyncio.ensure_future(workers.run(replace(job, page=2), "ada"))
     await until(lambda: len(calls(tmp_path)) == 2, every_s=0.05)
     assert len(running()) == 2
     (tmp_path / "hold").unlink()
@@ -79,38 +81,38 @@ async def test_anonymous_visitors_use_only_one_of_the_two_processes(workers: Wor
     assert sum(isinstance(each, Busy) for each in await crowd) >= 11
 
 
-async def test_twenty_one_concurrent_readers_are_all_served(workers: Workers, job: Job, tmp_path: Path) -> None:
+async def test_twenty_one_concurrent_readers_are_all_served(workers: Workers, job: PageJob, tmp_path: Path) -> None:
     (tmp_path / "hold").touch()
-    crowd = asyncio.gather(*(workers.make(replace(job, version=number), f"reader-{number}") for number in range(21)))
+    crowd = asyncio.gather(*(workers.run(replace(job, version=number), f"reader-{number}") for number in range(21)))
     await until(lambda: workers.limiter.load.waiting == 19 or crowd.done(), every_s=0.01)
     (tmp_path / "hold").unlink()
     assert {made.status for made in await crowd} == {200}
 
 
 async def test_a_process_that_hangs_is_ended_with_its_git(
-    workers: Workers, job: Job, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    workers: Workers, job: PageJob, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    await workers.make(job, None)
+    await workers.run(job, None)
     (tmp_path / "hold").touch()
     with monkeypatch.context() as patched:
-        patched.setattr(module, "MAKE_S", 1.0)
-        assert (await workers.make(replace(job, page=2), None)).status == 422
+        patched.setattr(module, "JOB_S", 1.0)
+        assert (await workers.run(replace(job, page=2), None)).status == 422
     pid = calls(tmp_path)[-1]
     await until(
         lambda: not running() and not (psutil.pid_exists(pid) and psutil.Process(pid).status() != "zombie"), every_s=0.05
     )
     (tmp_path / "hold").unlink()
-    assert (await workers.make(replace(job, page=3), None)).status == 200
+    assert (await workers.run(replace(job, page=3), None)).status == 200
 
 
-async def test_a_process_that_was_killed_is_replaced(workers: Workers, job: Job) -> None:
-    await workers.make(job, None)
+async def test_a_process_that_was_killed_is_replaced(workers: Workers, job: PageJob) -> None:
+    await workers.run(job, None)
     running()[0].send_signal(signal.SIGKILL)
     with suppress(Busy):  # if the node has not noticed yet
-        await workers.make(replace(job, page=2), None)
-    assert (await workers.make(replace(job, page=2), None)).status == 200
+        await workers.run(replace(job, page=2), None)
+    assert (await workers.run(replace(job, page=2), None)).status == 200
 
 
-async def test_a_bug_in_a_worker_is_raised_in_the_node(workers: Workers, job: Job) -> None:
+async def test_a_bug_in_a_worker_is_raised_in_the_node(workers: Workers, job: PageJob) -> None:
     with pytest.raises(RuntimeError, match="KeyError: 'nothing'"):
-        await workers.make(replace(job, kind="nothing"), None)
+        await workers.run(replace(job, kind="nothing"), None)

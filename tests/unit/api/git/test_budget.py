@@ -15,11 +15,11 @@ LARGE, MOST = 2 * SMALL_BYTES, BYTES_MAX // 4
 async def test_a_full_budget_refuses_a_large_request_after_a_wait_but_never_a_small_one() -> None:
     budget = Budget(MOST, 1)
     with Share(budget, BYTES_MAX) as first, Share(budget, MOST) as second:
-        await first.take(LARGE)
-        await second.take(SMALL_BYTES)
+        await first.charge(LARGE)
+        await second.charge(SMALL_BYTES)
         began_at = asyncio.get_running_loop().time()
         with pytest.raises(Busy):
-            await second.take(1)
+            await second.charge(1)
         assert asyncio.get_running_loop().time() - began_at == pytest.approx(WAIT_S)
     assert budget.held == 0
 
@@ -32,7 +32,7 @@ async def test_requests_that_arrive_in_pieces_at_once_do_not_block_each_other() 
         nonlocal most_held
         with Share(budget, MOST) as share:
             for _ in range(4):
-                await share.take(SMALL_BYTES)
+                await share.charge(SMALL_BYTES)
                 most_held = max(most_held, budget.held)
                 await asyncio.sleep(0.01)
             share.complete()
@@ -46,7 +46,7 @@ async def test_equal_requests_keep_one_copy_until_the_last_has_ended() -> None:
     budget = Budget(MOST, 1)
 
     async def gathered(share: Share, size: int) -> bytes:
-        await share.take(size)
+        await share.charge(size)
         share.complete()
         return share.one_copy("same", bytes(size))
 
@@ -64,6 +64,6 @@ async def test_the_number_of_waiting_requests_is_limited() -> None:
     await budget.reserve(BYTES_MAX)
     waiting = [asyncio.create_task(budget.reserve(1)) for _ in range(5)]
     await asyncio.sleep(1)
-    budget.give_back(BYTES_MAX)
+    budget.release(BYTES_MAX)
     assert [isinstance(end, Busy) for end in await asyncio.gather(*waiting, return_exceptions=True)] == [False] * 3 + [True] * 2
     await budget.reserve(1)

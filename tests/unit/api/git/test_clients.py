@@ -407,7 +407,7 @@ def test_a_reader_can_require_a_minimum_version(filled: Server) -> None:
     refused = filled.git(*unseen, *local, "ls-remote", filled.url(), ok=False)
     assert f"version {version + 1} of this repository is not known to a majority, {version} is the newest" in refused.err
     garbage = filled.git("-c", "http.extraHeader=X-Gitquorum-Min-Version: latest", "ls-remote", filled.url(), ok=False)
-    assert "remote: X-Gitquorum-Min-Version must be a version, a whole number" in garbage.err
+    assert "remote: X-Gitquorum-Min-Version must be given once, as an integer" in garbage.err
     assert "returned error: 400" in garbage.err
 
 

@@ -24,7 +24,7 @@ def parsed(pieces: list[bytes], bytes_max: int = 1 << 30) -> tuple[list[bytes | 
     parser, found = PktParser(bytes_max), []
     for piece in pieces:
         parser.feed(piece)
-        while (packet := parser.take()) is not None:
+        while (packet := parser.next_packet()) is not None:
             found.append(packet)
     return found, parser.rest()
 
@@ -68,7 +68,7 @@ def test_a_bad_length_is_refused_before_its_bytes_come(digits: bytes) -> None:
     parser = PktParser(1 << 30)
     parser.feed(digits)
     with pytest.raises(BadPktLine):
-        parser.take()
+        parser.next_packet()
     with pytest.raises(BadPktLine):
         list(packets(digits))
 
@@ -81,9 +81,9 @@ def test_the_longest_line_that_git_allows_is_read() -> None:
 def test_an_announced_packet_beyond_the_bound_is_refused_before_it_comes() -> None:
     parser = PktParser(100)
     parser.feed(pkt(b"x" * 50) + b"0060")
-    assert parser.take() == b"x" * 50
+    assert parser.next_packet() == b"x" * 50
     with pytest.raises(TooManyBytes):
-        parser.take()
+        parser.next_packet()
 
 
 def test_flush_packets_count_toward_the_limit() -> None:
@@ -98,5 +98,5 @@ def test_an_empty_line_is_valid() -> None:
 def test_bytes_after_the_lines_are_kept_for_the_next_reader() -> None:
     parser = PktParser(1000)
     parser.feed(pkt(b"a") + b"0000PACKxxxx")
-    assert [parser.take(), parser.take()] == [b"a", Special.FLUSH]
+    assert [parser.next_packet(), parser.next_packet()] == [b"a", Special.FLUSH]
     assert parser.rest() == b"PACKxxxx"

@@ -12,7 +12,7 @@ from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.model.names import RepositoryName
 from node.replica import applier
 from node.storage.git.packs import repacker
-from node.workers.html.diffs import EMPTY_TREE
+from node.workers.git import EMPTY_TREE
 from tests.support.github import NATIVE, WEB, Api, file, files
 from tests.support.in_process.git_node import git
 from tests.support.in_process.runtime import A, B, C
@@ -70,7 +70,7 @@ async def test_bad_input_is_explained_and_changes_nothing(tmp_path):
             ("POST", NATIVE, files({"x": ""}, expected=first), 422, "unknown field"),
             ("POST", NATIVE, files({"x": ""}, branch="absent"), 404, "give a base"),
             ("POST", NATIVE, files({"x": ""}, branch=""), 422, "$.branch"),
-            ("POST", NATIVE, b'{"message": "", "files": [{"path": "x", "path": "y", "content": ""}]}', 422, "field twice"),
+            ("POST", NATIVE, b'{"message": "", "files": [{"path": "x", "path": "y", "content": ""}]}', 422, "duplicate field"),
             ("POST", NATIVE, files({"x": None}), 422, "does not exist"),
             ("POST", NATIVE, files({"x\0": ""}), 422, "control character"),
             ("POST", NATIVE, files({".gitmodules": '[submodule "a"]\nurl = -u'}), 422, "gitmodulesUrl"),

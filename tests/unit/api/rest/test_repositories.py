@@ -206,7 +206,7 @@ async def test_the_configured_consistency_is_the_default(service: FakeService, t
         ([("X-Gitquorum-Consistency", "local"), ("X-Gitquorum-Consistency", "linearizable")], "must be linearizable or local"),
         ([("X-Gitquorum-Consistency", "")], "must be linearizable or local"),
         *(
-            ([("X-Gitquorum-Min-Version", value)], "must be a version, a whole number from 0 to 9007199254740991")
+            ([("X-Gitquorum-Min-Version", value)], "must be given once, as an integer from 0 to 9007199254740991")
             for value in ("", "-1", "1.5", "0x2a", "latest", "+4", "1_0", "9007199254740992", "9" * 40)
         ),
         ([("X-Gitquorum-Min-Version", "1"), ("X-Gitquorum-Min-Version", "1")], "given once"),

@@ -47,7 +47,7 @@ async def test_a_push_may_be_silent_before_its_commands_and_its_pack_but_not_wit
         hook, packing, cut = [await started(connection, "receive-pack") for _ in range(3)]
         packing.stdin.write(command(here.tip, "packing"))
         cut.stdin.write(command(here.tip, "cut") + pack_of()[:15])
-        assert b"nothing of the request body came for 1 s" in (await cut.wait()).stderr
+        assert b"the client sent no data for 1 s" in (await cut.wait()).stderr
         await asyncio.sleep(0.5)
         hook.stdin.write(command(here.tip, "hook") + pack_of())
         packing.stdin.write(pack_of())
@@ -147,7 +147,7 @@ async def test_a_node_that_stops_finishes_the_push_that_is_under_way(tmp_path: P
         connection = await here.connect("ada")
         process = await started(connection, "receive-pack")
         process.stdin.write(command(here.tip, "late") + pack_of()[:sent])
-        await until(lambda: here.request_log.told["refs", "ok"] == 2)
+        await until(lambda: here.request_log.counts["refs", "ok"] == 2)
         finishing = asyncio.create_task(finish())
         here.listener.drain(60)
     assert b"ok refs/heads/late" in await finishing
@@ -161,7 +161,7 @@ async def test_a_connection_is_not_idle_while_its_client_still_reads(here: SshSi
         process = await started(connection, "upload-pack", window=4096)
         monkeypatch.setattr(ssh_connection, "IDLE_S", 0.05)
         process.stdin.write(pkt(f"want {tip}".encode()) + FLUSH_PKT + pkt(b"done"))
-        await until(lambda: here.request_log.told["clone", "ok"])
+        await until(lambda: here.request_log.counts["clone", "ok"])
         await asyncio.sleep(0.5)
         ran = await process.wait()
     assert (ran.exit_status, len(ran.stdout) > 40_000) == (0, True)
@@ -169,7 +169,7 @@ async def test_a_connection_is_not_idle_while_its_client_still_reads(here: SshSi
 
 async def test_a_fetch_that_git_refuses_is_not_counted_as_the_nodes_failure(here: SshSite) -> None:
     await here.git(*V0, "clone", "--shallow-since=2090-01-01", here.url, ok=False)
-    assert (here.request_log.told["clone", "refused"], here.request_log.told["clone", "failed"]) == (1, 0)
+    assert (here.request_log.counts["clone", "refused"], here.request_log.counts["clone", "failed"]) == (1, 0)
 
 
 async def test_a_fast_client_uses_bounded_memory(here: SshSite, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -111,7 +111,7 @@ async def test_only_gits_commands_run_and_no_environment_reaches_them(here: SshS
             with pytest.raises((asyncssh.ChannelOpenError, asyncssh.ChannelListenError)):
                 await refused
     assert not mark.exists()
-    assert not here.request_log.told["clone", "failed"]
+    assert not here.request_log.counts["clone", "failed"]
 
 
 async def test_weak_or_costly_algorithms_are_not_offered(here: SshSite) -> None:
@@ -149,7 +149,7 @@ async def test_an_agent_offers_twenty_keys_and_a_majority_is_asked_once(here: Ss
     with pytest.raises(asyncssh.DisconnectError):
         await here.connect(*strangers, "ada")
     answers[0] = False
-    with pytest.raises(asyncssh.DisconnectError, match="cannot ask the others") as ended:
+    with pytest.raises(asyncssh.DisconnectError, match="cannot confirm access rights") as ended:
         await here.connect(strangers[0])
     assert not isinstance(ended.value, asyncssh.PermissionDenied)
 
@@ -223,7 +223,7 @@ async def test_a_client_that_does_not_read_uses_bounded_memory_and_holds_no_fetc
             assert child.memory_info().rss - before < 6 * 1024**2
             connection.abort()
         await until(lambda: not here.listener.busy() and not children())
-        assert here.request_log.told["clone", "left"] == 1
+        assert here.request_log.counts["clone", "left"] == 1
         assert not here.site.service.loads["fetches"].running
 
 
@@ -268,14 +268,14 @@ async def test_a_command_ends_with_its_channel_also_while_it_waits(here: SshSite
         waits.set()
         await asyncio.Future()
 
-    monkeypatch.setattr(Share, "take", wait_for_room)
+    monkeypatch.setattr(Share, "charge", wait_for_room)
     async with here.connect("ada") as connection:
         process = await started(connection, "upload-pack")
         process.stdin.write(pkt(f"want {here.tip}".encode()) * 2000)
         await until(waits.is_set)
         process.close()
-        await until(lambda: here.request_log.told["clone", "left"])
-    assert here.request_log.told["clone", "left"] == 1
+        await until(lambda: here.request_log.counts["clone", "left"])
+    assert here.request_log.counts["clone", "left"] == 1
 
 
 async def test_git_is_asked_about_a_bounded_number_of_haves(here: SshSite, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -297,5 +297,5 @@ async def test_git_is_asked_about_a_bounded_number_of_haves(here: SshSite, monke
 def test_an_old_connection_is_evicted_for_a_new_one_from_the_same_network() -> None:
     for sure_s, gives_way in ((600, False), (0, True)):
         limiter, old = ConnectionLimiter[Any](1, lead=1, sure_s=sure_s), Mock()
-        limiter.take(old, network_of("2001:db8::1"))
+        limiter.add(old, network_of("2001:db8::1"))
         assert (limiter.make_room(network_of("2001:db8::2")), old.evict.called) == (gives_way, gives_way)

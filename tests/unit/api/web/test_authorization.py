@@ -145,13 +145,13 @@ async def test_a_revoked_permission_applies_immediately_to_cached_pages(world: W
 
 async def test_a_permission_revoked_during_rendering_applies_to_that_page(world: World) -> None:
     workers = world.here.workers[A]
-    make = workers.make
+    run = workers.run
 
     async def slowly(*given):  # type: ignore[no-untyped-def]
         await world.here.edit({"acme/hidden": {"grants": None}})
-        return await make(*given)
+        return await run(*given)
 
-    workers.make = slowly  # type: ignore[method-assign]
+    workers.run = slowly  # type: ignore[method-assign]
     assert (await world.viewers["reader"].get("/acme/hidden")).status == 404
 
 

@@ -235,7 +235,7 @@ async def test_a_file_that_pygments_never_finishes_is_plain_text_and_pushes_go_o
         longest_s = max(longest_s, time.process_time() - began)
     assert "!--" * 2 in page.result().replace("&lt;", "").replace("<", "")
     assert longest_s < 0.5, "the node's own process was busy"
-    (kept,) = here.workers[A]._kept.values()
+    (kept,) = here.workers[A]._cache.values()
     assert kept[0].hurried, "the alarm has rung"
 
 

@@ -188,7 +188,7 @@ async def test_a_refused_form_comes_back_with_what_was_typed(world: World) -> No
         ("/-/new", NEW, {"name": "WEB"}, "ada/WEB exists already"),
         ("/-/new", NEW, {"branch": "a..b"}, "Not done"),
         ("/-/new", NEW, {"about": "x" * 161}, "at most 160 characters"),
-        ("/-/account", TOKEN, {"name": "old"}, "you have a token old already"),
+        ("/-/account", TOKEN, {"name": "old"}, "you already have a token named old"),
         ("/-/account", TOKEN, {"name": "my laptop"}, "a token's name is"),
         (SETTINGS, {"do": "about"}, {"about": "x" * 161}, "at most 160 characters"),
         (SETTINGS, {"do": "protect"}, {"pattern": "a*b"}, "protect refs/heads/main"),
@@ -207,7 +207,7 @@ async def test_an_old_form_does_not_claim_a_repository_that_was_deleted(world: W
     await world.ada.post("/-/new", NEW)
     await world.site.service.delete(RepositoryName.parse("ada/shop"), by=OPERATOR, key=None)
     answer = await world.ada.post("/-/new", NEW)
-    assert (answer.status, "it was deleted" in words(answer), KEY.encode() in answer.body) == (409, True, False)
+    assert (answer.status, "was then deleted" in words(answer), KEY.encode() in answer.body) == (409, True, False)
 
 
 async def test_an_unknown_outcome_is_reported_and_the_form_can_be_resubmitted(tmp_path: Path) -> None:

@@ -19,7 +19,7 @@ async def test_a_key_is_added_after_confirming_the_token_then_listed_and_removed
             assert (await ada.post(page, {**fields, "sure": "1", "token": ada.token})).status == 303
             assert "desk SHA256:" in await ada.reads(page)
             assert made.service.access.snapshot.records[holder].keys["desk"].by == "ada/browser"
-            assert "there is a key desk already" in words(await ada.post(page, {**fields, "key": public_line()}))
+            assert "there is already a key named desk" in words(await ada.post(page, {**fields, "key": public_line()}))
             private = await ada.post(page, {**fields, "key": new_pair()})
             assert (private.status, "a private key" in words(private), b"BEGIN" in private.body) == (422, True, False)
         assert "git clone ssh://git@" in await ada.reads("/ada/web")
