@@ -13,8 +13,7 @@ gather while a transaction is being synced. So the more writers there are, the f
 
 Every call into SQLite releases the interpreter lock, and a busy event loop may keep it for a whole switch interval. So a write
 has few statements (no savepoints unless one fails), and the process that opens a journal should set a short interval
-(``sys.setswitchinterval(0.0001)``). With Python's default of 5 ms and an event loop that never slept, one push took 41 s; see
-``bench/journal.py``.
+(``sys.setswitchinterval(0.0001)``). With Python's default of 5 ms and an event loop that never slept, one push took 41 s.
 
 ``alone`` is for statements that SQLite runs only outside of transactions (VACUUM). Earlier writes are written before them,
 later ones afterwards. Such work ends when the node stops or when it takes too long, and does not begin while the node is
