@@ -1,9 +1,9 @@
-"""The implementation of the ``gitquorum`` command. ``node.__main__`` parses the command line and calls these modules.
+"""The commands of ``gitquorum``, each declared by the function that implements it.
 
+    commands     the table of all commands, with the function of each
+    options      the options that many commands share
     client       HTTP to a node
     output       progress on stderr, results on stdout, exit codes
-    local/       the cluster on this machine
-    drill/       kill, pause and cut off one node at a time while pushes go on
 
 Everything here is synchronous: a command is a short-lived process of its own.
 """

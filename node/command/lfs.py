@@ -4,10 +4,13 @@ import time
 from collections.abc import Callable, Mapping
 from contextlib import closing
 from pathlib import Path
-from typing import Any
+from typing import Annotated, Any
 from urllib.parse import quote
 
+import typer
+
 from node.command.client import NodeAnswer, NodeSilent, answer_of, authorization, get, refuse, request
+from node.command.options import NodeUrl, RepoName
 from node.command.output import CommandError, Exit, Output, table
 from node.command.repo.repositories import counted, repository_name
 from node.command.transfers import Connection
@@ -21,7 +24,10 @@ PROGRESS_S = 5.0
 _JSON = {"Content-Type": "application/vnd.git-lfs+json"}
 
 
-def unlock(url: str, name: str, path: str, output: Output) -> dict[str, Any]:
+def unlock(
+    url: NodeUrl, name: RepoName, path: Annotated[str, typer.Argument(help="As git lfs locks shows it.")], output: Output
+) -> None:
+    """Remove any user's lock. Requires a token with the admin role on the repository."""
     locks, failed = f"/{repository_name(name)}.git/info/lfs/locks", f"{path} was not unlocked"
     if not (found := get(url, f"{locks}?path={quote(path, errors='replace')}")).ok:
         raise refuse(found, failed)
@@ -31,10 +37,10 @@ def unlock(url: str, name: str, path: str, output: Output) -> dict[str, Any]:
     if not (answer := request(url, "POST", f"{locks}/{lock['id']}/unlock", body={"force": True}, headers=_JSON)).ok:
         raise refuse(answer, failed)
     output.result(lock, f"unlocked {path}; {lock['owner']['name']} had locked it at {lock['locked_at']}")
-    return lock
 
 
-def prune(url: str, output: Output, *, delete: bool) -> list[dict[str, Any]]:
+def prune(url: NodeUrl, output: Output, *, delete: Annotated[bool, typer.Option("--yes", help="Delete them.")] = False) -> None:
+    """List unreferenced files in the bucket that are older than a day. All nodes must be up."""
     files: list[dict[str, Any]] = []
     with output.waiting("comparing the bucket with all nodes …"):
         for prefix in range(256):
@@ -47,7 +53,6 @@ def prune(url: str, output: Output, *, delete: bool) -> list[dict[str, Any]]:
         output.result(files, table(("file", "bytes", "upload"), [tuple(file.values()) for file in files]))
     told = f"deleted {what}" if delete else f"no repository refers to {what}; delete them with: gitquorum lfs prune --yes"
     output.result(files, told if files else "the bucket has no unreferenced file older than a day")
-    return files
 
 
 def upload_all(

@@ -1,18 +1,26 @@
 """``gitquorum group add | list | set | remove``: groups, which are sets of accounts with a role each.
 
-A member's role applies to the repositories that the group owns.
+A member's role applies to the repositories that the group owns. A name is never reused, so that old grants do not pass to
+others.
 """
 
-from collections.abc import Callable
-from typing import Any
+from typing import Annotated, Any, Literal
+
+import typer
 
 from node.command.access.records import change, check_kind, owned_by, owner_name, records
+from node.command.options import NodeUrl, Question, always_ask
 from node.command.output import CommandError, Exit, Output, table
 
 LIST_COMMAND = "gitquorum group list"
 
+Name = Annotated[str, typer.Argument(help="Name of the group.", metavar="GROUP")]
+Account = Annotated[str, typer.Argument(help="Name of the account.", metavar="NAME")]
+Role = Annotated[Literal["read", "write", "admin", "none"], typer.Argument(help="none removes the account from the group.")]
 
-def add(url: str, name: str, output: Output) -> dict[str, Any]:
+
+def add(url: NodeUrl, name: Name, output: Output) -> None:
+    """Add a group."""
     group = owner_name(name)
     if not change(url, {group: {"kind": "group"}}, f"{group} was not added", check_with=LIST_COMMAND):
         raise CommandError(f"{group} exists already; see: {LIST_COMMAND}")
@@ -21,15 +29,13 @@ def add(url: str, name: str, output: Output) -> dict[str, Any]:
     if older:
         lines.append(f"these repositories are {group}'s now: {', '.join(older)}")
     output.result({"group": group, "repositories": older}, "\n".join(lines))
-    return {"group": group, "repositories": older}
 
 
-def show_list(url: str, output: Output) -> list[dict[str, Any]]:
-    """Lists the groups that the caller may edit."""
+def show_list(url: NodeUrl, output: Output) -> None:
+    """List groups and their members."""
     found = [{"group": name, "members": record["members"]} for name, record in _groups(url).items()]
     rows = [(each["group"], ", ".join(f"{name} ({role})" for name, role in each["members"].items())) for each in found]
     output.result(found, table(("group", "members"), rows) if found else "no groups that you may edit")
-    return found
 
 
 def _groups(url: str) -> dict[str, dict[str, Any]]:
@@ -37,19 +43,18 @@ def _groups(url: str) -> dict[str, dict[str, Any]]:
     return {name: {"members": {}, **record} for name, record in everything if record.get("kind") == "group"}
 
 
-def set_member(url: str, name: str, member: str, role: str, output: Output) -> dict[str, Any]:
-    """Sets a member's role to read, write or admin. ``none`` removes the account, and warns if it was not a member."""
-    group, account = owner_name(name), owner_name(member)
+def set_member(url: NodeUrl, name: Name, account: Account, role: Role, output: Output) -> None:
+    """Add a member, change a member's role, or remove a member."""
+    group, account = owner_name(name), owner_name(account)
     wanted = None if role == "none" else role
     changed = change(url, {group: {"members": {account: wanted}}}, f"{group} is unchanged", check_with=LIST_COMMAND)
     if wanted is None and not changed:
         output.warning(f"{account} was not a member of {group}; check the spelling with: {LIST_COMMAND}")
     output.result({"group": group, "account": account, "role": wanted, "changed": changed})
-    return {"changed": changed}
 
 
-def remove(url: str, name: str, output: Output, confirm: Callable[[str], bool]) -> dict[str, Any]:
-    """Removes a group permanently. Its name cannot be reused, so that old grants do not pass to others."""
+def remove(url: NodeUrl, name: Name, output: Output, confirm: Annotated[Question, always_ask("remove")]) -> None:
+    """Remove a group permanently. Asks for confirmation. The name cannot be reused."""
     group = owner_name(name)
     check_kind(url, group, "group")
     left = owned_by(url, group)
@@ -61,4 +66,3 @@ def remove(url: str, name: str, output: Output, confirm: Callable[[str], bool]) 
     if left:
         lines.append(f"these repositories belong to the cluster's admins now: {', '.join(left)}")
     output.result({"group": group, "removed": True, "repositories": left}, "\n".join(lines))
-    return {"removed": True}

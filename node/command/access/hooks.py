@@ -1,10 +1,12 @@
 """``gitquorum hook add | list | test | remove``: webhooks, by REST."""
 
-from collections.abc import Sequence
-from typing import Any
+from typing import Annotated, Any, Literal
+
+import typer
 
 from node.access.hooks import hook_name
 from node.command.client import get, refuse, request
+from node.command.options import At, Confirm, NodeUrl, url_of
 from node.command.output import CommandError, Exit, Output, table
 from node.command.writes import settled, write
 from node.protocol.model.names import NameRefused
@@ -13,8 +15,17 @@ LIST_COMMAND = "gitquorum hook list"
 TEST_S = 20.0
 """Longer than a node waits for a receiver."""
 
+Name = Annotated[str, typer.Argument(help="Name of the hook.", metavar="NAME")]
+Url = Annotated[str, typer.Argument(help="URL of the receiver. hook_targets in node.toml must list its origin.", metavar="URL")]
+Repos = Annotated[list[str], typer.Option("--repos", help="acme/web, 'acme/*' or '*'. Requires the admin role. Repeatable.")]
+Format = Annotated[
+    Literal["gitquorum", "github", "slack"],
+    typer.Option("--format", help="github: GitHub's push and ping events. slack: a line of text for an incoming webhook."),
+]
 
-def add(url: str, name: str, receiver: str, repos: Sequence[str], output: Output, format_: str = "gitquorum") -> dict[str, Any]:
+
+def add(url: NodeUrl, name: Name, receiver: Url, repos: Repos, output: Output, format_: Format = "gitquorum") -> None:
+    """Add a webhook, and print its signing secret once."""
     wish = {"name": _checked(name), "url": receiver, "repos": [pattern.lower() for pattern in repos]}
     if format_ != "gitquorum":  # older nodes refuse the field
         wish["format"] = format_
@@ -32,21 +43,20 @@ def add(url: str, name: str, receiver: str, repos: Sequence[str], output: Output
     if format_ == "slack":  # Slack does not check signatures
         lines[:2] = [f"{name} sends messages about {', '.join(made['repos'])} to {made['target']}"]
     output.result(made, "\n".join(lines))
-    return made
 
 
-def show_list(url: str, output: Output) -> list[dict[str, Any]]:
+def show_list(url: NodeUrl, output: Output) -> None:
+    """List your webhooks and their delivery status. Cluster admins see all webhooks."""
     answer = get(url, "/hooks")
     if not answer.ok:
         raise refuse(answer, "hooks cannot be listed")
     found: list[dict[str, Any]] = answer.body["hooks"]
     rows = [(each["name"], _target(each), " ".join(each["repos"]), each["by"], _state(each)) for each in found]
     output.result(found, table(("hook", "target", "repositories", "by", "state"), rows) if found else "you have no hooks")
-    return found
 
 
-def test(url: str, name: str, output: Output) -> dict[str, Any]:
-    """Raises ``CommandError`` (FAILED) after the result if the receiver did not accept the event."""
+def test(url: NodeUrl, name: Name, output: Output) -> None:
+    """Send a test event, and show the receiver's response."""
     answer = request(url, "POST", f"/hooks/{_checked(name)}/test", timeout_s=TEST_S)
     if not answer.ok:
         raise refuse(answer, f"the hook {name} was not tested")
@@ -54,10 +64,12 @@ def test(url: str, name: str, output: Output) -> dict[str, Any]:
     output.result(tested, f"{name}: {tested['detail']}" if tested["ok"] else None)
     if not tested["ok"]:
         raise CommandError(f"{name}: {tested['detail']}")
-    return tested
 
 
-def remove(url: str, name: str, output: Output) -> None:
+def remove(context: typer.Context, name: Name, output: Output, confirm: Confirm, node: At = None) -> None:
+    """Remove a webhook and discard its pending events."""
+    confirm(f"Remove the webhook {name}, its secret and its undelivered events?")
+    url = url_of(context, node)
     settled(write(url, "DELETE", f"/hooks/{_checked(name)}", check_with=LIST_COMMAND), f"the hook {name} was not removed")
     output.result({"name": name, "removed": True}, f"removed {name}")
 

@@ -1,33 +1,50 @@
 """``gitquorum repo job``: CI jobs that access a repository without a token, identified by their issuer's claims."""
 
 from collections.abc import Sequence
-from typing import Any
+from typing import Annotated, Any
+
+import typer
 
 from node.command.access.records import change, record, repository_key
+from node.command.options import NodeUrl, RepoName
 from node.command.output import CommandError, Exit, Output, table
 
 
-def show(url: str, name: str, output: Output) -> dict[str, Any]:
+def job(
+    url: NodeUrl,
+    name: RepoName,
+    output: Output,
+    job: Annotated[str | None, typer.Argument(help="The job's name in the history. Without it, list all jobs.")] = None,
+    issuer: Annotated[str | None, typer.Argument(help="Name of the issuer in node.toml.")] = None,
+    subject: Annotated[str | None, typer.Argument(help="The job's OIDC subject (sub claim).")] = None,
+    claim: Annotated[
+        list[str] | None,
+        typer.Option(help="Another required claim, such as repository_id=456. Repeatable.", metavar="NAME=VALUE"),
+    ] = None,
+    read: Annotated[bool, typer.Option("--read", help="Read-only access.")] = False,
+    off: Annotated[bool, typer.Option("--off", help="Revoke its access.")] = False,
+) -> None:
+    """Give a CI job access to a repository through its OIDC identity."""
+    if job is None:
+        show(url, name, output)
+    elif off:
+        _set(url, name, job, None, output)
+    else:
+        admit(url, name, job, output, issuer=issuer, subject=subject, claims=claim or (), may="read" if read else "write")
+
+
+def show(url: str, name: str, output: Output) -> None:
     found = _jobs(url, name)
     rows = [
         (job, each.get("may", "write"), each["issuer"], each["sub"], ", ".join(map("=".join, each.get("claims", {}).items())))
         for job, each in found.items()
     ]
     output.result(found, table(("job", "may", "issuer", "subject", "claims"), rows))
-    return found
 
 
 def admit(
-    url: str,
-    name: str,
-    job: str,
-    output: Output,
-    *,
-    issuer: str | None,
-    subject: str | None,
-    claims: Sequence[str],
-    may: str,
-) -> dict[str, Any]:
+    url: str, name: str, job: str, output: Output, *, issuer: str | None, subject: str | None, claims: Sequence[str], may: str
+) -> None:
     """Replaces the job of that name."""
     if issuer is None or subject is None:
         raise CommandError(f"specify the job: gitquorum repo job {name} {job} ISSUER SUBJECT", Exit.USAGE)
@@ -35,19 +52,14 @@ def admit(
     if not all(wanted.values()):
         raise CommandError("--claim needs a name and a value: --claim repository_id=456", Exit.USAGE)
     old = dict.fromkeys(_jobs(url, name).get(job, {}).get("claims", {}))  # a merge patch would keep them
-    return _set(url, name, job, {"issuer": issuer, "sub": subject, "claims": {**old, **wanted}, "may": may}, output)
+    _set(url, name, job, {"issuer": issuer, "sub": subject, "claims": {**old, **wanted}, "may": may}, output)
 
 
-def remove(url: str, name: str, job: str, output: Output) -> dict[str, Any]:
-    return _set(url, name, job, None, output)
-
-
-def _set(url: str, name: str, job: str, wanted: dict[str, Any] | None, output: Output) -> dict[str, Any]:
+def _set(url: str, name: str, job: str, wanted: dict[str, Any] | None, output: Output) -> None:
     repository = repository_key(name)
     failed = f"the access of the job {job} to {name} is unchanged"
     changed = change(url, {repository: {"jobs": {job: wanted}}}, failed, check_with=f"gitquorum repo job {name}")
     output.result({"repo_id": repository, "job": job, "changed": changed})
-    return {"changed": changed}
 
 
 def _jobs(url: str, name: str) -> dict[str, Any]:

@@ -2,22 +2,29 @@
 
 import re
 import sys
-from collections.abc import Sequence
 from contextlib import nullcontext
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
-from typing import Any
+from typing import Annotated
+
+import typer
 
 from node.access.protect import full_pattern
 from node.access.ssh_keys import fingerprint_of_line, public_key
-from node.command.access.records import change, record
-from node.command.access.tokens import Holder, scope_of
+from node.command.access.records import Record, change, record
+from node.command.access.tokens import Holder, Refs, scope_of, whose
+from node.command.options import Confirm, From, NodeUrl
 from node.command.output import CommandError, Exit, Output, table
 from node.common.text.files import decode, read_limited
 from node.protocol.model.names import NameRefused, check_token_name
 
+User = Annotated[str | None, typer.Option("--user", help="The key of another account.", metavar="NAME")]
+Repo = Annotated[str | None, typer.Option("--repo", help="A deploy key: for one repository only.", metavar="OWNER/REPO")]
 
-def read(file: Path) -> str:
+File = Annotated[Path, typer.Argument(help="The public key, as ~/.ssh/id_ed25519.pub; - for standard input.")]
+
+
+def read(file: File) -> str:
     """Returns the public key in the file. Raises ``CommandError`` (USAGE); a private key never leaves this machine."""
     try:
         with nullcontext(sys.stdin.buffer) if str(file) == "-" else file.open("rb") as opened:
@@ -28,14 +35,28 @@ def read(file: Path) -> str:
         raise CommandError(f"{file}: {error}", Exit.USAGE) from error
 
 
-def name_of(file: Path) -> str:
-    return re.sub(r"[^a-z0-9_-]+", "-", file.stem.lower()).strip("_-") or "ssh"
+def _holder(url: NodeUrl, user: User, repo: Repo) -> Holder:
+    return whose(url, user, repo, "key")
+
+
+KeyHolder = Annotated[Holder, From(_holder)]
 
 
 def add(
-    url: str, holder: Holder, name: str, key: str, output: Output, *, may: str, days: int | None, refs: Sequence[str] = ()
-) -> dict[str, Any]:
-    """Adds a key. The same key may be added again under its name, to change its rights or expiry."""
+    file: File,
+    key: Annotated[str, From(read)],
+    name: Annotated[str | None, typer.Option(help="Name of the key. Default: the name of the file.")],
+    url: NodeUrl,
+    holder: KeyHolder,
+    output: Output,
+    *,
+    read_only: Annotated[bool, typer.Option("--read", help="Read-only access.")] = False,
+    days: Annotated[int | None, typer.Option(min=1, max=36_500, help="Days until it expires. Default: never.")] = None,
+    refs: Refs = None,
+) -> None:
+    """Add a public key. It works on every node at once."""
+    name = name or re.sub(r"[^a-z0-9_-]+", "-", file.stem.lower()).strip("_-") or "ssh"
+    may = "read" if read_only else "write"
     try:
         check_token_name(name)
     except NameRefused as error:
@@ -43,30 +64,25 @@ def add(
     held = record(url, holder.name)
     if name in held.get("tokens", {}):
         raise CommandError(f"{holder.name} has a token {name}, and a key cannot share its name: choose another --name")
+    # The same key may be added again under its name, to change its rights or expiry.
     if held.get("keys", {}).get(name, {"key": key})["key"].split()[:2] != key.split():
         raise CommandError(
             f"{holder.name} has a key {name} already: choose another --name, or: gitquorum key remove {name}{holder.option}"
         )
     ends = days and (datetime.now(UTC).date() + timedelta(days=days)).isoformat()
-    refs = list(map(full_pattern, refs))
+    refs = list(map(full_pattern, refs or ()))
     patch = {holder.name: {"keys": {name: {"key": key, "may": may, "ends": ends, "refs": refs or None}}}}
     change(url, patch, f"{holder.name} has no new key", check_with=f"gitquorum key list{holder.option}")
-    result: dict[str, Any] = {
-        "key": name,
-        "holder": holder.name,
-        "fingerprint": fingerprint_of_line(key),
-        "may": may,
-        "ends": ends,
-    }
+    result: Record = {"key": name, "holder": holder.name, "fingerprint": fingerprint_of_line(key), "may": may, "ends": ends}
     does = f"may {may} {holder.name}" if "/" in holder.name else f"signs in as {holder.name}" + " to read" * (may == "read")
     if refs:
         result["refs"] = refs
         does += f", limited to {' '.join(refs)}"
     output.result(result, f"{name}: {result['fingerprint']} {does}, on every node" + (f", until {ends}" if ends else ""))
-    return result
 
 
-def show_list(url: str, holder: Holder, output: Output) -> list[dict[str, Any]]:
+def show_list(url: NodeUrl, holder: KeyHolder, output: Output) -> None:
+    """List keys, with their fingerprints."""
     found = [
         {"name": name, "fingerprint": fingerprint_of_line(key["key"]), "may": "write", "ends": None, "by": "", **key}
         for name, key in record(url, holder.name).get("keys", {}).items()
@@ -74,13 +90,18 @@ def show_list(url: str, holder: Holder, output: Output) -> list[dict[str, Any]]:
     rows = [(key["name"], key["fingerprint"], scope_of(key), key["ends"] or "never", key["by"]) for key in found]
     none = f"{holder.name} has no SSH keys; to add one: gitquorum key add ~/.ssh/id_ed25519.pub{holder.option}"
     output.result(found, table(("key", "fingerprint", "may", "expires", "added by"), rows) if found else none)
-    return found
 
 
-def remove(url: str, holder: Holder, name: str, output: Output) -> dict[str, Any]:
+def remove(
+    url: NodeUrl,
+    holder: KeyHolder,
+    name: Annotated[str, typer.Argument(help="Name of the key.", metavar="NAME")],
+    output: Output,
+    confirm: Confirm,
+) -> None:
+    """Remove a key immediately, even for open connections."""
+    confirm(f"Remove the SSH key {name} of {holder.name}?")
     check_with = f"gitquorum key list{holder.option}"
     if not change(url, {holder.name: {"keys": {name: None}}}, f"{holder.name}'s key {name} still works", check_with=check_with):
         raise CommandError(f"{holder.name} has no key {name}; see: {check_with}", Exit.NOT_FOUND)
-    result = {"removed": f"{holder.name}/{name}"}
-    output.result(result, f"{holder.name}'s key {name} is removed")
-    return result
+    output.result({"removed": f"{holder.name}/{name}"}, f"{holder.name}'s key {name} is removed")

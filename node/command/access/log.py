@@ -1,13 +1,16 @@
 """``gitquorum access log``: who changed which right, and when. One line for each setting that changed."""
 
 from collections.abc import Iterator
-from typing import Any
+from typing import Annotated, Any
 from urllib.parse import quote
+
+import typer
 
 from node.access.ssh_keys import fingerprint_of_line
 from node.command.access.records import Record, owner_name
 from node.command.access.tokens import expiry_of, scope_of
 from node.command.client import get, refuse
+from node.command.options import NodeUrl
 from node.command.output import Output, table
 from node.command.repo.repositories import next_page
 from node.common.text.printable import printable
@@ -15,8 +18,12 @@ from node.common.text.printable import printable
 ONE_OF = {"keys": "key", "members": "member", "grants": "grant", "links": "login", "jobs": "job"}
 
 
-def show(url: str, account: str | None, output: Output) -> list[dict[str, Any]]:
-    """Shows changes to the records that the caller may edit. ``account`` limits them to those made by or to that account."""
+def show(
+    url: NodeUrl,
+    account: Annotated[str | None, typer.Argument(help="Only changes made by or to this account.", metavar="[NAME]")],
+    output: Output,
+) -> list[dict[str, Any]]:
+    """Show the history of permission changes for everything you administer."""
     path: str | None = "/access/log" + (f"?account={quote(owner_name(account))}" if account else "")
     found: list[dict[str, Any]] = []
     while path is not None:

@@ -3,36 +3,43 @@
 import re
 from collections.abc import Sequence
 from decimal import Decimal
+from typing import Annotated
 
+import typer
 from rich.table import Table
 
 from node.command.access.records import Record, change, owner_name, records, repository_key
 from node.command.client import get, refuse
+from node.command.options import NodeUrl
 from node.command.output import CommandError, Exit, Output, table
 from node.common.text.sizes import size_text
 
 _SIZE = re.compile(r"(\d{1,16}(?:\.\d{1,3})?) ?(?:([kmgt])(i?)b|b)?", re.ASCII)
 
+Name = Annotated[str, typer.Argument(help="A repository (acme/web), an account or a group.", metavar="NAME")]
+Size = Annotated[str, typer.Argument(help="For example 500MiB or 10GB. none removes the quota.", metavar="SIZE")]
 
-def set_(url: str, name: str, size: str, output: Output) -> Record:
+
+def set_(url: NodeUrl, name: Name, size: Size, output: Output) -> None:
+    """Set or remove a quota. Requires a cluster admin."""
     key, limit = _key(name), _bytes_of(size)
     change(url, {key: {"quota_bytes": limit}}, f"the quota of {name} is unchanged", check_with=f"gitquorum quota show {name}")
     shown = show(url, name, output)
     if limit is not None and shown["used_bytes"] > limit:
         output.warning(f"{name} is over its quota: it keeps its data, and accepts no more")
-    return shown
 
 
-def show(url: str, name: str, output: Output) -> Record:
+def show(url: NodeUrl, name: Name, output: Output) -> Record:
+    """Show the storage in use, and the quota."""
     found = _usage(url, _key(name))
     output.result(found, _table([found]))
     return found
 
 
-def show_list(url: str, output: Output) -> list[Record]:
+def show_list(url: NodeUrl, output: Output) -> None:
+    """List the quotas of everything that you administer."""
     found = [_usage(url, name) for name, record in records(url).items() if "quota_bytes" in record]
     output.result(found, _table(found) if found else "nothing that you administer has a quota")
-    return found
 
 
 def _key(name: str) -> str:

@@ -9,10 +9,10 @@ from node.access.edit import CHANGED_MAX
 from node.access.log import holder_of
 from node.command.client import NodeSilent, get, refuse
 from node.command.output import CommandError, Exit
-from node.command.repo.repositories import list_repos
+from node.command.repo.repositories import list_repos, repository_name
 from node.command.writes import settled, write
 from node.protocol.model.ids import OwnerId, RepoId
-from node.protocol.model.names import BadRepositoryName, RepositoryName, check_owner
+from node.protocol.model.names import BadRepositoryName, check_owner
 
 PAGE = 1000
 REPOSITORIES_MAX = 100_000
@@ -32,10 +32,7 @@ def owner_name(text: str) -> OwnerId:
 
 def repository_key(text: str) -> RepoId:
     """The name of a repository's record. Raises ``CommandError`` (USAGE)."""
-    try:
-        return RepositoryName.parse(text).key
-    except BadRepositoryName as error:
-        raise CommandError(f"{text!r}: {error}", Exit.USAGE) from error
+    return repository_name(text).key
 
 
 def records(url: str) -> dict[str, Record]:

@@ -1,19 +1,26 @@
 """``gitquorum repo grant | access | edit | protect``: a repository's permissions and settings."""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from fnmatch import fnmatchcase
-from typing import Any
+from typing import Annotated, Any, Literal
+
+import typer
 
 from node.access.protect import ALWAYS, full_pattern
 from node.command.access.records import change, owner_name, record, repository_key
 from node.command.client import NodeSilent, get, refuse
+from node.command.options import At, NodeUrl, RepoName, url_of
 from node.command.output import CommandError, Exit, Output, table
+from node.command.repo import outposts
 from node.command.repo.repositories import path_of, repository_name
 from node.command.writes import settled, write
 
+Who = Annotated[str, typer.Argument(help="An account or a group.", metavar="NAME")]
+Role = Annotated[Literal["read", "write", "admin", "none"], typer.Argument(help="none revokes access.")]
 
-def grant(url: str, name: str, who: str, role: str, output: Output) -> dict[str, Any]:
-    """Grants read, write or admin. ``none`` withdraws the grant, and warns if there was none or if other access remains."""
+
+def grant(url: NodeUrl, name: RepoName, who: Who, role: Role, output: Output) -> None:
+    """Let an account or a group read, write or administer a repository."""
     repository, holder = repository_key(name), owner_name(who)
     wanted = None if role == "none" else role
     missing = wanted is None and holder not in record(url, repository).get("grants", {})
@@ -30,45 +37,100 @@ def grant(url: str, name: str, who: str, role: str, output: Output) -> dict[str,
             if each["who"] in (holder, "everybody"):
                 output.warning(f"{each['who']} still has {each['may']} on {name}: {each['because']}")
     output.result({"repo_id": repository, "who": holder, "role": wanted, "changed": changed})
-    return {"changed": changed}
 
 
-def show(url: str, name: str, output: Output) -> list[dict[str, Any]]:
-    """Lists the holders of rights on the repository, with the reason for each."""
+def show(url: NodeUrl, name: RepoName, output: Output) -> None:
+    """Show the permissions on a repository and where each comes from."""
     answer = get(url, f"{path_of(repository_name(name))}/access")
     if not answer.ok:
         raise refuse(answer, name)
     found: list[dict[str, Any]] = answer.body["access"]
     rows = [(each["who"], each["may"], each["because"]) for each in found]
     output.result(answer.body, table(("who", "role", "reason"), rows))
-    return found
 
 
-def edit(url: str, name: str, output: Output, settings: Mapping[str, object], default_branch: str | None) -> dict[str, Any]:
+def edit_command(
+    context: typer.Context,
+    name: RepoName,
+    output: Output,
+    public: Annotated[bool | None, typer.Option("--public/--private", help="Allow or forbid anonymous read access.")] = None,
+    about: Annotated[str | None, typer.Option(help="Description, up to 160 characters.")] = None,
+    default_branch: Annotated[str | None, typer.Option(help="The branch that a clone checks out.", metavar="BRANCH")] = None,
+    archived: Annotated[
+        bool | None, typer.Option("--archived/--no-archived", help="An archived repository rejects pushes.")
+    ] = None,
+    outpost: Annotated[
+        str | None, typer.Option(metavar="REGION", help="Let that region accept pushes, or change its outpost's settings.")
+    ] = None,
+    writes: Annotated[
+        Literal["cut-off", "always"] | None,
+        typer.Option(help="When the outpost accepts pushes. A new outpost starts with cut-off."),
+    ] = None,
+    policy: Annotated[
+        Literal["keep-both", "last-writer-wins", "manual"] | None,
+        typer.Option(help="How the outpost's conflicts with home are resolved. A new outpost starts with keep-both."),
+    ] = None,
+    no_outpost: Annotated[
+        str | None,
+        typer.Option("--no-outpost", metavar="REGION", help="Remove that outpost, once its pushes have reached home."),
+    ] = None,
+    accept_loss: Annotated[
+        bool, typer.Option("--accept-loss", help="With --no-outpost: discard its pushes that have not reached home.")
+    ] = False,
+    node: At = None,
+) -> None:
+    """Change a repository's settings. Omitted settings are unchanged."""
+    wanted = {"public": public, "about": about, "archived": archived}
+    others = any(value is not None for value in (*wanted.values(), default_branch))
+    outposts.check_options(outpost, no_outpost, tuned=bool(writes or policy), accept_loss=accept_loss, others=others)
+    if outpost is not None:
+        outposts.configure(url_of(context, node), name, outpost, output, writes=writes, policy=policy)
+    elif no_outpost is not None:
+        outposts.remove(url_of(context, node), name, no_outpost, output, accept_loss=accept_loss)
+    else:
+        edit(url_of(context, node), name, output, wanted, default_branch)
+
+
+def edit(url: str, name: str, output: Output, settings: Mapping[str, object], default_branch: str | None) -> None:
     """Only what is given is changed. The default branch comes first, because a wrong one is refused."""
     repository = repository_name(name)
     wanted = {key: value for key, value in settings.items() if value is not None}
     if not wanted and default_branch is None:
         raise CommandError("nothing to change: name an option, for example --public", Exit.USAGE)
-    changed = False
+    changed, wanted_head = False, {}
     if default_branch is not None:
         head = default_branch if default_branch.startswith("refs/") else f"refs/heads/{default_branch}"
         answer = write(url, "PATCH", path_of(repository), {"head": head}, check_with=f"gitquorum repo show {name}")
         changed = settled(answer, f"the default branch of {name} is unchanged").get("changed", True)
         wanted_head = {"head": head}
-    else:
-        wanted_head = {}
     if wanted:
         failed = f"{', '.join(wanted)}: {name} is unchanged"
         changed = change(url, {repository.key: wanted}, failed, check_with=_show_command(name)) or changed
     output.result({"repo_id": str(repository), **wanted_head, **wanted, "changed": changed})
-    return {"changed": changed}
 
 
 def protect(
-    url: str, name: str, pattern: str, output: Output, *, push: Sequence[str], force: Sequence[str], off: bool
-) -> dict[str, Any]:
-    """Sets a rule. ``push`` and ``force`` list roles, accounts and groups; if empty, the current or default value applies."""
+    url: NodeUrl,
+    name: RepoName,
+    pattern: Annotated[
+        str | None,
+        typer.Argument(help="main, 'release/*', 'refs/tags/v*', or HEAD: the default branch. Without it, show the rules."),
+    ],
+    output: Output,
+    *,
+    push: Annotated[
+        list[str] | None,
+        typer.Option(help="Who may push there: read, write, admin, an account or a group. Repeatable.", metavar="NAME"),
+    ] = None,
+    force: Annotated[
+        list[str] | None, typer.Option(help="Who may also force-push or delete it. Default: admin.", metavar="NAME")
+    ] = None,
+    off: Annotated[bool, typer.Option("--off", help="Remove this rule.")] = False,
+) -> None:
+    """Restrict who may push to a branch. All rules that match it must allow a push."""
+    if pattern is None:
+        show_protected(url, name, output)
+        return
     if off and (push or force):
         raise CommandError("--off removes the rule: omit --push and --force", Exit.USAGE)
     repository, refs = repository_key(name), full_pattern(pattern)
@@ -86,17 +148,15 @@ def protect(
         if _overlap(refs, other, head):
             output.warning(f"the rule for {other} applies too, and may still refuse; see: gitquorum repo protect {name}")
     output.result({"repo_id": repository, "protect": {refs: rule}, "changed": changed})
-    return {"changed": changed}
 
 
-def show_protected(url: str, name: str, output: Output) -> dict[str, Any]:
-    """The repository's own rules, and those that every repository has."""
+def show_protected(url: str, name: str, output: Output) -> None:
+    """Shows the repository's own rules, and those that every repository has."""
     always: dict[str, Any] = {"HEAD": {}, "refs/tags/*": {}}
     found: dict[str, Any] = {**always, **record(url, repository_key(name)).get("protect", {})}
     rules = {refs: {"push": ["write"], "force": ["admin"], **rule} for refs, rule in found.items()}
     rows = [(refs, ", ".join(rule["push"]), ", ".join(rule["force"])) for refs, rule in rules.items()]
     output.result(rules, table(("refs", "who may push", "who may also force-push, delete, move a tag"), rows))
-    return rules
 
 
 def _overlap(one: str, other: str, head: str) -> bool:

@@ -5,20 +5,40 @@ goes to stderr.
 """
 
 import sys
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass
-from typing import Any
+from typing import Annotated, Any, Literal
+
+import typer
 
 from node.access.protect import full_pattern
 from node.command.access.records import Record, change, made_by, owner_name, portions, record, records, repository_key
-from node.command.client import NodeAnswer, NodeSilent, authorization, refuse, request
+from node.command.client import NodeSilent, authorization, refuse, request
+from node.command.credential_store import CredentialStore
+from node.command.local.home import Home
+from node.command.options import At, Confirm, From, NodeUrl, Question, always_ask, url_of
 from node.command.output import CommandError, Exit, Output, table
 from node.command.writes import settled, write
 
 FIRST = "first"
 """The token that comes with an account."""
 ACCOUNT_DAYS = 365
+
+Name = Annotated[str, typer.Argument(help="Name of the token, for example laptop.", metavar="NAME")]
+User = Annotated[str | None, typer.Option("--user", help="The token of another account.", metavar="NAME")]
+Repo = Annotated[str | None, typer.Option("--repo", help="A token for one repository only, as for CI.", metavar="OWNER/REPO")]
+Days = Annotated[
+    int | None,
+    typer.Option(
+        min=0, max=36_500, help="Days until it expires; 0: never. Default: 365 for an account, never for a repository."
+    ),
+]
+Minutes = Annotated[int | None, typer.Option(min=1, max=525_600, help="Minutes until it expires, instead of --days.")]
+Refs = Annotated[
+    list[str] | None,
+    typer.Option("--refs", help="Write only these refs: main, 'bot/*' or 'refs/tags/v*'. Repeatable.", metavar="PATTERN"),
+]
 
 
 @dataclass(frozen=True, slots=True)
@@ -53,30 +73,39 @@ def whose(url: str, user: str | None, repository: str | None, what: str = "token
     return Holder(answer.body["account"], given=False)
 
 
+def _holder(url: NodeUrl, user: User, repo: Repo) -> Holder:
+    return whose(url, user, repo)
+
+
+TokenHolder = Annotated[Holder, From(_holder)]
+
+
 def create(
-    url: str,
-    holder: Holder,
-    name: str,
+    url: NodeUrl,
+    holder: TokenHolder,
+    name: Name,
     output: Output,
     *,
-    may: str,
-    days: int | None,
-    minutes: int | None = None,
-    refs: Sequence[str] = (),
-) -> dict[str, Any]:
-    """Creates a token. With ``days=0`` it never expires. The default is a year for an account, and never for a repository."""
+    read: Annotated[bool, typer.Option("--read", help="Read-only access: short for --may read.")] = False,
+    may: Annotated[
+        Literal["read", "write", "all"], typer.Option(help="Scope of the token. all includes settings and other tokens.")
+    ] = "write",
+    days: Days = None,
+    minutes: Minutes = None,
+    refs: Refs = None,
+) -> None:
+    """Create a token, and print it once."""
     _check_lifetime(days, minutes)
     if days is None:
         days = 0 if "/" in holder.name else ACCOUNT_DAYS
-    made = issue(url, holder.name, name, may, days, minutes=minutes, refs=refs)
+    made = issue(url, holder.name, name, "read" if read else may, days, minutes=minutes, refs=refs or ())
     _show(made, holder, name, output)
-    return made
 
 
 def rotate(
-    url: str, holder: Holder, name: str, output: Output, *, days: int | None, minutes: int | None = None
-) -> dict[str, Any]:
-    """Issues a new secret with the same name and rights. The old one works for another day."""
+    url: NodeUrl, holder: TokenHolder, name: Name, output: Output, *, days: Days = None, minutes: Minutes = None
+) -> None:
+    """Replace a token. The old one works for another day."""
     _check_lifetime(days, minutes)
     token = _held(url, holder, name)
     if token.get("expires_at") and days is None and minutes is None:
@@ -86,7 +115,6 @@ def rotate(
     made = issue(url, holder.name, name, token.get("may", "write"), days, replace=True, minutes=minutes)
     _show(made, holder, name, output)
     output.progress("the old one works until the end of tomorrow" + ", unless it expires first" * ("expires_at" in token))
-    return made
 
 
 def issue(
@@ -132,16 +160,46 @@ def scope_of(token: Record) -> str:
     return " ".join((token.get("may", "write"), *token.get("refs", ())))
 
 
-def show_list(url: str, holder: Holder, output: Output) -> list[dict[str, Any]]:
+def show_list(url: NodeUrl, holder: TokenHolder, output: Output) -> None:
+    """List tokens. Their secrets are not stored."""
     tokens = record(url, holder.name).get("tokens", {})
     found = [{"name": name, "may": "write", "ends": None, **token} for name, token in tokens.items()]
     columns = ("token", "may", "expires", *(("made by",) if "/" in holder.name else ()))
     rows = [(t["name"], scope_of(t), expiry_of(t) or "never", t.get("by"))[: len(columns)] for t in found]
     output.result(found, table(columns, rows) if found else f"{holder.name} has no tokens")
-    return found
 
 
-def revoke(url: str, holder: Holder, name: str, output: Output) -> dict[str, Any]:
+def revoke_command(
+    context: typer.Context,
+    output: Output,
+    confirm: Confirm,
+    ask: Annotated[Question, always_ask("revoke")],
+    name: Annotated[str | None, typer.Argument(help="Name of the token.", metavar="[NAME]")] = None,
+    user: User = None,
+    repo: Repo = None,
+    all_: Annotated[bool, typer.Option("--all", help="All tokens of that account or repository.")] = False,
+    everybody: Annotated[
+        bool, typer.Option("--everybody", help="With --all: revoke the tokens of every account and repository. Asks first.")
+    ] = False,
+    node: At = None,
+) -> None:
+    """Revoke a token immediately."""
+    if all_ == (name is not None) or (everybody and (not all_ or user or repo)):
+        raise CommandError("name one token, or use --all, or --all --everybody", Exit.USAGE)
+    url = url_of(context, node)
+    if everybody:
+        revoke_everybodys(url, output, ask)
+        return
+    holder = whose(url, user, repo)
+    which = "all tokens" if name is None else f"the token {name}"
+    confirm(f"Permanently revoke {which} of {holder.name}?")
+    if name is None:
+        revoke_all(url, holder, output)
+    else:
+        revoke(url, holder, name, output)
+
+
+def revoke(url: str, holder: Holder, name: str, output: Output) -> None:
     """Revokes a token together with its predecessor, which would otherwise work for a day."""
     failed, check_with = f"{holder.name}'s token {name} still works", f"gitquorum token list{holder.option}"
     left, said = made_by(url, f"{holder.name}/{name}")  # first, because this request may use the revoked token
@@ -149,10 +207,9 @@ def revoke(url: str, holder: Holder, name: str, output: Output) -> dict[str, Any
         raise CommandError(f"{holder.name} has no token {name}; see: {check_with}", Exit.NOT_FOUND)
     result = {"revoked": f"{holder.name}/{name}", "left": left}
     output.result(result, "\n".join([f"{holder.name}'s token {name} is revoked", *said]))
-    return result
 
 
-def revoke_all(url: str, holder: Holder, output: Output) -> dict[str, Any]:
+def revoke_all(url: str, holder: Holder, output: Output) -> None:
     failed, check_with = f"{holder.name}'s tokens still work", f"gitquorum token list{holder.option}"
     left, said = made_by(url, holder.name)  # first, because this request may use one of the revoked tokens
     with suppress(CommandError, NodeSilent):  # ``made_by`` has already reported the error
@@ -161,14 +218,15 @@ def revoke_all(url: str, holder: Holder, output: Output) -> dict[str, Any]:
     change(url, {holder.name: {"tokens": None}}, failed, check_with=check_with)
     result = {"revoked": holder.name, "left": left}
     output.result(result, "\n".join([f"all tokens of {holder.name} are revoked", *said]))
-    return result
 
 
-def revoke_everybodys(url: str, output: Output, confirm: Callable[[str], bool]) -> dict[str, Any]:
+def revoke_everybodys(url: str, output: Output, confirm: Question) -> None:
     """Revokes the tokens of all accounts and repositories. This user's go last, because the command needs one of them."""
     who = request(url, "GET", "/whoami")
-    if not who.ok or not who.body.get("cluster_admin"):
-        raise _only_admins(who)
+    if not who.ok:
+        raise refuse(who, "nothing was done")
+    if not who.body.get("cluster_admin"):
+        raise CommandError("only a cluster admin can do this")
     before = records(url)
     holders = [name for name, each in before.items() if each.get("tokens")]
     if not confirm(f"Revoke all tokens of {len(holders)} accounts and repositories? All users and CI jobs will need new ones."):
@@ -193,12 +251,12 @@ def revoke_everybodys(url: str, output: Output, confirm: Callable[[str], bool]) 
     if keyed := sum(bool(each.get("keys")) for each in before.values()):
         output.warning(f"SSH keys of {keyed} accounts and repositories still work; to see who added them: gitquorum audit")
     output.result({"revoked": holders}, f"all tokens of {len(holders)} accounts and repositories are revoked")
-    return {"revoked": holders}
 
 
-def operator(secret: str, output: Output) -> None:
-    """Prints an operator's secret, which works without any account, and without a majority."""
-    if not secret:
+def operator(home: Home, output: Output) -> None:
+    """Print an operator's password for git. It needs a node's private key, but no account and no majority."""
+    home.load()
+    if not (secret := CredentialStore(home).operator()):
         raise CommandError("no node's private key can be read here: run it on a node's machine, as the nodes' user")
     _print_secret(secret, "valid for ten minutes, as password for git with any user name", output, {"token": secret})
 
@@ -206,10 +264,6 @@ def operator(secret: str, output: Output) -> None:
 def _check_lifetime(days: int | None, minutes: int | None) -> None:
     if days is not None and minutes is not None:
         raise CommandError("--days and --minutes cannot be used together", Exit.USAGE)
-
-
-def _only_admins(answer: NodeAnswer) -> CommandError:
-    return CommandError("only a cluster admin can do this") if answer.ok else refuse(answer, "nothing was done")
 
 
 def _held(url: str, holder: Holder, name: str) -> Record:

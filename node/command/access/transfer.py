@@ -8,7 +8,9 @@ import json
 from collections.abc import Iterator
 from collections.abc import Set as AbstractSet
 from pathlib import Path
-from typing import Any
+from typing import Annotated, Any
+
+import typer
 
 from node.access.edit import edited
 from node.access.hooks import PREFIX
@@ -16,6 +18,7 @@ from node.access.records import RecordRefused, decode, encode, tag_of
 from node.access.snapshot import Snapshot
 from node.command.access.records import REPOSITORIES_MAX, Record, change, portions, records
 from node.command.client import get, refuse
+from node.command.options import Apply, NodeUrl
 from node.command.output import CommandError, Exit, Output, table
 from node.command.repo.repositories import list_repos
 from node.common.text.files import InvalidFile, read_json
@@ -30,17 +33,23 @@ GIVING = ("tokens", "keys", "links", "jobs", "grants", "members")
 """Fields in which removing a whole entry only revokes access."""
 
 
-def export(url: str) -> dict[str, Record]:
-    """Prints all records, including the full URLs of hooks, and token hashes so that tokens work again after an import. The
-    secrets themselves are stored nowhere. An imported hook keeps its secret if ``hook_key`` is the same."""
+def export(url: NodeUrl) -> None:
+    """Print all records as JSON: accounts, groups, repository settings and token hashes."""
+    # The output includes the full URLs of hooks, and token hashes so that tokens work again after an import. The secrets
+    # themselves are stored nowhere. An imported hook keeps its secret if ``hook_key`` is the same.
     _check_admin(url)
     found = dict(sorted(records(url).items()))
     Output(as_json=True).result(found)
-    return found
 
 
-def import_(url: str, file: Path, output: Output, *, yes: bool) -> dict[str, Any]:
-    """Makes the records match ``file``. Without ``yes`` it only shows the difference."""
+def import_(
+    url: NodeUrl,
+    file: Annotated[Path, typer.Argument(help="As printed by: gitquorum access export", metavar="FILE")],
+    output: Output,
+    *,
+    yes: Apply = False,
+) -> dict[str, Any]:
+    """Replace all access records with those in a file, removing any others. A dry run without --yes."""
     wanted = _read(file)
     _check_admin(url)
     before = records(url)

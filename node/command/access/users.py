@@ -1,20 +1,35 @@
-"""``gitquorum user add | list | link | unlink | disable | enable | remove``: accounts, which are people and bots."""
+"""``gitquorum user add | list | link | unlink | disable | enable | remove``: accounts, which are people and bots.
 
-from collections.abc import Callable
-from typing import Any
+The name of a removed account cannot be reused, because old grants must not pass to a new holder.
+"""
+
+from typing import Annotated, Any
+
+import typer
 
 from node.command.access import tokens
 from node.command.access.records import change, check_kind, made_by, owned_by, owner_name, records
 from node.command.client import NodeSilent
+from node.command.options import NodeUrl, Question, always_ask
 from node.command.output import CommandError, Exit, Output, table
 
 LIST_COMMAND = "gitquorum user list"
 OUTDATED_S = 10
 """The default of ``access_max_age_s``."""
 
+Account = Annotated[str, typer.Argument(help="Name of the account.", metavar="NAME")]
+Issuer = Annotated[str, typer.Argument(help="Name of the issuer in node.toml.")]
 
-def add(url: str, name: str, output: Output, *, admin: bool) -> dict[str, Any]:
-    """Creates an account and its first token. If a run stopped before creating the token, the next one completes it."""
+
+def add(
+    url: NodeUrl,
+    name: Account,
+    output: Output,
+    *,
+    admin: Annotated[bool, typer.Option("--admin", help="Make the account a cluster admin.")] = False,
+) -> dict[str, Any]:
+    """Add an account, and print its first token once."""
+    # If an earlier run stopped before it created the token, this one completes it.
     account = owner_name(name)
     if not change(url, {account: {"kind": "user"}}, f"{account} was not added", check_with=LIST_COMMAND) and not _is_blank(
         url, account, admin
@@ -60,15 +75,21 @@ def set_admin(url: str, account: str, admin: bool) -> bool:
     return change(url, {account: {"admin": admin}}, failed, check_with=LIST_COMMAND)
 
 
-def edit(url: str, name: str, output: Output, *, admin: bool) -> dict[str, Any]:
+def edit(
+    url: NodeUrl,
+    name: Account,
+    output: Output,
+    *,
+    admin: Annotated[bool, typer.Option("--admin/--no-admin", help="Whether this is a cluster admin.")],
+) -> None:
+    """Grant or revoke the cluster admin role."""
     account = owner_name(name)
     changed = set_admin(url, account, admin)
     output.result({"account": account, "admin": admin, "changed": changed})
-    return {"changed": changed}
 
 
-def show_list(url: str, output: Output) -> list[dict[str, Any]]:
-    """Accounts that the caller may edit: all for a cluster admin, otherwise the caller's own."""
+def show_list(url: NodeUrl, output: Output) -> None:
+    """List accounts, their tokens and groups."""
     everything = records(url)
     groups = {name: record["members"] for name, record in everything.items() if "members" in record}
     found = [
@@ -87,40 +108,53 @@ def show_list(url: str, output: Output) -> list[dict[str, Any]]:
         for u in found
     ]
     output.result(found, table(("account", "state", "tokens", "groups"), rows) if found else "no accounts that you may edit")
-    return found
 
 
-def link(url: str, name: str, issuer: str, subject: str | None, output: Output) -> dict[str, Any]:
+def link(
+    url: NodeUrl,
+    name: Account,
+    issuer: Issuer,
+    subject: Annotated[str, typer.Argument(help="The user's OIDC subject. A sign-in attempt without a link displays it.")],
+    output: Output,
+) -> None:
+    """Link an account to a single sign-on (OIDC) identity."""
+    _set_link(url, name, issuer, subject, output)
+
+
+def unlink(url: NodeUrl, name: Account, issuer: Issuer, output: Output) -> None:
+    """Unlink a single sign-on identity. Keeps the account and its tokens."""
+    _set_link(url, name, issuer, None, output)
+
+
+def _set_link(url: str, name: str, issuer: str, subject: str | None, output: Output) -> None:
     """Links an account to the issuer's ``sub`` claim. A ``subject`` of ``None`` removes the link but keeps the tokens."""
     account = owner_name(name)
     failed = f"the login of {account} at {issuer} is unchanged"
     changed = change(url, {account: {"links": {issuer: subject}}}, failed, check_with="gitquorum access export")
     text = f"{account} can sign in with {issuer}" if subject else f"{account} can no longer sign in with {issuer}"
     output.result({"account": account, "issuer": issuer, "subject": subject, "changed": changed}, text)
-    return {"changed": changed}
 
 
-def disable(url: str, name: str, output: Output) -> dict[str, Any]:
-    """Locks a user out. Credentials that they created for others still work, and they may know the secrets."""
+def disable(url: NodeUrl, name: Account, output: Output) -> None:
+    """Disable an account."""
     account = owner_name(name)
     change(url, {account: {"disabled": True}}, f"{account} is not locked out", check_with=LIST_COMMAND)
     late = f"a node that is cut off from the others may still accept {account}'s tokens for up to {OUTDATED_S} s"
-    known, said = made_by(url, account)
+    known, said = made_by(url, account)  # these credentials still work, and the user may know their secrets
     output.result(
         {"account": account, "disabled": True, "may_know": known}, "\n".join([f"{account} is locked out; {late}", *said])
     )
-    return {"account": account, "disabled": True, "may_know": known}
 
 
-def enable(url: str, name: str, output: Output) -> dict[str, Any]:
+def enable(url: NodeUrl, name: Account, output: Output) -> None:
+    """Enable a disabled account."""
     account = owner_name(name)
-    changed = change(url, {account: {"disabled": False}}, f"{account} is still locked out", check_with=LIST_COMMAND)
+    change(url, {account: {"disabled": False}}, f"{account} is still locked out", check_with=LIST_COMMAND)
     output.result({"account": account, "disabled": False}, f"{account} can use git again, with the same tokens as before")
-    return {"changed": changed}
 
 
-def remove(url: str, name: str, output: Output, confirm: Callable[[str], bool]) -> dict[str, Any]:
-    """Removes an account permanently. Its name cannot be reused, because old grants must not pass to a new holder."""
+def remove(url: NodeUrl, name: Account, output: Output, confirm: Annotated[Question, always_ask("remove")]) -> None:
+    """Remove an account and its tokens permanently. Asks for confirmation. The name cannot be reused."""
     account = owner_name(name)
     check_kind(url, account, "user")
     left = owned_by(url, account)
@@ -133,4 +167,3 @@ def remove(url: str, name: str, output: Output, confirm: Callable[[str], bool]) 
     if left:
         lines.append(f"these repositories belong to the cluster's admins now: {', '.join(left)}")
     output.result({"account": account, "removed": True, "repositories": left, "may_know": known}, "\n".join(lines))
-    return {"removed": True}

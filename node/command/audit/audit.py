@@ -13,6 +13,9 @@ from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 from itertools import chain, islice
 from pathlib import Path
+from typing import Annotated, Any
+
+import typer
 
 from node.access.hooks import Hook, patterns_of
 from node.access.log import RecordChange, blobs_of, changes_of, concerns, holder_of
@@ -20,10 +23,11 @@ from node.access.records import REGISTER, for_logs
 from node.catalog.nodes import NodeList
 from node.catalog.repositories import Event
 from node.command.access.log import words
+from node.command.access.records import owner_name, repository_key
 from node.command.audit.cluster import elsewhere, ids_with_name, list_blobs, settings_changed
 from node.command.audit.proof import Checked, Proofs, ReadBlobs, gaps
 from node.command.audit.rights import Rights
-from node.command.audit.writers import Line, Writer
+from node.command.audit.writers import Csv, Json, Line, Text, Writer
 from node.command.local.home import ClusterNode, Home
 from node.command.output import CommandError, Exit, Output
 from node.command.recovery.journals import copied
@@ -69,8 +73,33 @@ class AuditFilter:
         return self.since_ms <= at_ms < self.until_ms
 
 
-def audit(home: Home, node: str | None, wanted: AuditFilter, earlier: Sequence[Sequence[str]], writer: Writer) -> None:
-    """Raises ``CommandError`` (FAILED) after the result if anything is not proven."""
+def audit(
+    home: Home,
+    output: Output,
+    since: Annotated[datetime | None, typer.Option(help="Only changes from this time on (UTC).")] = None,
+    until: Annotated[datetime | None, typer.Option(help="Only changes before this time (UTC).")] = None,
+    account: Annotated[str | None, typer.Option(help="Only changes made by or to this account.", metavar="NAME")] = None,
+    repo: Annotated[str | None, typer.Option(help="Only this repository and its permissions.", metavar="OWNER/REPO")] = None,
+    node: Annotated[str | None, typer.Option(help="Node whose disk is read (id or number). Default: the first here.")] = None,
+    members: Annotated[
+        list[str] | None,
+        typer.Option(help="Members of the cluster at an earlier time, if they have changed. Repeatable.", metavar="NODE,…"),
+    ] = None,
+    as_csv: Annotated[bool, typer.Option("--csv", help="Print the changes as CSV.")] = False,
+) -> None:
+    """Show who wrote what, when and from which node, and check the signatures of every change."""
+    if as_csv and output.as_json:
+        raise CommandError("--csv and --json cannot be used together", Exit.USAGE)
+    times: dict[str, Any] = {
+        name: at.replace(tzinfo=at.tzinfo or UTC).timestamp() * 1000
+        for name, at in (("since_ms", since), ("until_ms", until))
+        if at is not None
+    }
+    wanted = AuditFilter(
+        **times, account=owner_name(account) if account else "", repository=repository_key(repo) if repo else ""
+    )
+    writer = Csv() if as_csv else Json() if output.as_json else Text()
+    earlier = [each.split(",") for each in members or ()]
     place = _audited_node(home, node)
     config = Config.from_file(place.config)
     try:

@@ -12,8 +12,9 @@ A repository that cannot be read does not stop the others. The backup names it, 
 from collections.abc import Iterable
 from contextlib import closing, suppress
 from datetime import UTC, datetime
-from pathlib import Path
-from typing import Any
+from typing import Annotated, Any
+
+import typer
 
 from node.access.records import REGISTER, tag_of
 from node.catalog.references import reference_in
@@ -24,6 +25,7 @@ from node.command.backup.progress import Progress, megabytes
 from node.command.backup.proof import saved_value
 from node.command.backup.prune import prune
 from node.command.backup.source import Source
+from node.command.options import BackupFolder, NodeUrl
 from node.command.output import CommandError, Exit, Output
 from node.protocol.model.ids import RepoId
 from node.protocol.model.register import Register
@@ -36,8 +38,13 @@ MISSED_IN_A_ROW_MAX = 10
 """This many failures in a row indicate a problem with the node or the cluster rather than with the repositories."""
 
 
-def backup(url: str, path: Path, keep: int | None, output: Output) -> dict[str, Any]:
-    """Makes a backup. Raises ``CommandError`` on failure, and also after a backup that has missed a repository."""
+def backup(
+    url: NodeUrl,
+    path: BackupFolder,
+    keep: Annotated[int | None, typer.Option(min=1, metavar="N", help="Then remove all but the last N backups.")],
+    output: Output,
+) -> dict[str, Any]:
+    """Make a backup while the cluster runs; the word make may be left out. Copies only what the folder lacks."""
     with closing(Source(url)) as source, writing(path) as folder:
         run = Run(source, folder, _latest(folder, output), output)
         made = run.everything()

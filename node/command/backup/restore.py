@@ -13,7 +13,9 @@ from collections.abc import Iterable, Sequence
 from contextlib import closing
 from dataclasses import replace
 from pathlib import Path
-from typing import Any
+from typing import Annotated, Any
+
+import typer
 
 from node.access.records import REGISTER, SYSTEM, RecordRefused
 from node.catalog.repository_edits import SEGMENT_MAX
@@ -29,6 +31,7 @@ from node.command.backup.source import Source
 from node.command.client import request
 from node.command.cluster import selfcheck
 from node.command.lfs import upload_all
+from node.command.options import BackupFolder, NodeUrl
 from node.command.output import CommandError, Exit, Output
 from node.command.repo.importing.ref_batches import portions, written
 from node.command.repo.importing.report import listed
@@ -44,19 +47,26 @@ SUGGESTED_SUFFIX = "-restored"
 
 
 def restore(
-    url: str,
-    path: Path,
+    url: NodeUrl,
+    path: BackupFolder,
     output: Output,
     *,
-    number: int | None = None,
-    only: Sequence[str] = (),
-    trust_names: bool = False,
-    as_: str | None = None,
+    number: Annotated[int | None, typer.Option(min=1, metavar="N", help="Which backup. Default: the last.")] = None,
+    only: Annotated[
+        list[str] | None, typer.Option(metavar="OWNER/REPO", help="Only this repository, and no accounts. Repeatable.")
+    ] = None,
+    as_: Annotated[
+        str | None, typer.Option("--as", metavar="OWNER/NEW", help="With one --only: restore it under this name.")
+    ] = None,
+    trust_names: Annotated[
+        bool,
+        typer.Option(
+            "--trust-names", help="On another cluster: let its accounts and groups own the repositories under their names."
+        ),
+    ] = False,
 ) -> dict[str, Any]:
-    """Restores a backup. ``as_`` is a new name for the one repository in ``only``.
-
-    Raises ``CommandError``. If only some repositories failed, it prints the result first.
-    """
+    """Restore missing repositories from a backup, and on a new cluster also the accounts. Overwrites nothing."""
+    only = only or []
     if as_ is not None and len(only) != 1:
         raise CommandError("--as needs exactly one repository: add --only OWNER/REPO", Exit.USAGE)
     if as_ is not None and repository_name(as_).key == REGISTER.key:

@@ -4,12 +4,12 @@ The public keys come from the folder too, so this detects only accidents. Compar
 """
 
 from dataclasses import dataclass, field
-from pathlib import Path
 from typing import Any
 
 from node.command.backup.folder import Backup, Damaged, Folder, needed_by, reading
 from node.command.backup.progress import Progress, megabytes
 from node.command.backup.proof import saved_value
+from node.command.options import BackupFolder
 from node.command.output import CommandError, Output
 from node.protocol.model.ids import RepoId
 
@@ -23,8 +23,8 @@ class Damage:
     repositories: set[str] = field(default_factory=set)
 
 
-def verify(path: Path, output: Output) -> dict[str, Any]:
-    """Raises ``CommandError`` after the result, if anything is damaged."""
+def verify(path: BackupFolder, output: Output) -> None:
+    """List the backups, and check every byte and signature. Needs no cluster. Exit code 1 if anything is damaged."""
     with reading(path) as folder:
         check = _Verification(folder, Progress(output))
         check.all_files()
@@ -40,7 +40,6 @@ def verify(path: Path, output: Output) -> dict[str, Any]:
     if damaged:
         advice = "remove them; the next backup then copies them again if the cluster still has them"
         raise CommandError(f"{len(damaged)} files in {path} are damaged: {advice}")
-    return result
 
 
 class _Verification:

@@ -4,17 +4,26 @@ import os
 import sys
 import webbrowser
 from html import escape
+from typing import Annotated
 from urllib.parse import quote
+
+import typer
 
 from node.command.client import get
 from node.command.credential_store import CredentialStore
 from node.command.local.home import Home, write_private_text
+from node.command.options import NodeUrl
 from node.command.output import CommandError, Exit, Output
 from node.protocol.model.names import NameRefused, RepositoryName
 
 
-def open_page(home: Home, url: str, repository: str, output: Output) -> None:
-    """Prints the address in any case. Raises ``CommandError``, ``NodeSilent``."""
+def open_page(
+    home: Home,
+    url: NodeUrl,
+    output: Output,
+    repository: Annotated[str, typer.Argument(help="OWNER/REPO. Default: the repository list.")] = "",
+) -> None:
+    """Open the web UI in a browser, signed in as operator for an hour."""
     try:
         path = f"/{RepositoryName.parse(repository)}" if repository else "/"
     except NameRefused as error:

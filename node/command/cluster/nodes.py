@@ -1,18 +1,22 @@
 """``gitquorum node``: shows and changes the list of nodes."""
 
 import time
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Collection, Mapping
 from contextlib import suppress
-from typing import Any
+from typing import Annotated, Any
 from urllib.parse import quote
 
+import typer
 from rich.console import Group
 from rich.filesize import decimal
 
-from node.command.client import NodeSilent, refuse, request
+from node.command.client import NodeSilent, first_alive, refuse, request
 from node.command.cluster.stored import stranded
+from node.command.local.home import Home
+from node.command.options import At, Confirm, From, NodeName, NodeUrl, home_of, url_of
 from node.command.output import CommandError, Exit, Output, table
 from node.command.repo.repositories import counted
+from node.command.rotation.exposure import after_removal
 
 PATH = "/-/nodes"
 TIMEOUT_S = 600.0
@@ -25,6 +29,105 @@ STUCK_S = 30.0
 ADD_TRIES = 5
 
 Listed = dict[str, Any]
+
+URL = "The address at which the other nodes reach it."
+ZONE = "Its failure domain, such as a rack. The copies of a repository are spread over zones."
+REGION = "Its site, such as eu. Outside the home region, nodes keep read replicas."
+WEIGHT = "Its share of the repositories, relative to other nodes."
+NewRegion = Annotated[bool, typer.Option("--new-region", help="Confirm an unknown region, in a cluster that has several.")]
+Watch = Annotated[bool, typer.Option("--watch", help="Show progress until the repositories have moved.")]
+
+
+def _other_node(context: typer.Context, name: NodeName, node: At) -> str:
+    """Returns the URL to contact. It prefers a node other than the one that the command is about."""
+    home = home_of(context)
+    if node is not None or not (home.exists or home.config.is_file()):
+        return url_of(context, node)
+    nodes = sorted(home.load().nodes, key=lambda each: each.id in (name, f"node-{name}"))
+    return first_alive((each.url for each in nodes), local=home.exists)
+
+
+OtherNodeUrl = Annotated[str, From(_other_node)]
+
+
+def show_list(url: NodeUrl, output: Output, watching: Watch = False) -> None:
+    """Show the nodes, what they store, and what is moving."""
+    show(watch(url, output) if watching else survey(url), output)
+
+
+def add_node(
+    at: NodeUrl,
+    output: Output,
+    name: Annotated[str, typer.Argument(help="Id of the new node, such as node-4.")],
+    url: Annotated[str, typer.Option(help=URL)],
+    region: Annotated[str, typer.Option(help=REGION)] = "",
+    new_region: NewRegion = False,
+    zone: Annotated[str, typer.Option(help=ZONE)] = "",
+    weight: Annotated[float, typer.Option(help=WEIGHT)] = 1.0,
+    key: Annotated[str | None, typer.Option(help="Public key of a node that is already running. Needs no invitation.")] = None,
+) -> None:
+    """Print an invitation for a new machine. To grow a local cluster, use: gitquorum up --nodes N."""
+    body = {"node_id": name, "url": url, "region": region, "new_region": new_region, "zone": zone, "weight": weight}
+    if key is None:
+        made = _call(at, "POST", "/-/invitations", f"cannot add {name}", body)
+        output.progress(f"Run this on the new machine before {made['expires_at']}. It grants full access, so keep it secret:")
+        output.result(made, f"gitquorum node join {made['invitation']}")
+    else:
+        add(at, {**body, "public_key": key})
+        show(wait_active(at, [name], output), output)
+
+
+def drain(
+    url: OtherNodeUrl,
+    name: NodeName,
+    output: Output,
+    stop: Annotated[bool, typer.Option("--stop", help="Make the node active again.")] = False,
+    watching: Watch = False,
+) -> None:
+    """Move all repositories off a node, which may be down. It keeps serving clients meanwhile."""
+    name = resolve(url, name)
+    listed = update(url, name, {"draining": not stop})
+    if not stop:
+        warn_of_small_region(listed, name, output)
+    show(watch(url, output) if watching else listed, output)
+    if not stop:
+        output.progress(f"next: gitquorum node remove {name}" if watching else "follow it with: gitquorum node list --watch")
+
+
+def remove(url: OtherNodeUrl, name: NodeName, home: Home, output: Output, confirm: Confirm) -> None:
+    """Permanently remove a node that is drained or gone, or revoke an invitation."""
+    from node.command.local.grow import forget  # it imports this module
+
+    name = resolve(url, name)
+    confirm(f"A removed node cannot return under its name or key. Remove {name}?")
+    only_invited = name in survey(url)["invited"]
+    listed = _call(url, "DELETE", f"{PATH}/{quote(name, safe='')}", f"cannot remove {name}")
+    output.progress(f"{name} is removed")
+    if home.exists and home.has_node(url):
+        forget(home, name, output)
+    show(listed, output)
+    if not only_invited:
+        output.warning(after_removal(name, tls=url.startswith("https:")))
+
+
+def update_node(
+    context: typer.Context,
+    name: NodeName,
+    output: Output,
+    url: Annotated[str | None, typer.Option(help=f"{URL} It must already answer there.")] = None,
+    region: Annotated[str | None, typer.Option(help=REGION)] = None,
+    new_region: NewRegion = False,
+    zone: Annotated[str | None, typer.Option(help=ZONE)] = None,
+    weight: Annotated[float | None, typer.Option(help=WEIGHT)] = None,
+    key: Annotated[str | None, typer.Option(help="The public key that it now runs with. Retires its other keys.")] = None,
+    node: At = None,
+) -> None:
+    """Change a node's address, region, zone, weight or key. The other nodes need no restart."""
+    body = {"url": url, "region": region, "zone": zone, "weight": weight, "public_key": key}
+    if all(value is None for value in body.values()):
+        raise CommandError("nothing to change: give --url, --region, --zone, --weight or --key", Exit.USAGE)
+    at = _other_node(context, name, node)
+    show(update(at, resolve(at, name), body | {"new_region": new_region}), output)
 
 
 def survey(url: str) -> Listed:
@@ -49,22 +152,17 @@ def add(url: str, body: Mapping[str, Any]) -> None:
             return
 
 
-def invite(url: str, body: Mapping[str, Any], output: Output) -> None:
-    made = _call(url, "POST", "/-/invitations", f"cannot add {body['node_id']}", body)
-    output.progress(f"Run this on the new machine before {made['expires_at']}. It grants full access, so keep it secret:")
-    output.result(made, f"gitquorum node join {made['invitation']}")
-
-
 def update(url: str, name: str, body: Mapping[str, Any]) -> Listed:
     return _call(url, "PATCH", f"{PATH}/{quote(name, safe='')}", f"cannot change {name}", body)
 
 
-def remove(url: str, name: str) -> Listed:
-    return _call(url, "DELETE", f"{PATH}/{quote(name, safe='')}", f"cannot remove {name}")
-
-
-def set_replicas(url: str, number: str, output: Output, confirm: Callable[[str], None]) -> None:
-    """``confirm`` is called before copies are dropped, and raises to cancel."""
+def set_replicas(
+    url: NodeUrl,
+    number: Annotated[str, typer.Argument(metavar="N|all", help="Three replicas survive one failure, and five survive two.")],
+    output: Output,
+    confirm: Confirm,
+) -> None:
+    """Set how many nodes store each repository."""
     if number != "all" and not (number.isdecimal() and int(number) > 0):
         raise CommandError("the number of replicas is a positive number, or all", Exit.USAGE)
     listed, body = survey(url), {"replicas": number if number == "all" else int(number)}
@@ -76,8 +174,22 @@ def set_replicas(url: str, number: str, output: Output, confirm: Callable[[str],
     show(set_placement(url, body), output)
 
 
-def set_home(url: str, region: str, output: Output, confirm: Callable[[str], None]) -> None:
-    """``confirm`` is called before repositories move, and raises to cancel."""
+def set_read_replicas(
+    url: NodeUrl,
+    number: Annotated[int, typer.Argument(metavar="N", min=0, help="With 0, all reads go to the home region.")],
+    output: Output,
+) -> None:
+    """Set how many nodes of each other region keep a copy of a repository."""
+    show(set_placement(url, {"read_replicas": number}), output)
+
+
+def set_home(
+    url: NodeUrl,
+    region: Annotated[str, typer.Argument(help="The new home region. With only one region, its new name.")],
+    output: Output,
+    confirm: Confirm,
+) -> None:
+    """Name the home region, or move the voters to another region."""
     listed = survey(url)
     before, moves = listed["home"], region != listed["home"] and region in _regions(listed)
     if moves:

@@ -18,12 +18,18 @@ from node.command.client import NodeSilent, authorization, get, refuse, request
 from node.command.local.git_credentials import environment
 from node.command.local.home import ClusterNode, Home
 from node.command.local.up import why_not_ready
+from node.command.options import WholeCluster
 from node.command.output import CommandError, Exit, Output
 from node.command.remote import trust
 from node.command.repo.repositories import clone_url
 
 REPOSITORY = "gitquorum/selfcheck"
 GIT_TIMEOUT_S = 30.0
+
+
+def command(home: WholeCluster, output: Output) -> None:
+    """Push a commit to one node, clone it from another, and compare."""
+    output.result(selfcheck(home, output))
 
 
 def selfcheck(home: Home, output: Output) -> dict[str, Any]:

@@ -1,14 +1,21 @@
-"""``gitquorum ssh known-hosts``: shows the cluster's host keys."""
+"""``gitquorum ssh known-hosts``: prints the cluster's host keys, and nothing else, to stdout."""
 
 import sys
-from collections.abc import Sequence
+from typing import Annotated
+
+import typer
 
 from node.command.client import NodeSilent, at_once, get
+from node.command.options import At, From, cluster_of, url_of
 from node.command.output import CommandError, Exit, Output
 
 
-def known_hosts(urls: Sequence[str], output: Output) -> list[str]:
-    """Prints the nodes' known_hosts lines, and nothing else, to stdout. Skips an unresponsive node with a warning."""
+def _urls(context: typer.Context, node: At) -> list[str]:
+    return [url_of(context, node)] if node else [each.url for each in cluster_of(context, partial=True).load().nodes]
+
+
+def known_hosts(urls: Annotated[list[str], From(_urls)], output: Output) -> None:
+    """Print the lines for ~/.ssh/known_hosts: of all nodes, or of one."""
     lines: dict[str, None] = {}
     answers = at_once(_fetch_lines, urls)
     for url, answer in zip(urls, answers, strict=True):
@@ -22,7 +29,6 @@ def known_hosts(urls: Sequence[str], output: Output) -> list[str]:
         output.result(list(lines))
     else:
         sys.stdout.write("".join(f"{line}\n" for line in lines))
-    return list(lines)
 
 
 def _fetch_lines(url: str) -> list[str] | str:

@@ -2,7 +2,7 @@
 
 Nodes are asked in parallel, each with its own time limit, so one that hangs delays the answer only by that limit. The first
 node that answers lists the repositories, and asks the others for them (``GET …/replicas``). All reads are ``local``: the state
-of a cluster must be visible even without a majority.
+of a cluster must be visible even without a majority. A cluster that is down is a state, not an error.
 """
 
 from typing import Any
@@ -10,11 +10,11 @@ from typing import Any
 from rich.console import Group
 from rich.text import Text
 
-from broker.topology import OPERATOR
 from node.command.client import NodeSilent, at_once, get
 from node.command.cluster.upgrade import summarize
 from node.command.local import brokers, link, processes
 from node.command.local.home import Cluster, ClusterNode, Home
+from node.command.options import PartialCluster
 from node.command.output import CommandError, Exit, Output, table
 from node.command.remote.cluster import RemoteHome
 from node.command.repo import outposts
@@ -24,14 +24,14 @@ REQUEST_TIMEOUT_S = 3.0
 REPOSITORIES_MAX = 50
 
 
-def status(home: Home, output: Output, *, repositories_max: int = REPOSITORIES_MAX) -> dict[str, Any]:
-    """Prints and returns the state. A cluster that is down is a state, not an error."""
+def status(home: PartialCluster, output: Output) -> dict[str, Any]:
+    """Show nodes, broker, and the version of each repository on each node."""
     cluster = home.load()
     nodes = node_statuses(home)
     remote = isinstance(home, RemoteHome)
     broker = broker_status(home, cluster) | (_reported_broker(nodes) if remote else {})
     serving = sorted((node for node in nodes if node["serving"]), key=lambda node: not node["ready"])
-    repositories, more = _repositories([node["url"] for node in serving], repositories_max)
+    repositories, more = _repositories([node["url"] for node in serving])
     versions = summarize(node["health"] for node in nodes)
     state = {
         "cluster": cluster.name,
@@ -42,7 +42,7 @@ def status(home: Home, output: Output, *, repositories_max: int = REPOSITORIES_M
         "broker": broker,
         "repositories": repositories,
         "more_repositories": more,
-        "outposts": outposts.survey([node for node in nodes if node["serving"]], repositories_max),
+        "outposts": outposts.survey([node for node in nodes if node["serving"]], REPOSITORIES_MAX),
     }
     if shown := link.status(home, cluster):
         state["link"] = shown
@@ -102,7 +102,7 @@ def broker_status(home: Home, cluster: Cluster) -> dict[str, Any]:
         "running": running,
         "amqp_port": choice.amqp_port or None,
         "management_url": choice.management_url,
-        "management_user": OPERATOR if choice.management_url else None,
+        "management_user": brokers.management_user() if choice.management_url else None,
         "passwords": str(home.passwords) if choice.management_url else None,
     }
 
@@ -116,12 +116,12 @@ def _reported_broker(nodes: list[dict[str, Any]]) -> dict[str, Any]:
     return {"kind": "url", "title": f"RabbitMQ ({views[0]['detail']})", "running": any(view["state"] == "up" for view in views)}
 
 
-def _repositories(urls: list[str], count_max: int) -> tuple[list[dict[str, Any]], bool]:
+def _repositories(urls: list[str]) -> tuple[list[dict[str, Any]], bool]:
     """(each repository with its version on every node, whether there are more). Lists may differ while a node catches up."""
     if not urls:
         return [], False
     try:
-        found, more = list_repos(urls[0], count_max)
+        found, more = list_repos(urls[0], REPOSITORIES_MAX)
         asked = at_once(lambda repo: get(urls[0], f"/repos/{repo['repo_id']}/replicas", local=True), found)
     except NodeSilent:
         return [], True
@@ -163,7 +163,7 @@ def _human(state: dict[str, Any]) -> Group:
     if "link" in state:
         parts.append(link.summary(state["link"]))
     if broker["management_url"]:
-        parts.append(f"management: {broker['management_url']}  user {OPERATOR}, password in {broker['passwords']}")
+        parts.append("management: {management_url}  user {management_user}, password in {passwords}".format_map(broker))
     if state["repositories"]:
         listed = [replica["node_id"] for repo in state["repositories"] for replica in repo["replicas"]]
         names = [node["id"] for node in state["nodes"]] if state["cluster"] else sorted(set(listed))

@@ -1,14 +1,19 @@
-"""``gitquorum tx show``: the outcome of a push, each node's vote, where its time went, and which node settled it."""
+"""``gitquorum tx show``: the outcome of a push, each node's vote, where its time went, and which node settled it.
+
+Any node can answer, because it queries the others.
+"""
 
 import re
-from typing import Any
+from typing import Annotated, Any
 from urllib.parse import parse_qsl, quote, urlencode
 
+import typer
 from rich.console import Group
 from rich.table import Table
 from rich.text import Text
 
 from node.command.client import get, refuse
+from node.command.options import NodeUrl
 from node.command.output import CommandError, Exit, Output, facts, table
 from node.common import timeline
 from node.protocol.model.names import BadIdentifier, check_txn_id
@@ -16,11 +21,21 @@ from node.protocol.model.names import BadIdentifier, check_txn_id
 _TABLES = ("votes", "phases_ms", "rejections")
 
 
-def show(url: str, txn: str, output: Output, repo: str | None = None, base: int | None = None) -> dict[str, Any]:
-    """Shows ``GET /transactions/{id}`` from any node, which queries the others. ``txn`` may be the URL returned with an
-    ``unknown``. Only its id, repository and base are used: the node that it names may be gone, and gets no token."""
-    if "/transactions/" in txn:
-        txn, repo, base = _parts(txn, repo, base)
+def show(
+    url: NodeUrl,
+    transaction: Annotated[
+        str,
+        typer.Argument(help="Transaction id, as printed by a push. Or, in quotes, the URL returned with an unknown outcome."),
+    ],
+    output: Output,
+    repo: Annotated[str | None, typer.Option(metavar="OWNER/REPO", help="The repository in that URL; with --base.")] = None,
+    base: Annotated[
+        int | None, typer.Option(min=0, help="The base in that URL: finds the outcome even after its record has expired.")
+    ] = None,
+) -> dict[str, Any]:
+    """Show the outcome of a transaction, its votes, its timing, and the node that settled it."""
+    # Only the id, repository and base of a URL are used: the node that it names may be gone, and gets no token.
+    txn, repo, base = _parts(transaction, repo, base) if "/transactions/" in transaction else (transaction, repo, base)
     try:
         check_txn_id(txn)
     except BadIdentifier as error:

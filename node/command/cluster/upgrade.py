@@ -1,11 +1,13 @@
 """``gitquorum upgrade``: shows and raises the cluster level. Also sums up versions and levels for ``status`` and ``doctor``."""
 
-from collections.abc import Callable, Iterable, Mapping, Sequence
-from typing import Any, NamedTuple
+from collections.abc import Iterable, Mapping, Sequence
+from typing import Annotated, Any, NamedTuple
 
+import typer
 from rich.console import Group
 
 from node.command.client import NodeSilent, get, refuse, request
+from node.command.options import At, Confirm, From, home_of, url_of
 from node.command.output import CommandError, Exit, Output, table
 from node.protocol.levels import HIGHEST, LOWEST
 
@@ -20,12 +22,24 @@ _STATES = {
 }
 
 
-def status(urls: Sequence[str], output: Output) -> None:
+def _urls(context: typer.Context, node: At) -> list[str]:
+    home = home_of(context)
+    if node is None and (home.exists or home.config.is_file()):
+        return [each.url for each in home.load().nodes]
+    return [url_of(context, node)]
+
+
+def status(urls: Annotated[Sequence[str], From(_urls)], output: Output) -> None:
+    """Show the version and level of every node, and whether the upgrade can be finalized."""
     _show(_survey(urls)[1], output)
 
 
-def finalize(urls: Sequence[str], output: Output, confirm: Callable[[str], None]) -> None:
-    """``confirm`` is called before the step that cannot be undone, and raises to cancel it."""
+def finalize(urls: Annotated[Sequence[str], From(_urls)], output: Output, confirm: Confirm) -> None:
+    """Raise the cluster level, which enables the features of the new version.
+
+    Every node must be up and run the new version. Afterwards no node can go back to an older one, so make a backup first.
+    The command is safe to repeat. On a terminal it asks for confirmation.
+    """
     url, state = _survey(urls)
     level = state["supported_level"]
     if state["state"] == "blocked":

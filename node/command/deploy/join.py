@@ -7,18 +7,19 @@ A folder that is complete is left as it is, and counts as done until its node ha
 import json
 import os
 import secrets
-import ssl
+import sys
 import time
 from base64 import b64decode
-from http.client import HTTPConnection, HTTPException, HTTPSConnection
+from http.client import HTTPException
 from pathlib import Path
-from typing import Any
+from typing import Annotated, Any
 from urllib.parse import urlsplit
 
 import msgspec
+import typer
 
 from broker.topology import definitions_of_new
-from node.command.client import answer_of, refuse, silence
+from node.command.client import answer_of, connection_to, refuse, silence
 from node.command.deploy.machines import PROGRAM, UNIT, UNIT_FILE, listen_host, make_node_folder, start_commands
 from node.command.local import authority, processes
 from node.command.local.home import ClusterNode, write_private_text
@@ -33,23 +34,29 @@ from node.protocol.levels import HIGHEST
 TIMEOUT_S = 30.0
 
 
-def join(text: str, folder: Path, output: Output, *, serve: bool = False) -> None:
-    """Sets up the node's folder. With ``serve``, this process then becomes the node. Raises ``CommandError``."""
+def join(
+    invitation: Annotated[str, typer.Argument(help="What node add printed, or - to read it from stdin.")],
+    output: Output,
+    folder: Annotated[Path, typer.Option(help="Where to keep the node's key, settings and data.")] = Path("/srv/gitquorum"),
+    serve: Annotated[bool, typer.Option("--serve", help="Then run the node in the foreground.")] = False,
+) -> None:
+    """On a new machine: make a private key, and fetch the cluster's settings and shared keys."""
+    text, folder = sys.stdin.readline(4096) if invitation == "-" else invitation, folder.absolute()
     try:
-        invitation = InvitationText.parse(text)
+        parsed = InvitationText.parse(text)
     except KeyRefused as error:
         raise CommandError(str(error), Exit.USAGE) from error
     make_node_folder(folder, output)
-    place = ClusterNode(invitation.node_id, 0, folder)
-    if (place.data / ".journal").exists() or (place.config.exists() and not _made_by_join(place, invitation)):
+    place = ClusterNode(parsed.node_id, 0, folder)
+    if (place.data / ".journal").exists() or (place.config.exists() and not _made_by_join(place, parsed)):
         raise CommandError(f"{folder} already holds a node; name another folder with --folder")
     if not place.key.exists():
         write_private(place.key)
     try:
         key = read_private(place.key)
-        request = invitation.request(public_text(key), HIGHEST, time.time_ns() // 1_000_000)
-        with output.waiting(f"joining through {invitation.inviter_url} …"):
-            welcome = invitation.open(request, _post(invitation.inviter_url, request), key)
+        request = parsed.request(public_text(key), HIGHEST, time.time_ns() // 1_000_000)
+        with output.waiting(f"joining through {parsed.inviter_url} …"):
+            welcome = parsed.open(request, _post(parsed.inviter_url, request), key)
     except KeyRefused as error:
         raise CommandError(str(error)) from error
     url: str = next(each["url"] for each in welcome.settings["members"] if each["id"] == place.id)
@@ -105,12 +112,7 @@ def _configure(place: ClusterNode, url: str, shared: dict[str, Any], output: Out
 
 def _post(url: str, request: JoinRequest) -> bytes:
     """Sends the request without checking the certificate: it holds no secret, and the answer is signed and encrypted."""
-    parts = urlsplit(url)
-    connection = HTTPConnection(parts.hostname or "", parts.port or 80, timeout=TIMEOUT_S)
-    if parts.scheme == "https":
-        tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-        tls.check_hostname, tls.verify_mode = False, ssl.CERT_NONE
-        connection = HTTPSConnection(parts.hostname or "", parts.port or 443, timeout=TIMEOUT_S, context=tls)
+    parts, connection = urlsplit(url), connection_to(url, TIMEOUT_S, verify=False)
     try:
         connection.request("POST", f"{parts.path}/-/join", msgspec.json.encode(request), {"Content-Type": "application/json"})
         answer = answer_of(connection.getresponse())

@@ -6,7 +6,9 @@ import time
 from collections.abc import Callable, Sequence
 from dataclasses import asdict, replace
 from pathlib import Path
+from typing import Annotated
 
+import typer
 from rich.console import Group
 
 from node.command.client import NodeSilent
@@ -37,9 +39,10 @@ from node.command.doctor import (
 )
 from node.command.doctor.check import Check, Statuses, by_answer
 from node.command.local.folders import is_lost, newest_list
-from node.command.local.home import FOLDER, Cluster, ClusterNode, Home
+from node.command.local.home import FOLDER, Cluster, ClusterNode, Home, NoCluster
 from node.command.local.init import PORT
 from node.command.observability import containers
+from node.command.options import At, From, cluster_of, home_of
 from node.command.output import CommandError, Exit, Output, table
 from node.command.remote.cluster import RemoteHome
 from node.common.text.printable import printable
@@ -79,12 +82,16 @@ _NODES: tuple[Callable[[Statuses], list[Check]], ...] = (
 )
 
 
-def doctor(home: Home, output: Output) -> list[Check]:
-    """Runs all checks and prints the results.
+def _cluster_or_folder(context: typer.Context, node: At) -> Home:
+    """Without a cluster, doctor still checks this machine."""
+    try:
+        return cluster_of(context, node, partial=True)
+    except NoCluster:
+        return home_of(context)
 
-    Raises:
-        CommandError: FAILED if there is a problem (after printing all of them).
-    """
+
+def doctor(home: Annotated[Home, From(_cluster_or_folder)], output: Output) -> None:
+    """Check the cluster for problems, and show how to fix them."""
     remote, removed = isinstance(home, RemoteHome), list[ClusterNode]()
     findings = [] if remote else [finding for check in _MACHINE for finding in check()]
     if remote:
@@ -122,7 +129,6 @@ def doctor(home: Home, output: Output) -> list[Check]:
     problems = sum(finding.state == "problem" for finding in findings)
     if problems:
         raise CommandError(f"{problems} problem{'s' if problems > 1 else ''} found", Exit.FAILED)
-    return findings
 
 
 def _without_removed(cluster: Cluster) -> tuple[Cluster, list[ClusterNode]]:

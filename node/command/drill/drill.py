@@ -18,15 +18,19 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, field
 from itertools import count
-from typing import Any
+from typing import Annotated, Any
+
+import typer
 
 from node.command.client import NodeSilent, get, request
 from node.command.drill.interrupts import Interrupts
 from node.command.drill.proof import prove
 from node.command.drill.push import Pushed
+from node.command.drill.report import human
 from node.command.drill.round import DrillLimits, Round, all_equal, run_round
 from node.command.drill.targets import KINDS, Fault, Kill, Partition, Pause, Target, token_of, why_not
 from node.command.local.home import Home
+from node.command.options import Question, always_ask
 from node.command.output import CommandError, Exit, Output
 
 OWNER = "gitquorum-drill"
@@ -57,6 +61,30 @@ class Plan:
         if not 0 < hold_s <= HOLD_S_MAX:
             raise CommandError(f"--hold is a number of seconds up to {HOLD_S_MAX:g}", Exit.USAGE)
         return cls(rounds, kinds, hold_s, limits)
+
+
+def command(
+    home: Home,
+    output: Output,
+    confirm: Annotated[Question, always_ask("drill")],
+    rounds: Annotated[int | None, typer.Option(help="Rounds per fault, each on the next node. Default: one per node.")] = None,
+    only: Annotated[str | None, typer.Option(help="Faults to inject: kill,pause,partition.", metavar="FAULTS")] = None,
+    hold: Annotated[float, typer.Option(help="Duration of a fault in seconds.")] = 5.0,
+    url: Annotated[
+        list[str] | None, typer.Option(help="URL of a node of a remote cluster, once per node. Partitions only.", metavar="URL")
+    ] = None,
+    token: Annotated[
+        str, typer.Option(envvar="GITQUORUM_DRILL_TOKEN", help="The nodes' drill_token. Not needed for a local cluster.")
+    ] = "",
+    deadline: Annotated[float, typer.Option(help="prepare_timeout_s of the cluster. Time limits are multiples of it.")] = 2.0,
+    recovery: Annotated[float, typer.Option(help="Seconds within which a node must be current again.")] = 30.0,
+) -> None:
+    """Kill, pause and partition one node at a time while pushes continue, and restore it. For staging."""
+    plan = Plan.of(rounds, only, hold, DrillLimits(deadline_s=deadline, current_s=recovery))
+    result, code = drill(home, targets_of(home, url or (), token), plan, output, confirm)
+    output.result(result, None if output.as_json else human(result))
+    if code:
+        raise typer.Exit(code)
 
 
 def targets_of(home: Home, urls: Sequence[str], token: str = "") -> list[Target]:
@@ -259,8 +287,3 @@ def _alone(home: Home) -> Iterator[None]:
         except BlockingIOError:
             raise CommandError(f"another drill is running in {home.folder}", Exit.UNAVAILABLE) from None
         yield
-
-
-def limits_of(deadline_s: float, current_s: float) -> DrillLimits:
-    """The limits for a cluster with this ``prepare_timeout_s``."""
-    return DrillLimits(deadline_s=deadline_s, current_s=current_s)

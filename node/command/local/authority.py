@@ -43,7 +43,7 @@ def issue(folder: Path, hosts: Iterable[str]) -> x509.Certificate:
 
 
 def renew(home: Home, output: Output) -> None:
-    """``gitquorum renew-certificate``. Raises ``CommandError``."""
+    """Issue a new TLS certificate for this node from the cluster's own CA. Needs no restart."""
     if not home.config.is_file():
         raise CommandError(f"{home.folder} has no node.toml: run this on a node's machine, with -C /srv/gitquorum")
     if (home.folder / CERTIFICATE).exists() and not in_use(home.folder):

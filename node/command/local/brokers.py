@@ -9,6 +9,8 @@ With a URL, all nodes use that URL: RabbitMQ refuses a message whose ``user_id``
 share its user, and only the signature identifies a message's sender. The user needs configure, write and read on its vhost:
 each node declares the topology itself when it connects. The vhost must not be used for anything else, nor by a second
 cluster.
+
+``status`` imports this module. So the topology and the settings model, which load slowly, are imported only where needed.
 """
 
 import json
@@ -18,15 +20,12 @@ from collections.abc import Iterator, Mapping
 from typing import Any, Protocol
 from urllib.parse import quote, urlsplit
 
-from broker.topology import OPERATOR, VHOST, definitions
 from node.command.client import NodeSilent, at_once, get
 from node.command.local import docker, regions, sockets
 from node.command.local.home import BrokerChoice, Cluster, ClusterNode, Home, write_private_text
-from node.command.local.init import set_transport
 from node.command.local.rabbitmq import PrivateRabbitmq, RabbitmqRefused, server_script
 from node.command.output import CommandError, Exit, Output
 from node.common.text.files import read_json
-from node.config import Config
 from node.protocol.model.ids import NodeId
 
 _WAITING = {
@@ -169,6 +168,9 @@ def _candidates(wanted: str) -> Iterator[str]:
 
 def configure(home: Home, cluster: Cluster, choice: BrokerChoice) -> None:
     """Writes the broker's address into each node's configuration."""
+    from broker.topology import VHOST
+    from node.command.local.init import set_transport
+
     if choice.kind == "url" and urlsplit(choice.wanted).username in {node.id for node in cluster.nodes}:
         # A node that connects under its own name takes every user_id for a sender's name, and would refuse its peers.
         raise CommandError("all nodes share the URL's user: it must not have the name of a node", Exit.USAGE)
@@ -196,6 +198,12 @@ def _through_link(url: str, host: str, port: int) -> str:
     return parts._replace(netloc=f"{user}{at}{host}:{port}").geturl()
 
 
+def management_user() -> str:
+    from broker.topology import OPERATOR
+
+    return OPERATOR
+
+
 def passwords(home: Home, cluster: Cluster) -> dict[str, str]:
     """Returns the password of each broker user (one per node, and the operator), generating any that are missing."""
     file = home.passwords
@@ -203,7 +211,7 @@ def passwords(home: Home, cluster: Cluster) -> dict[str, str]:
         known: dict[str, str] = read_json(file)
     except FileNotFoundError:
         known = {}
-    missing = [name for name in (*(node.id for node in cluster.nodes), OPERATOR) if name not in known]
+    missing = [name for name in (*(node.id for node in cluster.nodes), management_user()) if name not in known]
     if missing:
         known |= {name: secrets.token_urlsafe(24) for name in missing}
         write_private_text(file, json.dumps(known, indent=2) + "\n")
@@ -211,6 +219,9 @@ def passwords(home: Home, cluster: Cluster) -> dict[str, str]:
 
 
 def _definitions(home: Home, cluster: Cluster) -> Mapping[str, Any]:
+    from broker.topology import definitions
+    from node.config import Config
+
     words = passwords(home, cluster)
     members = [NodeId(node.id) for node in cluster.nodes]
     config = Config.from_file(cluster.nodes[0].config)

@@ -5,18 +5,33 @@ never the whole folder: ``--directory`` may name a folder with other files in it
 """
 
 import shutil
-from typing import Any
+from typing import Annotated, Any
+
+import typer
 
 from node.access.records import REGISTER
 from node.command.local import brokers, link, processes
 from node.command.local.home import Cluster, Home
 from node.command.observability import programs
+from node.command.options import Confirm
 from node.command.output import Output
 from node.command.repo.repositories import counted
 from node.storage.reset import former_data
 
 STOP_TIMEOUT_S = 30.0
 NAMES_MAX = 10
+
+
+def command(
+    home: Home,
+    output: Output,
+    confirm: Confirm,
+    purge: Annotated[bool, typer.Option("--purge", help="Also delete repositories, keys and configuration.")] = False,
+) -> None:
+    """Stop all nodes and the cluster's own broker."""
+    if purge and (question := purge_question(home)):
+        confirm(question)
+    output.result(down(home, output, purge=purge))
 
 
 def down(home: Home, output: Output, *, purge: bool = False) -> dict[str, Any]:

@@ -1,7 +1,8 @@
 """Kills and starts single nodes and the broker, to see how the cluster reacts.
 
 ``kill`` is SIGKILL: the process flushes nothing and notifies no peer. ``start`` returns when the node serves. It does
-not wait for a write quorum, which may be unreachable while other nodes are down.
+not wait for a write quorum, which may be unreachable while other nodes are down. A broker is restarted at the address that
+the nodes know.
 """
 
 from collections.abc import Mapping
@@ -9,10 +10,21 @@ from typing import Any
 
 from node.command.cluster.availability import Availability
 from node.command.cluster.waiting import wait_serving
-from node.command.local import brokers, docker, processes
+from node.command.local import brokers, processes
 from node.command.local.home import Cluster, Home
 from node.command.local.up import check_ports
+from node.command.options import NodeName
 from node.command.output import CommandError, Exit, Output
+
+
+def kill(home: Home, node: NodeName, output: Output) -> None:
+    """Kill a node with SIGKILL."""
+    output.result(kill_node(home, node, output))
+
+
+def start(home: Home, node: NodeName, output: Output) -> None:
+    """Start a node that is down."""
+    output.result(start_node(home, node, output))
 
 
 def kill_node(home: Home, name: str, output: Output) -> dict[str, Any]:
@@ -39,8 +51,8 @@ def start_node(home: Home, name: str, output: Output, environ: Mapping[str, str]
     return {"node": node.id, "started": True, "pid": process.pid}
 
 
-def kill_broker(home: Home, output: Output) -> dict[str, Any]:
-    """SIGKILL for the cluster's own broker."""
+def kill_broker(home: Home, output: Output) -> None:
+    """Kill the broker with SIGKILL."""
     with home.locked():
         cluster = home.load()
         broker = _own_broker(home, cluster)
@@ -48,25 +60,25 @@ def kill_broker(home: Home, output: Output) -> dict[str, Any]:
         if was_running:
             broker.kill()
     output.progress("broker: killed" if was_running else "the broker was not running")
-    return {"broker": cluster.broker.kind, "killed": was_running}
+    output.result({"broker": cluster.broker.kind, "killed": was_running})
 
 
-def start_broker(home: Home, output: Output, image: str = docker.IMAGE) -> dict[str, Any]:
-    """Starts it again at the address that the nodes know; returns when it serves."""
+def start_broker(home: Home, output: Output) -> None:
+    """Start the broker again."""
     with home.locked():
         cluster = home.load()
-        broker = _own_broker(home, cluster, image)
+        broker = _own_broker(home, cluster)
         was_running = broker.running()
         with output.waiting("starting the broker …"):
             choice = broker.start()
         if (choice.amqp_port, choice.management_port) != (cluster.broker.amqp_port, cluster.broker.management_port):
             raise CommandError("the broker came back on other ports; restart the cluster: gitquorum down && gitquorum up")
     output.progress("the broker is running already" if was_running else f"broker: {cluster.broker.title}")
-    return {"broker": cluster.broker.kind, "started": not was_running}
+    output.result({"broker": cluster.broker.kind, "started": not was_running})
 
 
-def _own_broker(home: Home, cluster: Cluster, image: str = docker.IMAGE) -> brokers.ClusterBroker:
-    broker = brokers.broker_of(home, cluster, image)
+def _own_broker(home: Home, cluster: Cluster) -> brokers.ClusterBroker:
+    broker = brokers.broker_of(home, cluster)
     if not broker.ours:
         why = "uses an external broker" if cluster.broker.kind == "url" else "has no broker (direct transport)"
         raise CommandError(f"this cluster {why}; nothing to kill or start", Exit.USAGE)

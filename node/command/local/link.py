@@ -8,10 +8,11 @@ import sys
 from contextlib import suppress
 from dataclasses import dataclass
 from itertools import permutations
-from typing import Any
+from typing import Annotated, Any
 
 import msgspec
 import psutil
+import typer
 from msgspec.structs import replace
 from rich.console import Group
 from rich.filesize import decimal
@@ -20,19 +21,24 @@ from node.command.local import processes, regions
 from node.command.local.home import Cluster, Home
 from node.command.local.link_files import LinkFiles, LinkSettings, Route, direction_name
 from node.command.local.sockets import wait_for
+from node.command.options import From
 from node.command.output import CommandError, Exit, Output, table
 
 APPLY_TIMEOUT_S = 30.0
 STOP_TIMEOUT_S = 5.0
+
+Region = Annotated[str | None, typer.Argument(help="Only the links of this region. Default: all.", metavar="[REGION]")]
+Source = Annotated[str | None, typer.Option("--from", metavar="REGION", help="Only what this region sends.")]
+Destination = Annotated[str | None, typer.Option("--to", metavar="REGION", help="Only what this region receives.")]
 
 
 @dataclass(frozen=True, slots=True)
 class Selection:
     """Selects the directions that a command applies to. ``None`` matches every region."""
 
-    region: str | None = None
-    source: str | None = None
-    destination: str | None = None
+    region: Region = None
+    source: Source = None
+    destination: Destination = None
 
 
 def start(home: Home, cluster: Cluster) -> bool:
@@ -66,8 +72,18 @@ def is_up(home: Home, cluster: Cluster) -> bool:
     return not cluster.regions or (processes.running(place) is not None and not _settings(place).cut)
 
 
+def cut(home: Home, selection: Annotated[Selection, From(Selection)], output: Output) -> None:
+    """Cut the link silently: nothing arrives, and no connection is reset."""
+    output.result(set_cut(home, selection, output, cut=True))
+
+
+def restore(home: Home, selection: Annotated[Selection, From(Selection)], output: Output) -> None:
+    """Restore the link."""
+    output.result(set_cut(home, selection, output, cut=False))
+
+
 def set_cut(home: Home, selection: Selection, output: Output, *, cut: bool) -> dict[str, Any]:
-    """``link cut`` and ``link restore``. Raises ``CommandError``."""
+    """Cuts or restores the selected directions, and returns the link's state. Raises ``CommandError``."""
     with home.locked():
         cluster, place = _with_regions(home), files_of(home)
         chosen = _directions(cluster, selection)
@@ -80,7 +96,7 @@ def set_cut(home: Home, selection: Selection, output: Output, *, cut: bool) -> d
 
 
 def show(home: Home, output: Output) -> None:
-    """``link show``. Raises ``CommandError``."""
+    """Show the link's delay and bandwidth, and the state and traffic of each direction."""
     with home.locked():
         cluster, place = _with_regions(home), files_of(home)
         _apply(place, _settings(place))  # makes the process write its counters

@@ -11,14 +11,15 @@ import time
 from collections import deque
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import ExitStack, closing, suppress
-from dataclasses import dataclass
 from itertools import chain
 from operator import itemgetter
-from typing import IO, Any
+from typing import IO, Annotated, Any
+
+import typer
 
 from node.command.local.home import ClusterNode, Home
 from node.command.local.link_files import LinkFiles
-from node.command.output import CommandError, Exit, Output
+from node.command.output import CommandError, Exit
 from node.common.text.printable import printable
 
 LINES = 100
@@ -29,33 +30,30 @@ Line = dict[str, Any]
 _BY_TIME = itemgetter("timestamp")
 
 
-@dataclass(frozen=True, slots=True)
-class Wanted:
-    """The command's options. ``lines`` is the number of last lines to show: by default ``LINES``, or all of a transaction."""
-
-    nodes: Sequence[str] = ()
-    transaction: str = ""
-    lines: int | None = None
-    follow: bool = False
-
-
-def show(home: Home, wanted: Wanted, output: Output) -> None:
-    """Prints the logs; with ``follow``, until Ctrl-C. Raises ``CommandError``."""
-    about = wanted.transaction.partition(".")[0]  # also match the transaction's retries
+def show(
+    home: Home,
+    follow: Annotated[bool, typer.Option("--follow", "-f", help="Keep printing new lines until Ctrl-C.")] = False,
+    tx: Annotated[str, typer.Option(metavar="ID", help="Only the lines of this transaction, or of this request id.")] = "",
+    names: Annotated[list[str] | None, typer.Option("--node", help="Only this node: node-2, or 2. May be repeated.")] = None,
+    lines: Annotated[int | None, typer.Option("--lines", "-n", min=0, help="Number of lines to show. Default: 100.")] = None,
+    as_json: Annotated[bool, typer.Option("--json", help="Print one JSON object per line.")] = False,
+) -> None:
+    """Show the logs of the nodes on this machine, merged by time."""
+    about = tx.partition(".")[0]  # also match the transaction's retries
     with ExitStack() as stack:
-        logs = [stack.enter_context(closing(NodeLog(node, about))) for node in _nodes(home, wanted.nodes)]
-        count = LINES if wanted.lines is None and not about else wanted.lines
+        logs = [stack.enter_context(closing(NodeLog(node, about))) for node in _nodes(home, names or ())]
+        count = LINES if lines is None and not about else lines
         last = deque(heapq.merge(*(log.all_lines() for log in logs), key=_BY_TIME), maxlen=count)
-        if about and not last and not wanted.follow:
+        if about and not last and not follow:
             raise CommandError(
                 f'no log line mentions {about}. A push that succeeds is logged only with log_level = "debug"; '
                 f"try: gitquorum tx show {about}",
                 Exit.NOT_FOUND,
             )
-        _print(last, output)
-        while wanted.follow:
+        _print(last, as_json)
+        while follow:
             time.sleep(POLL_S)
-            _print(sorted(chain.from_iterable(log.new() for log in logs), key=_BY_TIME), output)
+            _print(sorted(chain.from_iterable(log.new() for log in logs), key=_BY_TIME), as_json)
 
 
 def _nodes(home: Home, names: Sequence[str]) -> Sequence[ClusterNode]:
@@ -125,8 +123,8 @@ class NodeLog:
         return {**line, "node": self._node.id}
 
 
-def _print(lines: Iterable[Line], output: Output) -> None:
-    sys.stdout.writelines(f"{json.dumps(line) if output.as_json else readable(line)}\n" for line in lines)
+def _print(lines: Iterable[Line], as_json: bool) -> None:
+    sys.stdout.writelines(f"{json.dumps(line) if as_json else readable(line)}\n" for line in lines)
     sys.stdout.flush()
 
 

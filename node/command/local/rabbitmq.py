@@ -17,14 +17,15 @@ import shutil
 import signal
 import socket
 import subprocess
-import time
-from collections.abc import Callable, Mapping
-from contextlib import ExitStack, suppress
+from collections.abc import Mapping
+from contextlib import suppress
 from dataclasses import asdict, dataclass
 from pathlib import Path
 from typing import Any
 
 import psutil
+
+from node.command.local.sockets import free_ports, wait_for
 
 START_TIMEOUT_S = 180.0
 """A start takes 5 to 15 s, and five times that on a busy machine. A broker that ends is noticed at once."""
@@ -148,7 +149,7 @@ class PrivateRabbitmq:
         if known is not None:
             return known
         self.folder.mkdir(parents=True, exist_ok=True)
-        amqp, management, distribution, epmd = _free_ports(4)
+        amqp, management, distribution, epmd = free_ports(4)
         addresses = _Addresses(amqp, management, distribution, epmd, f"gitquorum-{secrets.token_hex(4)}@localhost")
         _write_private(self.folder / "place.json", json.dumps(asdict(addresses)))
         _write_private(self.folder / "home" / ".erlang.cookie", secrets.token_hex(20))
@@ -192,7 +193,7 @@ class PrivateRabbitmq:
         epmd = shutil.which("epmd") or _bundled_epmd()
         process = self._spawn([epmd, "-port", str(addresses.epmd_port), "-address", "127.0.0.1"], addresses, "epmd.log")
         self._remember("epmd.pid", process)
-        _wait(lambda: _answers(addresses.epmd_port, b"", 0) or process.poll() is not None, 5.0)
+        wait_for(lambda: _answers(addresses.epmd_port, b"", 0) or process.poll() is not None, 5.0)
         if process.poll() is not None:
             raise RabbitmqRefused(f"epmd did not start; see {self.folder / 'log' / 'epmd.log'}")
 
@@ -221,7 +222,7 @@ class PrivateRabbitmq:
                 _answers(addresses.amqp_port, _PROTOCOL_HEADER, 1) and _answers(addresses.management_port, b"", 0)
             )
 
-        in_time = _wait(settled, timeout_s)
+        in_time = wait_for(settled, timeout_s)
         if broker.poll() is not None:
             raise RabbitmqRefused(f"rabbitmq-server exited with status {broker.returncode}: {self._log_tail()}")
         if not in_time:
@@ -257,11 +258,11 @@ class PrivateRabbitmq:
         broker = self._running("broker.pid")
         if broker is not None:
             _signal(broker, how)
-            _wait(lambda: not _alive(broker), STOP_TIMEOUT_S)
+            wait_for(lambda: not _alive(broker), STOP_TIMEOUT_S)
         left = [p for p in psutil.process_iter(["name"]) if p.info["name"] in _PROGRAMS and self._ours(p)]
         for process in left:
             _signal(process, signal.SIGKILL)
-        _wait(lambda: not any(map(_alive, left)), KILL_TIMEOUT_S)
+        wait_for(lambda: not any(map(_alive, left)), KILL_TIMEOUT_S)
         for name in ("broker.pid", "epmd.pid"):
             (self.folder / name).unlink(missing_ok=True)
         _children[:] = [child for child in _children if child.poll() is None]
@@ -309,14 +310,6 @@ def _write_private(path: Path, text: str) -> None:
     draft.replace(path)
 
 
-def _free_ports(count: int) -> list[int]:
-    with ExitStack() as stack:
-        sockets = [stack.enter_context(socket.socket()) for _ in range(count)]
-        for one in sockets:
-            one.bind(("127.0.0.1", 0))
-        return [int(one.getsockname()[1]) for one in sockets]
-
-
 def _answers(port: int, question: bytes, answer_bytes: int) -> bool:
     try:
         with socket.create_connection(("127.0.0.1", port), timeout=1.0) as connection:
@@ -324,15 +317,6 @@ def _answers(port: int, question: bytes, answer_bytes: int) -> bool:
             return len(connection.recv(answer_bytes)) == answer_bytes if answer_bytes else True
     except OSError:
         return False
-
-
-def _wait(condition: Callable[[], bool], timeout_s: float) -> bool:
-    end = time.monotonic() + timeout_s
-    while not condition():
-        if time.monotonic() > end:
-            return False
-        time.sleep(0.1)
-    return True
 
 
 def _bundled_epmd() -> str:

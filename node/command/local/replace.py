@@ -10,12 +10,15 @@ import re
 import tomllib
 from collections.abc import Sequence
 from dataclasses import replace
-from typing import Any
+from typing import Annotated, Any
+
+import typer
 
 from node.command.local import brokers, grow, processes, regions, shared_keys, up
 from node.command.local.folders import is_lost, newest_list
 from node.command.local.home import METRICS_ABOVE, SSH_ABOVE, Cluster, ClusterNode, Home, write_private_text
 from node.command.local.init import settings_toml
+from node.command.options import Confirm
 from node.command.output import CommandError, Exit, Output
 from node.common.text.files import read_text, read_toml
 from node.crypto.keys import public_text, read_private, write_private
@@ -27,8 +30,14 @@ MADE_BY = "gitquorum node replace"
 _TABLE = re.compile(r"^(?=\[)", re.MULTILINE)
 
 
-def replace_nodes(home: Home, names: Sequence[str], output: Output) -> dict[str, Any]:
-    """Restarts the other running nodes, and returns when all of them listen. Raises ``CommandError``."""
+def replace_nodes(
+    home: Home,
+    names: Annotated[list[str], typer.Argument(help="Ids (node-2) or numbers (2) of the lost nodes.", metavar="NODE…")],
+    output: Output,
+    confirm: Confirm,
+) -> None:
+    """In a local cluster: start nodes whose folders are lost again, with new keys and no data. Needs no majority."""
+    confirm("The old keys stop working, and the other nodes restart. Continue?")
     with home.locked():
         cluster = home.load()
         lost = list(dict.fromkeys(map(cluster.node, names)))
@@ -57,7 +66,7 @@ def replace_nodes(home: Home, names: Sequence[str], output: Output) -> dict[str,
         for node in lost:
             _start(node)
     output.progress(f"started {', '.join(node.id for node in lost)} without data; follow the rejoin with: gitquorum doctor")
-    return {"replaced": [node.id for node in lost], "restarted": [node.id for node in running]}
+    output.result({"replaced": [node.id for node in lost], "restarted": [node.id for node in running]})
 
 
 def _is_replacement(node: ClusterNode) -> bool:

@@ -1,11 +1,15 @@
-"""``gitquorum node reset``: takes nodes out of the cluster that their data belongs to. No data is deleted."""
+"""``gitquorum node reset``: takes nodes out of the cluster that their data belongs to. No data is deleted.
+
+Nodes of a local cluster are restarted.
+"""
 
 import os
 import re
-from collections.abc import Sequence
 from contextlib import nullcontext
 from pathlib import Path
-from typing import Any
+from typing import Annotated
+
+import typer
 
 from node.command.local import processes
 from node.command.local.down import STOP_TIMEOUT_S
@@ -15,8 +19,16 @@ from node.common.text.files import read_toml
 from node.storage.reset import FORMER, request_reset
 
 
-def reset(home: Home, names: Sequence[str], output: Output, *, found: bool, join: str, yes: bool) -> dict[str, Any]:
-    """This is a dry run unless ``yes`` is given. Nodes of a local cluster are restarted."""
+def reset(
+    home: Home,
+    names: Annotated[list[str], typer.Argument(metavar="NODE...", help="Nodes whose files are on this machine.")],
+    output: Output,
+    *,
+    join: Annotated[str, typer.Option(metavar="ID", help="Rejoin only the cluster with this ID.")] = "",
+    found: Annotated[bool, typer.Option("--found", help="Found a new, empty cluster. Reset all nodes this way.")] = False,
+    yes: Annotated[bool, typer.Option("--yes", help="Apply the changes instead of only showing them.")] = False,
+) -> None:
+    """Move a node's data aside, so that it rejoins the cluster of the other nodes."""
     cluster = home.load()
     nodes = list(dict.fromkeys(map(cluster.node, names)))
     if elsewhere := [node.id for node in nodes if not node.config.is_file()]:
@@ -37,7 +49,6 @@ def reset(home: Home, names: Sequence[str], output: Output, *, found: bool, join
         told = "nothing was changed; to do it, add --yes"
     result = {"begun": yes, "found": found, "kept": {node: str(folder) for node, folder in kept.items()}}
     output.result(result, "\n".join((*(f"{node} moves its data to {to}, and {then}" for node, to in kept.items()), told)))
-    return result
 
 
 def _request(home: Home, nodes: list[ClusterNode], found: bool, join: str) -> dict[str, Path]:

@@ -9,18 +9,19 @@ import shlex
 import shutil
 import sys
 from pathlib import Path
-from typing import Any
+from typing import Annotated, Any
 
 from node.command.client import NodeSilent
 from node.command.local import account, git_credentials
 from node.command.local.home import Home
+from node.command.options import From
 from node.command.output import CommandError, Output
 
 
-def env(home: Home, program: Path, output: Output) -> dict[str, Any]:
-    """``program`` is this command as the user typed it. Creates a new token if the stored one is missing or revoked."""
+def env(home: Home, program: Annotated[Path, From(lambda: Path(sys.argv[0]))], output: Output) -> dict[str, Any]:
+    """Print shell settings for the local cluster: eval "$(gitquorum env)"."""
     cluster = home.load()
-    if cluster.account and not account.has_token(home):
+    if cluster.account and not account.has_token(home):  # it is missing or revoked
         try:
             account.renew(home)
         except (CommandError, NodeSilent) as error:

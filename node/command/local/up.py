@@ -7,18 +7,24 @@ nodes are checked before the first node is started, so that a conflict leaves no
 With regions, the link between them starts after the broker. A link that is cut counts as missing, and is restored.
 """
 
+import shutil
+import sys
 import time
 from collections import Counter
 from dataclasses import dataclass
-from typing import Any
+from pathlib import Path
+from typing import Annotated, Any
+
+import typer
 
 from broker.topology import OPERATOR
 from node.command.client import NodeSilent, at_once, get
 from node.command.local import account, brokers, docker, grow, link, processes, regions, shared_keys, sockets
-from node.command.local.home import SSH_ABOVE, Cluster, ClusterNode, Home
+from node.command.local.home import FOLDER, SSH_ABOVE, Cluster, ClusterNode, Home
 from node.command.local.init import NODES_MAX, PORT, init
 from node.command.local.migration import prepare_migration
 from node.command.observability.programs import for_prometheus
+from node.command.options import Access, From
 from node.command.output import CommandError, Exit, Output
 from node.command.repo.repositories import counted
 from node.common.text.files import read_toml
@@ -35,17 +41,52 @@ OTHER_PORTS = "gitquorum up --base-port 3101"
 class UpOptions:
     """The options from the command line. ``None`` means that an option was not given."""
 
-    nodes: int | None = None
-    base_port: int | None = None
-    broker: str | None = None
-    image: str = docker.IMAGE
-    admin: str | None = None
-    """The name of this user's account."""
-    access: str = "tokens"
-    """The access mode of a new cluster: ``tokens`` or ``open``."""
-    regions: str | None = None
-    delay: str | None = None
-    bandwidth: str | None = None
+    nodes: Annotated[int | None, typer.Option(help="Number of nodes. An existing cluster grows to it. Default: 3.")] = None
+    base_port: Annotated[int | None, typer.Option(help="Port of node-1 of a new cluster. Default: 3001.")] = None
+    broker: Annotated[
+        str | None,
+        typer.Option(
+            envvar="GITQUORUM_BROKER",
+            metavar="URL|auto|local|docker|direct",
+            help="local: a private rabbitmq-server. docker: a container. direct: no broker. auto: the first of these that "
+            "works. Or your own broker: amqp://user:password@host:port/vhost.",
+        ),
+    ] = None
+    image: Annotated[str, typer.Option(envvar="GITQUORUM_RABBITMQ_IMAGE", hidden=True)] = docker.IMAGE
+    admin: Annotated[
+        str | None, typer.Option(help="Name of your account on a new cluster. Default: your user name.", metavar="NAME")
+    ] = None
+    access: Access = "tokens"
+    regions: Annotated[
+        str | None,
+        typer.Option(
+            metavar="NAME[:NODES],…",
+            help="Regions of a new cluster, such as us,eu or us:3,eu:1. The first is home. Default: 3 nodes there, and 2 in "
+            "each other region.",
+        ),
+    ] = None
+    delay: Annotated[
+        str | None, typer.Option(metavar="TIME", help="Round trip between the regions, such as 80ms. Default: 0.")
+    ] = None
+    bandwidth: Annotated[
+        str | None,
+        typer.Option(metavar="RATE", help="Limit between the regions, in each direction, such as 100Mbit. Default: unlimited."),
+    ] = None
+
+
+def command(
+    home: Home,
+    options: Annotated[UpOptions, From(UpOptions)],
+    output: Output,
+    selfcheck: Annotated[bool, typer.Option("--selfcheck", help="Run gitquorum selfcheck afterwards.")] = False,
+) -> None:
+    """Start the cluster, or the parts of it that are down. Returns when every node can accept writes."""
+    result = up(home, options, output)
+    if selfcheck:
+        from node.command.cluster.selfcheck import selfcheck as run_selfcheck  # it imports this module
+
+        result["selfcheck"] = run_selfcheck(home, output)
+    output.result(result, next_steps(result, _program(home)))
 
 
 def up(home: Home, options: UpOptions, output: Output, ready_timeout_s: float = READY_TIMEOUT_S) -> dict[str, Any]:
@@ -276,6 +317,13 @@ def why_not_ready(node: ClusterNode, probe: str = WRITE_PROBE) -> str | None:
 def _log_tail(node: ClusterNode) -> str:
     lines = [line.strip() for line in processes.last_lines(node.log) if line.strip()]
     return lines[-1][:600] if lines else "no output"
+
+
+def _program(home: Home) -> str:
+    """Returns the program name as the user typed it, so that suggested commands work."""
+    called = Path(sys.argv[0])
+    program = "gitquorum" if called.name != "gitquorum" or shutil.which("gitquorum") == str(called) else sys.argv[0]
+    return program if home.folder == Path(FOLDER).absolute() else f"{program} -C {home.folder}"
 
 
 def next_steps(result: dict[str, Any], program: str) -> str:

@@ -24,7 +24,8 @@ from rich.console import Group
 from node.access.records import REGISTER
 from node.catalog.references import reference
 from node.command.client import NodeSilent, at_once, get
-from node.command.local.home import ClusterNode, Home
+from node.command.local.home import ClusterNode
+from node.command.options import WholeCluster
 from node.command.output import CommandError, Output, table
 from node.command.recovery.copies import copies
 from node.command.recovery.journals import copied
@@ -78,8 +79,8 @@ class Source:
     """Repositories for which the node may have lost state (P6)."""
 
 
-def dataloss(home: Home, output: Output) -> dict[str, Any]:
-    """Prints the report, then raises ``CommandError`` (FAILED) if something would or may be lost."""
+def dataloss(home: WholeCluster, output: Output) -> None:
+    """Show what would be lost if the cluster continued with the reachable nodes. Changes nothing."""
     nodes = home.load().nodes
     sources = at_once(_source, nodes)
     listed = max(sources, key=_list_version).listed
@@ -115,7 +116,6 @@ def dataloss(home: Home, output: Output) -> dict[str, Any]:
     output.result(result, None if output.as_json else _human(result))
     if result["lost"] or result["undecided"] or not certain:
         raise CommandError(_verdict(result, sources))
-    return result
 
 
 def _list_version(source: Source) -> int:

@@ -2,11 +2,15 @@
 
 import time
 from collections.abc import Iterator, Mapping
-from typing import Any
+from pathlib import Path
+from typing import Annotated, Any
+
+import typer
 
 from node.command.client import refuse, request
 from node.command.cluster import nodes
 from node.command.cluster.stored import stored
+from node.command.options import At, ById, url_of
 from node.command.output import CommandError, Exit, Output
 from node.command.recovery.copies import copies
 from node.command.repo.repositories import counted, repository_name
@@ -16,8 +20,38 @@ REQUEST_S = 300.0
 COPY_S = 3600.0
 
 
-def recover(url: str, name: str, source: str | None, output: Output, *, accept_loss: bool, by_id: bool = False) -> None:
-    """Recovers from ``source``, by default the node with the newest copy. Without ``accept_loss`` it is a dry run."""
+def recover(
+    context: typer.Context,
+    output: Output,
+    name: Annotated[str | None, typer.Argument(help="The repository.", metavar="OWNER/NAME")] = None,
+    by_id: ById = False,
+    source: Annotated[
+        str | None,
+        typer.Option(
+            "--from", help="The node whose copy continues; with --all, its region. Default: the newest copy.", metavar="NODE"
+        ),
+    ] = None,
+    everything: Annotated[bool, typer.Option("--all", help="Every stored repository that has lost its majority.")] = False,
+    into: Annotated[
+        Path | None, typer.Option(help="With --all, if the home region is lost: where to write the backup.", metavar="FOLDER")
+    ] = None,
+    accept_loss: Annotated[
+        bool, typer.Option("--accept-loss", help="Recover. Without this option, only show what may be lost.")
+    ] = False,
+    node: At = None,
+) -> None:
+    """Continue a repository from one copy, after most of its nodes are lost for good.
+
+    --id and --all also cover the trash, erased repositories and outposts, which would keep those nodes from being removed.
+    """
+    if everything == (name is not None) or (into and not everything) or (by_id and everything):
+        raise CommandError("name one repository, or give --all; --into needs --all", Exit.USAGE)
+    url = url_of(context, node)
+    if name is None:
+        from node.command.recovery.recover_all import recover_all  # it imports this module
+
+        recover_all(url, source, into, output, accept_loss=accept_loss)
+        return
     repository_name(name)
     urls = {each["node_id"]: each["url"] for each in nodes.survey(url)["nodes"]}
     source = _best_source(url, name, by_id) if source is None else nodes.resolve(url, source)

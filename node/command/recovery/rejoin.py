@@ -2,20 +2,37 @@
 
 A node rejoins by itself as soon as a majority of the others can tell it what it had promised. If that majority is lost for
 good, an operator has to decide which nodes' data counts as complete. This command does that, and it can lose acknowledged
-pushes.
+pushes. It returns when the node has restored all its repositories.
 """
 
-from typing import Any
+from typing import Annotated
+
+import typer
 
 from node.command.client import refuse, request
 from node.command.cluster.availability import Availability
 from node.command.cluster.waiting import DOCTOR, wait_serving
 from node.command.local.home import Home
+from node.command.options import Apply, DefaultCluster
 from node.command.output import CommandError, Exit, Output
 
 
-def rejoin(home: Home, name: str, sources: str | None, output: Output, *, accept_loss: bool, yes: bool) -> dict[str, Any]:
-    """A dry run unless ``yes``. Otherwise it returns when the node has restored all its repositories."""
+def rejoin(
+    home: DefaultCluster,
+    name: Annotated[str, typer.Option("--node", help="Node that cannot rejoin by itself (id or number).")],
+    sources: Annotated[
+        str | None,
+        typer.Option("--from", metavar="NODE,…|none", help="Nodes whose records replace what was lost. none: start empty."),
+    ],
+    output: Output,
+    *,
+    accept_loss: Annotated[
+        bool,
+        typer.Option("--accept-loss", help="Accept that acknowledged pushes held only by other nodes are permanently lost."),
+    ] = False,
+    yes: Apply = False,
+) -> None:
+    """Let a node that lost its data rejoin without a majority of the others. A dry run without --yes."""
     cluster = home.load()
     node = cluster.node(name)
     if sources is None:
@@ -34,7 +51,7 @@ def rejoin(home: Home, name: str, sources: str | None, output: Output, *, accept
     result = {"node": node.id, "from": chosen, "begun": bool(answer.body.get("begun")), "plan": answer.body.get("plan", "")}
     if not yes:
         output.result(result, f"{node.id}: {result['plan']}\nnothing was changed; to do it, add --yes")
-        return result
+        return
     try:
         with output.waiting(f"{result['plan']}; waiting for it …"):
             wait_serving(node, output, lambda: _obstacle(home, node.id, chosen))
@@ -42,7 +59,6 @@ def rejoin(home: Home, name: str, sources: str | None, output: Output, *, accept
     except _NeedsNextStep:
         told = f"{node.id} is a member again, but cannot restore all its repositories yet; {DOCTOR}"
     output.result(result, told)
-    return result
 
 
 class _NeedsNextStep(Exception):

@@ -5,25 +5,36 @@ who do not want to wait for it.
 """
 
 from contextlib import suppress
-from typing import Any
+from typing import Annotated
 from urllib.parse import quote
+
+import typer
 
 from node.access.records import REGISTER
 from node.command.client import NodeAnswer, get, refuse, request
 from node.command.cluster.stored import stored
-from node.command.local.home import ClusterNode, Home
+from node.command.local.home import ClusterNode
+from node.command.options import Apply, ById, DefaultCluster, RepoName
 from node.command.output import CommandError, Exit, Output
-from node.command.recovery.verify import parse
+from node.command.repo.repositories import repository_name
 
 TIMEOUT_S = 3600.0
 
 
-def repair(home: Home, name: str, node_name: str, output: Output, *, yes: bool, by_id: bool = False) -> dict[str, Any]:
-    """Repairs a repository on one node. Without ``yes`` it only shows the damage."""
+def repair(
+    home: DefaultCluster,
+    name: RepoName,
+    node_name: Annotated[str, typer.Option("--node", help="Node whose copy is repaired (id or number).")],
+    output: Output,
+    *,
+    by_id: ById = False,
+    yes: Apply = False,
+) -> None:
+    """Repair a repository on one node from the other nodes. A dry run without --yes."""
     node = home.load().node(node_name)
-    path = f"/repair/{quote(str(parse(name)))}" + "?id" * by_id
+    path = f"/repair/{quote(str(repository_name(name)))}" + "?id" * by_id
     holders = _holders_of_id(node.url, name) if by_id else _holders(node, name)
-    if holders and node.id not in holders and parse(name).key != REGISTER.key:
+    if holders and node.id not in holders and repository_name(name).key != REGISTER.key:
         raise CommandError(f"{node.id} does not store {name}: use --node with one of {', '.join(holders)}", Exit.NOT_FOUND)
     if not yes:
         answer = get(node.url, path, TIMEOUT_S)
@@ -37,7 +48,7 @@ def repair(home: Home, name: str, node_name: str, output: Output, *, yes: bool, 
         ]
         plan = "\n".join(lines) if would else f"{name} on {node.id} is not damaged"
         output.result({**answer.body, "node": node.id, "done": False}, plan)
-        return dict(answer.body)
+        return
     answer = request(node.url, "POST", path, timeout_s=TIMEOUT_S)
     if not answer.ok:
         raise refuse(answer, f"{name} on {node.id}")
@@ -46,12 +57,11 @@ def repair(home: Home, name: str, node_name: str, output: Output, *, yes: bool, 
     output.result({**report, "node": node.id, "done": True}, f"{name} on {node.id}: {words}")
     if report["problem"]:
         raise CommandError(f"{name} on {node.id} is not repaired: {report['problem']}", Exit.FAILED)
-    return dict(report)
 
 
 def _holders(node: ClusterNode, name: str) -> list[str]:
     """The voters, or none if they are unknown. Raises ``CommandError`` for a repository that never existed."""
-    known = get(node.url, f"/repos/{quote(str(parse(name)))}/replicas", local=True)
+    known = get(node.url, f"/repos/{quote(str(repository_name(name)))}/replicas", local=True)
     if known.status == 404:
         with suppress(CommandError):  # it may be an ID rather than a name
             return _holders_of_id(node.url, name)

@@ -8,17 +8,18 @@ import sys
 import time
 from contextlib import suppress
 from functools import partial
-from typing import Any
+from typing import Annotated, Any
 from urllib.parse import quote
 
+import typer
 from rich.console import Group
 
 from node.command.client import NodeSilent, at_once, first_alive, get, refuse, request
 from node.command.cluster.stored import stored
-from node.command.local.home import ClusterNode, Home
+from node.command.local.home import ClusterNode
+from node.command.options import ById, WholeCluster
 from node.command.output import CommandError, Exit, Output, table
-from node.command.repo.repositories import list_repos
-from node.protocol.model.names import BadRepositoryName, RepositoryName
+from node.command.repo.repositories import list_repos, repository_name
 
 POLL_S = 0.2
 SHOWN_S = 5.0
@@ -27,11 +28,17 @@ CATCH_UP_S = 10.0
 """How long to wait for lagging replicas, for all repositories together."""
 
 
-def verify(home: Home, name: str | None, output: Output, *, by_id: bool = False) -> dict[str, Any]:
-    """Scrubs and compares the replicas. Prints the result, then raises ``CommandError`` (FAILED) if anything was found."""
+def verify(
+    home: WholeCluster,
+    name: Annotated[str | None, typer.Argument(help="owner/name. Default: everything.", metavar="[OWNER/REPO]")],
+    output: Output,
+    *,
+    by_id: ById = False,
+) -> None:
+    """Check everything that the nodes store, and repair damage. Exit code 1 if there was any."""
     if by_id and name is None:
         raise CommandError("--id needs the ID of a repository", Exit.USAGE)
-    path = "/scrub" if name is None else f"/scrub/{quote(str(parse(name)))}" + "?id" * by_id
+    path = "/scrub" if name is None else f"/scrub/{quote(str(repository_name(name)))}" + "?id" * by_id
     if by_id and name is not None:  # the scrub of an unknown ID would find nothing wrong
         stored(first_alive((node.url for node in home.load().nodes), local=home.exists), name)
     nodes = at_once(lambda node: _scrub(node, path, output), home.load().nodes)
@@ -49,14 +56,6 @@ def verify(home: Home, name: str | None, output: Output, *, by_id: bool = False)
     output.result(result, None if output.as_json else _human(result))
     if not clean:
         raise CommandError(_verdict(nodes, replicas))
-    return result
-
-
-def parse(name: str) -> RepositoryName:
-    try:
-        return RepositoryName.parse(name)
-    except BadRepositoryName as error:
-        raise CommandError(f"{name!r}: {error}", Exit.USAGE) from error
 
 
 def _check_one_cluster(nodes: list[dict[str, Any]]) -> None:
@@ -97,7 +96,7 @@ def _compare(url: str, name: str | None, answering: set[str], *, by_id: bool = F
     While pushes run, the replicas may never be at the same version. So each must only reach the newest one of the first answer.
     """
     replicas_of = _stored_replicas if by_id else _replicas
-    names = [str(parse(name))] if name is not None else [repo["repo_id"] for repo in list_repos(url, sys.maxsize)[0]]
+    names = [str(repository_name(name))] if name is not None else [repo["repo_id"] for repo in list_repos(url, sys.maxsize)[0]]
     found = dict(zip(names, at_once(partial(replicas_of, url), names), strict=True))
     targets = {repo: max(each["version"] or 0 for each in replicas) for repo, replicas in found.items()}
 

@@ -1,22 +1,45 @@
-"""``gitquorum login``, ``whoami`` and ``logout``."""
+"""``gitquorum login``, ``whoami`` and ``logout``.
+
+A login is saved only if every node accepts the token. A logout works offline, and does not revoke the token, because it may be
+the user's only one.
+"""
 
 import getpass
 import os
 import sys
-from collections.abc import Sequence
 from pathlib import Path
-from typing import Any
+from typing import Annotated, Any
+
+import typer
 
 from node.command.client import authorization, not_a_node, refuse, request
 from node.command.credential_store import TOKEN_VARIABLE, clean_token
+from node.command.options import From, NodeUrl, home_of
 from node.command.output import CommandError, Exit, Output
 from node.command.remote import store, trust
 from node.command.remote.urls import is_loopback, node_url
 from node.common.text.files import decode, read_limited
 
 
-def login(given: Sequence[str], ca_file: Path | None, output: Output, *, plaintext: bool) -> None:
-    """Saves nothing unless every node accepts the token."""
+def _preferred_folder(context: typer.Context) -> Path | None:
+    """Returns the cluster folder that commands use here instead of a login, if there is one."""
+    return None if context.obj.uses_login else home_of(context).folder
+
+
+def login(
+    given: Annotated[list[str], typer.Argument(help="URL of a node. Name several nodes for failover.", metavar="URL...")],
+    ca_file: Annotated[
+        Path | None, typer.Option(help="Certificate of a private CA to trust for this cluster.", exists=True, dir_okay=False)
+    ],
+    output: Output,
+    *,
+    plaintext: Annotated[bool, typer.Option("--plaintext", help="Allow an http:// URL on another machine.")] = False,
+    folder: Annotated[Path | None, From(_preferred_folder)] = None,
+) -> None:
+    """Sign in to a cluster, for both gitquorum and git.
+
+    Prompts for a token, or reads it from standard input or GITQUORUM_TOKEN. Saves it in ~/.config/gitquorum.
+    """
     urls = tuple(dict.fromkeys(map(_server, given)))
     for url in urls:
         if url.startswith("http:") and not is_loopback(url) and not plaintext:
@@ -42,10 +65,12 @@ def login(given: Sequence[str], ca_file: Path | None, output: Output, *, plainte
     else:
         lines.append(f"git is signed in too: git clone {urls[0]}/OWNER/REPO.git")
     output.result({"url": urls[0], **answer.body, "git": not problem}, "\n".join(lines))
+    if folder:
+        output.warning(f"the cluster folder {folder} takes precedence here; override it with GITQUORUM_NODE")
 
 
-def whoami(url: str, output: Output) -> None:
-    """Shows the user's own identity, and the operator's if commands use that instead."""
+def whoami(url: NodeUrl, output: Output) -> None:
+    """Show your account and token, and the cluster that commands use."""
     own, used = authorization(url, own=True), authorization(url)
     answer = request(url, "GET", "/whoami", headers=own)
     if not answer.ok:
@@ -60,8 +85,10 @@ def whoami(url: str, output: Output) -> None:
     output.result({"url": url, **answer.body}, "\n".join(lines))
 
 
-def logout(url: str | None, output: Output) -> None:
-    """Works offline. The token is not revoked, because it may be the user's only one."""
+def logout(
+    url: Annotated[str | None, typer.Argument(help="Default: the most recent login.", metavar="[URL]")], output: Output
+) -> None:
+    """Remove a saved login from this machine. Does not revoke the token."""
     if (found := store.find(url and _server(url))) is None:
         others = ", ".join(each.urls[0] for each in store.logins())
         if others:

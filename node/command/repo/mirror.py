@@ -9,22 +9,37 @@ import os
 import shutil
 import subprocess
 from pathlib import Path
-from typing import Any
+from typing import Annotated
+
+import typer
 
 from node.command.client import LOCAL, authorization, get, refuse
 from node.command.local.git_credentials import environment
+from node.command.options import ById, NodeUrl, RepoName
 from node.command.output import CommandError, Output
 from node.command.remote import trust
 from node.command.repo.repositories import clone_url, path_of, repository_name
 from node.protocol.model.names import RepositoryName
 
 
-def mirror(url: str, name: str, folder: Path | None, output: Output, *, local: bool) -> dict[str, Any]:
-    """Makes the mirror, or brings it up to date. Git's progress goes to the terminal.
+def mirror(
+    url: NodeUrl,
+    name: RepoName,
+    folder: Annotated[Path | None, typer.Argument(help="Destination. Default: REPO.git in this folder.")],
+    output: Output,
+    *,
+    local: Annotated[bool, typer.Option("--local", help="Read from the node without a quorum. The data may be stale.")] = False,
+    by_id: ById = False,
+) -> None:
+    """Create or update a local bare mirror of a repository.
 
-    Raises:
-        CommandError: the folder is something else, or git failed.
+    With --id, a cluster admin can also save one that is in the trash, an outpost, or the old copy that a recovery has left.
     """
+    if by_id:
+        from node.command.repo.mirror_id import mirror_id  # importing it would slow down every other mirror
+
+        mirror_id(url, name, folder, output, local=local)
+        return
     repository = repository_name(name)
     target = folder or Path(f"{repository.name}.git")
     source = clone_url(url, str(repository))
@@ -44,7 +59,6 @@ def mirror(url: str, name: str, folder: Path | None, output: Output, *, local: b
         _git([*given, ("lfs.url", f"{source}/info/lfs")], f"--git-dir={target}", "lfs", "fetch", "--all", "origin")
     result = {"repo_id": str(repository), "folder": str(target), "new": new}
     output.result(result, f"{'mirrored' if new else 'updated'} {name}: {target}")
-    return result
 
 
 def _is_mirror(folder: Path, repository: RepositoryName) -> bool:

@@ -1,9 +1,11 @@
 """``gitquorum repo rename | trash | undelete | purge``."""
 
-from collections.abc import Callable
-from typing import Any
+from typing import Annotated, Any
+
+import typer
 
 from node.command.client import get, refuse
+from node.command.options import ById, NodeUrl, Question, RepoName, always_ask
 from node.command.output import CommandError, Exit, Output, table
 from node.command.repo.repositories import clone_url, counted, path_of, repository_name
 from node.command.writes import settled, write
@@ -15,7 +17,17 @@ WRITE_S = 60.0
 """The first such write in a cluster lists all its repositories."""
 
 
-def rename(url: str, name: str, new: str, output: Output, *, keep_access: bool) -> None:
+def rename(
+    url: NodeUrl,
+    name: RepoName,
+    new: Annotated[str, typer.Argument(help="The new name. Another owner makes it a transfer.", metavar="OWNER/NEW")],
+    output: Output,
+    *,
+    keep_access: Annotated[
+        bool, typer.Option("--keep-access", help="Keep grants, tokens, deploy keys and CI jobs in a transfer.")
+    ] = False,
+) -> None:
+    """Rename a repository, or transfer it. The old name keeps working until it is used again."""
     old, wanted = repository_name(name), repository_name(new)
     asked = {"to": new, "keep_access": keep_access}
     answer = write(url, "POST", f"{path_of(old)}/rename", asked, check_with=f"gitquorum repo show {new}", timeout_s=WRITE_S)
@@ -26,22 +38,36 @@ def rename(url: str, name: str, new: str, output: Output, *, keep_access: bool) 
     output.result(body, "\n".join(lines) if body["changed"] else f"it is named {new} already")
 
 
-def show_trash(url: str, output: Output) -> None:
-    trash = _trash(url)
+def trash(
+    url: NodeUrl,
+    output: Output,
+    days: Annotated[
+        int | None, typer.Option(min=0, max=3650, help="Set how long later deletions are kept. 0 turns the trash off.")
+    ] = None,
+) -> None:
+    """List the deleted repositories that you may undelete."""
+    if days is not None:
+        answer = write(url, "PATCH", TRASH, {"days": days}, check_with=LIST_COMMAND, timeout_s=WRITE_S)
+        output.result(settled(answer, "the trash was not configured"), f"from now on, {_policy(days)}")
+        return
+    found = _trash(url)
     rows = [
         (each["repo_id"], each["id"], _minute(each["deleted_at"]), each["deleted_by"], _minute(each["expires_at"]))
-        for each in trash["repositories"]
+        for each in found["repositories"]
     ]
     columns = "repository", "id", "deleted (UTC)", "by", "kept until"
-    output.result(trash, table(columns, rows) if rows else f"the trash is empty; {_policy(trash['days'])}")
+    output.result(found, table(columns, rows) if rows else f"the trash is empty; {_policy(found['days'])}")
 
 
-def set_days(url: str, days: int, output: Output) -> None:
-    answer = write(url, "PATCH", TRASH, {"days": days}, check_with=LIST_COMMAND, timeout_s=WRITE_S)
-    output.result(settled(answer, "the trash was not configured"), f"from now on, {_policy(days)}")
-
-
-def undelete(url: str, name: str, output: Output, *, by_id: bool, new: str | None) -> None:
+def undelete(
+    url: NodeUrl,
+    name: RepoName,
+    output: Output,
+    *,
+    new: Annotated[str | None, typer.Option("--as", metavar="OWNER/NEW", help="Give it another name.")] = None,
+    by_id: ById = False,
+) -> None:
+    """Bring a repository back from the trash, with its settings."""
     asked = {} if new is None else {"to": str(repository_name(new))}
     answer = write(
         url,
@@ -57,7 +83,10 @@ def undelete(url: str, name: str, output: Output, *, by_id: bool, new: str | Non
     output.result(body, f"undeleted {body['repo_id']}")
 
 
-def purge(url: str, name: str, output: Output, confirm: Callable[[str], bool], *, by_id: bool) -> None:
+def purge(
+    url: NodeUrl, name: RepoName, output: Output, confirm: Annotated[Question, always_ask("erase")], *, by_id: ById = False
+) -> None:
+    """Erase a repository in the trash. Asks for confirmation."""
     found = _find(url, name, by_id=by_id)
     if not confirm(f"Erase {found['repo_id']}, deleted on {_minute(found['deleted_at'])} UTC? This cannot be undone."):
         raise CommandError(f"{name} was not erased")

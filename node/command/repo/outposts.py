@@ -10,6 +10,7 @@ from urllib.parse import quote
 from rich.table import Table
 
 from node.command.client import NodeSilent, get, refuse
+from node.command.options import NodeUrl, RepoName
 from node.command.output import CommandError, Exit, Output, table
 from node.command.repo.repositories import counted, path_of, repository_name
 from node.command.writes import settled, write
@@ -62,7 +63,8 @@ def remove(url: str, name: str, region: str, output: Output, *, accept_loss: boo
     output.result({"repo_id": name, "region": region, "removed": found is None}, text)
 
 
-def show(url: str, name: str, output: Output) -> None:
+def show(url: NodeUrl, name: RepoName, output: Output) -> None:
+    """Show a repository's outposts and their pushes that have not reached home."""
     found = pages(url, _path(name), "outposts", f"the outposts of {name} cannot be listed")
     output.result({"outposts": found}, table_of(found) if found else f"{name} has no outposts")
 
@@ -84,7 +86,8 @@ def table_of(outposts: Sequence[Shown]) -> Table:
     return table(("outpost", "writes", "policy", "state"), rows)
 
 
-def conflicts(url: str, name: str, output: Output) -> None:
+def conflicts(url: NodeUrl, name: RepoName, output: Output) -> None:
+    """List the values that lost a conflict between home and an outpost, with the commands that merge them."""
     found = pages(url, f"{path_of(repository_name(name))}/conflicts", "conflicts", f"the conflicts of {name} cannot be listed")
     found = [{**each, "commands": _commands(each)} for each in found]
     lines = [line for each in found for line in (each["name"], *(f"  {command}" for command in each["commands"]))]

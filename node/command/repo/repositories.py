@@ -1,11 +1,14 @@
 """``gitquorum repo create | fork | list | show | delete``: the REST API from the command line."""
 
 import re
-from collections.abc import Callable
-from typing import Any
+from typing import Annotated, Any
 from urllib.parse import quote
 
+import typer
+from rich.console import Group
+
 from node.command.client import get, refuse
+from node.command.options import NodeUrl, Question, RepoName, always_ask
 from node.command.output import CommandError, Exit, Output, facts, table
 from node.command.writes import settled, write
 from node.protocol.model.names import BadRepositoryName, RepositoryName
@@ -16,8 +19,15 @@ FORK_S = 3600.0
 """The timeout of a fork. It is long because each node reads all packs once."""
 
 
-def create(url: str, name: str, output: Output, home: str | None = None) -> dict[str, Any]:
-    """Creates a repository with ``POST /repos``."""
+def create(
+    url: NodeUrl,
+    name: RepoName,
+    output: Output,
+    home: Annotated[
+        str | None, typer.Option(metavar="REGION", help="The region whose nodes vote on it. Default: the cluster's.")
+    ] = None,
+) -> dict[str, Any]:
+    """Create an empty repository on a quorum of nodes."""
     repository = repository_name(name)
     asked = {"repo_id": str(repository)} | ({} if home is None else {"home": home})
     answer = write(url, "POST", "/repos", asked, check_with=f"gitquorum repo show {name}")
@@ -28,8 +38,16 @@ def create(url: str, name: str, output: Output, home: str | None = None) -> dict
     return body
 
 
-def fork(url: str, parent: str, name: str, output: Output) -> dict[str, Any]:
-    """Forks a repository with ``POST /repos`` and ``from``."""
+def fork(
+    url: NodeUrl,
+    parent: Annotated[str, typer.Argument(help="The repository to copy. Requires write access.", metavar="OWNER/PARENT")],
+    name: RepoName,
+    output: Output,
+) -> None:
+    """Copy a repository within the cluster, with its large files. The copy uses no extra disk space.
+
+    It is private, and has no grants, tokens, keys, locks or hooks. If the command is interrupted, run it again.
+    """
     asked = {"repo_id": str(repository_name(name)), "from": str(repository_name(parent))}
     answer = write(url, "POST", "/repos", asked, check_with=f"gitquorum repo fork {parent} {name}", timeout_s=FORK_S)
     if answer.status == 409:
@@ -46,15 +64,21 @@ def fork(url: str, parent: str, name: str, output: Output) -> dict[str, Any]:
     counts += (counted(got[key], noun) for key, noun in (("tags", "tag"), ("large_files", "large file")) if got[key])
     told = f"{', '.join(counts)}, {counted(got['copied_bytes'], 'byte')} copied"
     output.result(body, f"created {name} from version {got['version']} of {parent}: {told}")
-    return body
 
 
 def counted(count: int, one: str, many: str = "") -> str:
     return f"{count:,} {one if count == 1 else many or f'{one}s'}"
 
 
-def delete(url: str, name: str, output: Output, confirm: Callable[[str], bool], *, permanent: bool = False) -> dict[str, Any]:
-    """Deletes a repository with ``DELETE /repos/…``, after a confirmation."""
+def delete(
+    url: NodeUrl,
+    name: RepoName,
+    output: Output,
+    confirm: Annotated[Question, always_ask("delete")],
+    *,
+    permanent: Annotated[bool, typer.Option("--permanent", help="Bypass the trash. This cannot be undone.")] = False,
+) -> dict[str, Any]:
+    """Delete a repository, into the trash if the cluster has one. Asks for confirmation."""
     repository = repository_name(name)
     found = get(url, path_of(repository))
     if not found.ok:
@@ -71,8 +95,8 @@ def delete(url: str, name: str, output: Output, confirm: Callable[[str], bool], 
     return body
 
 
-def show(url: str, name: str, output: Output) -> dict[str, Any]:
-    """Prints the repository and the state of each replica."""
+def show(url: NodeUrl, name: RepoName, output: Output) -> None:
+    """Show a repository and the state of each replica."""
     repository = repository_name(name)
     found = get(url, path_of(repository))
     if not found.ok:
@@ -84,21 +108,15 @@ def show(url: str, name: str, output: Output) -> dict[str, Any]:
         for each in body["replicas"]
     ]
     plain = {key: value for key, value in found.body.items() if not isinstance(value, dict | list)}
-    if not output.as_json:
-        output.result(body, facts(plain))
-        output.result(body, table(("node", "state", "version", "applied", "digest"), rows))
-    else:
-        output.result(body)
-    return body
+    output.result(body, Group(facts(plain), table(("node", "state", "version", "applied", "digest"), rows)))
 
 
-def show_list(url: str, output: Output) -> list[dict[str, Any]]:
-    """Prints up to ``LIST_MAX`` repositories."""
+def show_list(url: NodeUrl, output: Output) -> None:
+    """List the repositories that you may read."""
     found, more = list_repos(url, LIST_MAX)
     output.result(found, table(("repository", "version", "head"), [_row(repo) for repo in found]))
     if more:
         output.warning(f"only the first {LIST_MAX} are shown")
-    return found
 
 
 def list_repos(url: str, count_max: int) -> tuple[list[dict[str, Any]], bool]:

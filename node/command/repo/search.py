@@ -1,9 +1,12 @@
 """``gitquorum repo search``: ``git grep`` without a clone."""
 
-from typing import Any
+from typing import Annotated, Any
 from urllib.parse import urlencode
 
+import typer
+
 from node.command.client import refuse, request
+from node.command.options import NodeUrl, RepoName
 from node.command.output import Output
 from node.command.repo.repositories import path_of, repository_name
 from node.common.text.printable import printable
@@ -12,9 +15,20 @@ SEARCH_S = 40.0
 """Longer than a node waits for a worker and for git."""
 
 
-def search(url: str, name: str, text: str, output: Output, **options: object) -> dict[str, Any]:
-    """``options`` are the other query parameters of ``GET …/search``."""
-    query = urlencode({"q": text, **options}, errors="surrogateescape")
+def search(
+    url: NodeUrl,
+    name: RepoName,
+    text: Annotated[str, typer.Argument(help="The text to find.")],
+    output: Output,
+    rev: Annotated[str, typer.Option(help="A branch, tag or commit.")] = "HEAD",
+    path: Annotated[str, typer.Option(help="Search only this file or directory.")] = "",
+    regex: Annotated[bool, typer.Option("--regex", "-E", help="TEXT is a POSIX extended regular expression.")] = False,
+    ignore_case: Annotated[bool, typer.Option("--ignore-case", "-i", help="Match upper and lower case alike.")] = False,
+    limit: Annotated[int, typer.Option(min=1, max=1000, help="Number of lines to show.")] = 100,
+) -> None:
+    """Find lines in a repository's text files, like git grep, without a clone."""
+    options = {"q": text, "rev": rev, "path": path, "regex": regex, "ignore_case": ignore_case, "limit": limit}
+    query = urlencode(options, errors="surrogateescape")
     answer = request(url, "GET", f"{path_of(repository_name(name))}/search?{query}", timeout_s=SEARCH_S)
     if not answer.ok:
         raise refuse(answer, f"{name} was not searched")
@@ -25,4 +39,3 @@ def search(url: str, name: str, text: str, output: Output, **options: object) ->
         output.warning("there may be more matches: raise --limit, narrow the search with --path, or use git grep in a clone")
     elif not lines:
         output.progress("no matches")
-    return found

@@ -1,11 +1,13 @@
 """``gitquorum repo sweep``: starts garbage collection and waits for it. The nodes finish it even without this command."""
 
 import time
-from collections.abc import Callable
 from contextlib import suppress
-from typing import Any
+from typing import Annotated, Any
+
+import typer
 
 from node.command.client import NodeSilent, get, refuse
+from node.command.options import NodeUrl, Question, RepoName, always_ask
 from node.command.output import CommandError, Exit, Output
 from node.command.repo.repositories import path_of, repository_name
 from node.command.writes import settled, write
@@ -21,7 +23,20 @@ AFTER_NOW = (
 )
 
 
-def sweep(url: str, name: str, output: Output, confirm: Callable[[str], bool], *, now: bool, wait_s: float) -> None:
+def sweep(
+    url: NodeUrl,
+    name: RepoName,
+    output: Output,
+    confirm: Annotated[Question, always_ask("sweep")],
+    *,
+    now: Annotated[
+        bool, typer.Option("--now", help="Remove all unreachable objects now, such as a leaked secret. Asks for confirmation.")
+    ] = False,
+    wait_s: Annotated[
+        float, typer.Option("--wait", min=0, help="Seconds to wait for completion. It then continues in the background.")
+    ] = 3600,
+) -> None:
+    """Garbage-collect objects that have been unreachable for 14 days. Does not block pushes."""
     path = f"{path_of(repository_name(name))}/sweep"
     if not (before := get(url, path)).ok:
         raise refuse(before, f"{name} was not swept")

@@ -1,13 +1,16 @@
 """``gitquorum repo reflog`` and ``repo restore-ref``."""
 
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from datetime import UTC, datetime
 from itertools import islice
 from shlex import quote
-from typing import Any
+from typing import Annotated, Any
 from urllib.parse import urlencode
 
+import typer
+
 from node.command.client import get, refuse
+from node.command.options import Confirm, NodeUrl, RepoName
 from node.command.output import CommandError, Exit, Output, table
 from node.command.repo.repositories import path_of, repository_name
 from node.command.writes import settled, write
@@ -18,7 +21,14 @@ RESTORE_TIMEOUT_S = 600.0
 Entry = dict[str, Any]
 
 
-def reflog(url: str, name: str, ref: str, output: Output, *, limit: int = 50) -> list[Entry]:
+def reflog(
+    url: NodeUrl,
+    name: RepoName,
+    output: Output,
+    ref: Annotated[str, typer.Argument(help="A branch, tag or full ref name. Default: all.", show_default=False)] = "",
+    limit: Annotated[int, typer.Option(min=1, max=1_000_000, help="Number of updates to show.")] = 50,
+) -> list[Entry]:
+    """Show who created, moved and deleted refs, newest first."""
     found = list(islice(_entries(url, name, ref), limit + 1))
     entries = found[:limit]
     listing = table(("version", "time (UTC)", "ref", "old", "new", "by"), [_row(entry) for entry in entries])
@@ -29,9 +39,18 @@ def reflog(url: str, name: str, ref: str, output: Output, *, limit: int = 50) ->
 
 
 def restore_ref(
-    url: str, name: str, ref: str, output: Output, confirm: Callable[[str], None], *, before: int | None = None, as_: str = ""
+    url: NodeUrl,
+    name: RepoName,
+    ref: Annotated[str, typer.Argument(help="A branch, tag or full ref name.")],
+    output: Output,
+    confirm: Confirm,
+    *,
+    before: Annotated[
+        int | None, typer.Option(min=1, metavar="VERSION", help="The version in repo reflog to undo. Default: the last.")
+    ] = None,
+    as_: Annotated[str, typer.Option("--as", metavar="NAME", help="Create this ref instead, and leave REF unchanged.")] = "",
 ) -> dict[str, Any]:
-    """Restores the value from before version ``before``; by default from before the ref was last moved or deleted."""
+    """Bring back a deleted or overwritten branch or tag. Protection applies as for a push."""
     latest = _latest(url, name, ref)
     ref, check_with = latest["ref"], f"gitquorum repo reflog {name} {quote(latest['ref'])}"
     entry = next((each for each in _entries(url, name, ref, before or latest["version"]) if each["old"]), None)

@@ -4,11 +4,16 @@ import msgspec
 
 from node.command.client import get, refuse
 from node.command.cluster.stored import stored
+from node.command.options import ById, NodeUrl, RepoName
 from node.command.output import Output
 from node.command.repo.repositories import path_of, repository_name
 
 
-def where(url: str, name: str, output: Output) -> None:
+def where(url: NodeUrl, name: RepoName, output: Output, by_id: ById = False) -> None:
+    """Show which nodes store a repository, and where it is moving."""
+    if by_id:
+        _where_by_id(url, name, output)
+        return
     found = get(url, f"{path_of(repository_name(name))}/voters")
     if not found.ok:
         raise refuse(found, name)
@@ -19,7 +24,7 @@ def where(url: str, name: str, output: Output) -> None:
     output.result(body, f"{body['repo_id']}: {', '.join(voters)} at version {body['version']}{moving}")
 
 
-def where_id(url: str, repository: str, output: Output) -> None:
+def _where_by_id(url: str, repository: str, output: Output) -> None:
     """Shows cluster admins where a repository is, by its ID. It works in any state and without a majority."""
     found = stored(url, repository)
     voters = (node if node in found.answering else f"{node} (unreachable)" for node in found.voters)

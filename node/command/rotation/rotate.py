@@ -6,9 +6,14 @@ node's machine.
 
 import time
 from collections.abc import Callable, Collection, Mapping
+from dataclasses import dataclass
 from shlex import quote
+from typing import Annotated
+
+import typer
 
 from node.command.local.home import Home
+from node.command.options import Confirm, From, Question, always_ask
 from node.command.output import CommandError, Exit, Output
 from node.command.rotation import followers
 from node.command.rotation.holders import survey
@@ -24,6 +29,63 @@ _NO_CA = (
     "your own CA, revoke that of the removed machine there (docs/maintenance.md, Your own CA)"
 )
 _HELM = "the pods are unchanged: apply the Secret again, and restart them (docs/maintenance.md, Read-only key folders)"
+
+Finish = Annotated[bool, typer.Option("--finish", help="Drop the old key, once all clients have the new one.")]
+Now = Annotated[
+    bool, typer.Option("--now", help="Replace the key without an overlap. Clients fail until they have the new one.")
+]
+CopyFrom = Annotated[str | None, typer.Option(metavar="NODE", help="Copy this node's keys to all nodes, and make no new key.")]
+
+
+@dataclass(frozen=True, slots=True)
+class Step:
+    """The step that the command line asks for."""
+
+    home: Home
+    output: Output
+    confirm: Confirm
+    ask: Annotated[Question, always_ask("replace it")]
+    finish: Finish = False
+    now: Now = False
+    copy_from: CopyFrom = None
+
+    def run(self, kind: Kind, finish_question: str) -> None:
+        if self.finish + self.now + (self.copy_from is not None) > 1:
+            raise CommandError("--finish, --now and --copy-from cannot be used together", Exit.USAGE)
+        if self.finish:
+            self.confirm(finish_question)
+            Rotation(kind, self.home, self.output).finish()
+        elif self.copy_from is not None:
+            self.confirm(f"Overwrite the keys of all nodes with those of {self.copy_from}?")
+            Rotation(kind, self.home, self.output).copy_from(self.copy_from)
+        elif self.now:
+            Rotation(kind, self.home, self.output).replace(self.ask)
+        else:
+            Rotation(kind, self.home, self.output).begin()
+
+
+def rotate_ca(step: Annotated[Step, From(Step)]) -> None:
+    """Generate a new CA. ca.pem lists both until --finish, which gives every node a new certificate.
+
+    Run it on a node's machine. It is safe to run again.
+    """
+    step.run("ca", "Delete the old CA? Clients that lack the new ca.pem will refuse to connect.")
+
+
+def rotate_hook(step: Annotated[Step, From(Step)]) -> None:
+    """Generate a new webhook key, and print each hook's new secret. Events carry both signatures until --finish.
+
+    Run it on a node's machine. It is safe to run again.
+    """
+    step.run("hook", "Delete the old webhook key? Receivers that lack their new secret will refuse events.")
+
+
+def rotate_ssh(step: Annotated[Step, From(Step)]) -> None:
+    """Generate new host keys. Nodes announce them alongside the old ones until --finish, about 30 days later.
+
+    Run it on a node's machine. It is safe to run again.
+    """
+    step.run("ssh", "Delete the old host keys? Clients that lack the new ones will refuse to connect.")
 
 
 class Rotation:

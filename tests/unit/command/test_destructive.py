@@ -24,7 +24,7 @@ def home(tmp_path, monkeypatch):
 
 
 def type_on_terminal(monkeypatch, answer):
-    monkeypatch.setattr("node.command.line.options._run_by_script", lambda: False)
+    monkeypatch.setattr("node.command.options._run_by_script", lambda: False)
     monkeypatch.setattr(sys, "stdin", type("Keyboard", (io.StringIO,), {})(answer))
     for stream in (sys.stdin, sys.stdout, sys.stderr):
         monkeypatch.setattr(stream, "isatty", lambda: True)

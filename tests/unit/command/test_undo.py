@@ -42,7 +42,7 @@ class Repository:
         return self.node.server.refs(self.name)
 
     def reflog(self, ref=""):
-        return undo.reflog(self.node.url, self.name, ref, Recorder())
+        return undo.reflog(self.node.url, self.name, Recorder(), ref)
 
     def restore(self, ref, confirm=lambda question: None, **options):
         return undo.restore_ref(self.node.url, self.name, ref, Recorder(), confirm, **options)

@@ -13,10 +13,13 @@ run resumes from what was written (``resumption.py``), and deletes nothing.
 import tempfile
 from collections.abc import Mapping
 from pathlib import Path
-from typing import Any
+from typing import Annotated, Any
+
+import typer
 
 from node.command.client import NodeSilent, get, request
 from node.command.lfs import upload_all
+from node.command.options import NodeUrl, RepoName
 from node.command.output import CommandError, Exit, Output
 from node.command.repo.importing.ref_batches import portions, written
 from node.command.repo.importing.report import listed
@@ -30,9 +33,20 @@ from node.protocol.model.names import STANDARD_NAMESPACES, RepositoryName
 
 
 def import_(
-    url: str, source: str, name: str, output: Output, *, missing_files: bool = False, skip_invalid_refs: bool = False
+    url: NodeUrl,
+    source: Annotated[str, typer.Argument(help="URL or folder, as for git clone.", metavar="URL")],
+    name: RepoName,
+    output: Output,
+    *,
+    skip_invalid_refs: Annotated[
+        bool, typer.Option("--skip-invalid-refs", help="Leave out refs whose names are too long or not UTF-8.")
+    ] = False,
+    missing_files: Annotated[bool, typer.Option("--missing-files", help="Skip LFS files that cannot be downloaded.")] = False,
 ) -> dict[str, Any]:
-    """Imports a repository. On failure, the ``CommandError`` mentions anything that was left behind."""
+    """Copy a repository from another Git server: branches, tags, notes, default branch and large files.
+
+    It needs space for the whole repository in the temporary folder (TMPDIR).
+    """
     repository = repository_name(name)
     listing = list_refs(source)
     head = branch_in(listing)

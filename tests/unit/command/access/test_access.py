@@ -357,7 +357,7 @@ def test_a_job_is_admitted_by_issuer_and_subject_and_its_claims_are_replaced(nod
         jobs.admit(node.url, name, "deploy", Recorder(), **job, claims=["repository_id"], may="read")
     with refused(Exit.USAGE, "gitquorum repo job alice/project ci ISSUER SUBJECT"):
         jobs.admit(node.url, name, "ci", Recorder(), issuer=None, subject=None, claims=(), may="read")
-    jobs.remove(node.url, name, "deploy", Recorder())
+    jobs.job(node.url, name, Recorder(), "deploy", off=True)
     assert "jobs" not in node.record(name)
 
 

@@ -194,7 +194,7 @@ def test_node_join_is_finished_by_the_next_one_with_the_same_key(home, monkeypat
         joined.clear()
 
     def run(_=None, invitation=invitation):
-        join.join(invitation.encode(), home.folder, Recorder())
+        join.join(invitation.encode(), Recorder(), home.folder)
 
     monkeypatch.setattr(join, "_post", post)
     for _ in killed_at_each_step(run, prepare=prepare, steps_min=10):

@@ -1,14 +1,15 @@
-"""Defines and resolves the options that many commands share: the cluster's folder, the node to contact, and confirmation."""
+"""Defines the options that many commands share, and the values computed from them: the cluster, a node's URL, confirmation."""
 
 import os
 import sys
+from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Annotated
+from typing import Annotated, Literal
 
 import typer
 
-from node.command.client import first_alive
+from node.command.client import acting_with, first_alive
 from node.command.credential_store import CredentialStore
 from node.command.local.home import Home, NoCluster
 from node.command.output import CommandError, Exit
@@ -22,14 +23,23 @@ NodeName = Annotated[str, typer.Argument(help="Id (node-2) or number (2) of a no
 RepoName = Annotated[str, typer.Argument(help="owner/name", metavar="OWNER/REPO")]
 ById = Annotated[bool, typer.Option("--id", help="The argument is an ID, as repo trash and messages show it.")]
 Yes = Annotated[bool, typer.Option("--yes", "-y", help="Do not ask for confirmation.")]
+Apply = Annotated[bool, typer.Option("--yes", "-y", help="Apply the changes instead of only showing them.")]
+BackupFolder = Annotated[Path, typer.Argument(help="The folder of backups.", metavar="FOLDER")]
+Access = Annotated[Literal["tokens", "open"], typer.Option(envvar="GITQUORUM_ACCESS", hidden=True)]
+"""``open`` is for tests and benchmarks on one machine: it turns off access control."""
 At = Annotated[
     str | None,
     typer.Option(
-        "--node",
-        envvar="GITQUORUM_NODE",
-        help="Node to contact: id, number or URL. Default: the first reachable node.",
+        "--node", envvar="GITQUORUM_NODE", help="Node to contact: id, number or URL. Default: the first reachable node."
     ),
 ]
+
+
+@dataclass(frozen=True, slots=True)
+class From:
+    """Marks a command's parameter as the result of ``function``, whose own parameters the command gains (``injection.py``)."""
+
+    function: Callable[..., object]
 
 
 @dataclass(frozen=True, slots=True)
@@ -46,8 +56,15 @@ class Settings:
         return not (self.home_is_named or self.home.exists)
 
 
-def commands(help_: str) -> typer.Typer:
-    return typer.Typer(help=help_, no_args_is_help=True)
+def use_folder(context: typer.Context, home: Home, *, named: bool) -> None:
+    """Makes the command use the folder's credentials and certificate authority."""
+    context.obj = Settings(home, CredentialStore(home), named)
+    context.with_resource(acting_with(context.obj.wallet))
+    if os.path.isfile(home.folder / "ca.pem"):
+        from node.command.local import authority
+
+        if authority.in_use(home.folder):
+            context.with_resource(trust.trusting_own(home.folder / authority.CA, home.has_node))
 
 
 def home_of(context: typer.Context) -> Home:
@@ -55,7 +72,7 @@ def home_of(context: typer.Context) -> Home:
     return chosen.home
 
 
-def url_of(context: typer.Context, node: str | None) -> str:
+def url_of(context: typer.Context, node: At) -> str:
     """The URL of the node to send a request to."""
     if node and "://" in node:
         return node_url(node)
@@ -87,19 +104,54 @@ def cluster_of(context: typer.Context, node: str | None = None, *, partial: bool
     return remote
 
 
-def confirm(question: str, what: str) -> bool:
-    """Asks for confirmation. ``what`` names the action in the ``CommandError`` (USAGE) raised if no answer can be read."""
+def _default_cluster(context: typer.Context) -> Home:
+    return cluster_of(context)
+
+
+def _whole_cluster(context: typer.Context, node: At) -> Home:
+    return cluster_of(context, node)
+
+
+def _partial_cluster(context: typer.Context, node: At) -> Home:
+    return cluster_of(context, node, partial=True)
+
+
+NodeUrl = Annotated[str, From(url_of)]
+WholeCluster = Annotated[Home, From(_whole_cluster)]
+PartialCluster = Annotated[Home, From(_partial_cluster)]
+DefaultCluster = Annotated[Home, From(_default_cluster)]
+"""For a command whose ``--node`` does not choose the node to contact."""
+Question = Callable[[str], bool]
+
+
+def always_ask(action: str) -> From:
+    """Provides a ``Question`` that even a script must answer, unless it gives ``--yes``."""
+
+    def question(yes: Yes = False) -> Question:
+        return lambda text: yes or _prompt(text, action)
+
+    return From(question)
+
+
+def _confirm_on_terminal(yes: Yes = False) -> Callable[[str], None]:
+    def confirm(question: str) -> None:
+        interactive = all(stream and stream.isatty() for stream in (sys.stdin, sys.stdout, sys.stderr))
+        if interactive and not yes and not _run_by_script() and not _prompt(question, "continue"):
+            raise CommandError("canceled; nothing was changed")
+
+    return confirm
+
+
+Confirm = Annotated[Callable[[str], None], From(_confirm_on_terminal)]
+"""Confirms a destructive step, unless a script runs the command. It raises ``CommandError`` if the user declines."""
+
+
+def _prompt(question: str, action: str) -> bool:
+    """Asks for confirmation. ``action`` appears in the ``CommandError`` (USAGE) that is raised if no answer can be read."""
     try:
         return typer.confirm(printable_lines(question), err=True)
     except typer.Abort as error:
-        raise CommandError(f"no answer; to {what} without confirmation use --yes", Exit.USAGE) from error
-
-
-def confirm_on_terminal(question: str, *, yes: bool) -> None:
-    """Confirms a destructive command, unless a script runs it. Raises ``CommandError`` if the user declines."""
-    interactive = all(stream and stream.isatty() for stream in (sys.stdin, sys.stdout, sys.stderr))
-    if interactive and not yes and not _run_by_script() and not confirm(question, "continue"):
-        raise CommandError("canceled; nothing was changed")
+        raise CommandError(f"no answer; to {action} without confirmation use --yes", Exit.USAGE) from error
 
 
 def _run_by_script() -> bool:

@@ -1,0 +1,209 @@
+"""The table of all commands: the function that implements each one, and its section in ``gitquorum --help``.
+
+A function's parameters are the command's arguments and options (``injection.py``), and its docstring is the help text.
+"""
+
+from typing import Any
+
+from node.command.lazy import LazyGroup
+
+LIKELY_MEANT = {
+    **dict.fromkeys(("list", "ls", "show", "check", "status"), "gitquorum backup verify FOLDER"),
+    "create": "gitquorum backup FOLDER",
+    "restore": "gitquorum restore FOLDER",
+    "help": "gitquorum backup --help",
+}
+"""Words that users may mistake for subcommands of ``backup``. Treating one as a folder would copy all repositories there."""
+
+
+class _BackupGroup(LazyGroup):
+    """``backup FOLDER`` is short for ``backup make FOLDER``."""
+
+    def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
+        if args and args[0] in LIKELY_MEANT:
+            ctx.fail(f"Did you mean: {LIKELY_MEANT[args[0]]}? For a folder of that name, write ./{args[0]}")
+        short = args and args[0] not in (*self.commands, "--help")
+        return super().parse_args(ctx, ["make", *args] if short else args)
+
+
+def _group(help_: str, cls: type[LazyGroup] = LazyGroup, /, **commands: str) -> LazyGroup:
+    """An underscore in a command's name stands for a hyphen, except at the end."""
+    return cls(help=help_, commands={name.rstrip("_").replace("_", "-"): entry for name, entry in commands.items()})
+
+
+_REPO = _group(
+    "Manage repositories and their permissions.",
+    create="repo.repositories:create",
+    fork="repo.repositories:fork",
+    import_="repo.importing.importing:import_",
+    mirror="repo.mirror:mirror",
+    list="repo.repositories:show_list",
+    show="repo.repositories:show",
+    where="repo.where:where",
+    recover="recovery.recover:recover",
+    access="access.settings:show",
+    grant="access.settings:grant",
+    edit="access.settings:edit_command",
+    outposts="repo.outposts:show",
+    conflicts="repo.outposts:conflicts",
+    protect="access.settings:protect",
+    job="access.jobs:job",
+    search="repo.search:search",
+    reflog="repo.undo:reflog",
+    restore_ref="repo.undo:restore_ref",
+    sweep="repo.sweep:sweep",
+    rename="repo.names:rename",
+    delete="repo.repositories:delete",
+    trash="repo.names:trash",
+    undelete="repo.names:undelete",
+    purge="repo.names:purge",
+)
+_NODE = _group(
+    "Add, drain and remove nodes. Changes need a node's private key, so run them on a node's machine.",
+    list="cluster.nodes:show_list",
+    add="cluster.nodes:add_node",
+    join="deploy.join:join",
+    drain="cluster.nodes:drain",
+    remove="cluster.nodes:remove",
+    replace="local.replace:replace_nodes",
+    update="cluster.nodes:update_node",
+    replicas="cluster.nodes:set_replicas",
+    read_replicas="cluster.nodes:set_read_replicas",
+    home="cluster.nodes:set_home",
+    reset="local.reset:reset",
+)
+SECTIONS: dict[str, dict[str, str | LazyGroup | None]] = {
+    "Get started": {
+        "up": "local.up:command",
+        "env": "local.shell:env",
+        "open": "cluster.browser:open_page",
+        "status": "cluster.status:status",
+        "down": "local.down:command",
+    },
+    "Use a remote cluster": {"login": "remote.login:login", "whoami": "remote.login:whoami", "logout": "remote.login:logout"},
+    "Work with repositories": {
+        "repo": _REPO,
+        "lfs": _group(
+            "Administer Git LFS files and locks. For daily work, use git lfs.", unlock="lfs:unlock", prune="lfs:prune"
+        ),
+        "hook": _group(
+            "Manage webhooks, which notify other services of repository changes.",
+            add="access.hooks:add",
+            list="access.hooks:show_list",
+            test="access.hooks:test",
+            remove="access.hooks:remove",
+            rotate="rotation.rotate:rotate_hook",
+        ),
+        "quota": _group(
+            "Limit the storage of repositories, accounts and groups.",
+            set="access.quotas:set_",
+            show="access.quotas:show",
+            list="access.quotas:show_list",
+        ),
+        "tx": _group("Show transactions.", show="cluster.transactions:show"),
+    },
+    "Manage access": {
+        "user": _group(
+            "Manage accounts for people and bots.",
+            add="access.users:add",
+            list="access.users:show_list",
+            edit="access.users:edit",
+            link="access.users:link",
+            unlink="access.users:unlink",
+            disable="access.users:disable",
+            enable="access.users:enable",
+            remove="access.users:remove",
+        ),
+        "group": _group(
+            "Manage groups. A member's role applies to all of the group's repositories.",
+            add="access.groups:add",
+            list="access.groups:show_list",
+            set="access.groups:set_member",
+            remove="access.groups:remove",
+        ),
+        "token": _group(
+            "Manage access tokens: your own, unless --user or --repo is given.",
+            create="access.tokens:create",
+            list="access.tokens:show_list",
+            rotate="access.tokens:rotate",
+            revoke="access.tokens:revoke_command",
+            operator="access.tokens:operator",
+        ),
+        "key": _group(
+            "Manage SSH keys: your own, unless --user or --repo is given.",
+            add="access.keys:add",
+            list="access.keys:show_list",
+            remove="access.keys:remove",
+        ),
+        "access": _group(
+            "Export, import and review accounts, groups and permissions.",
+            export="access.transfer:export",
+            import_="access.transfer:import_",
+            log="access.log:show",
+        ),
+        "audit": "audit.audit:audit",
+    },
+    "Deploy and upgrade": {
+        "init": "deploy.init:init",
+        "serve": None,  # ``node.__main__`` declares it, because this package may not import ``node.serve``
+        "node": _NODE,
+        "upgrade": _group(
+            "Show the versions of the nodes, and finish a rolling upgrade.",
+            status="cluster.upgrade:status",
+            finalize="cluster.upgrade:finalize",
+        ),
+        "node-key": "deploy.node_key:node_key",
+        "renew-certificate": "local.authority:renew",
+        "ca": _group("Rotate the cluster's own certificate authority.", rotate="rotation.rotate:rotate_ca"),
+        "ssh": _group(
+            "Show and rotate the cluster's SSH host keys.",
+            known_hosts="cluster.ssh:known_hosts",
+            rotate="rotation.rotate:rotate_ssh",
+        ),
+    },
+    "Diagnose": {
+        "doctor": "doctor.run:doctor",
+        "logs": "local.logs:show",
+        "selfcheck": "cluster.selfcheck:command",
+        "verify": "recovery.verify:verify",
+    },
+    "Back up and recover": {
+        "backup": _group(
+            "Save all repositories and accounts in a folder: gitquorum backup FOLDER --keep 30.",
+            _BackupGroup,
+            make="backup.backup:backup",
+            verify="backup.verify:verify",
+        ),
+        "restore": "backup.restore:restore",
+        "repair": "recovery.repair:repair",
+        "dataloss": "recovery.dataloss:dataloss",
+        "rejoin": "recovery.rejoin:rejoin",
+    },
+    "Test fault tolerance": {
+        "kill": "local.faults:kill",
+        "start": "local.faults:start",
+        "broker": _group(
+            "Kill and restart the cluster's own broker, to see how the nodes react.",
+            kill="local.faults:kill_broker",
+            start="local.faults:start_broker",
+        ),
+        "link": _group(
+            "Cut and restore the link between the regions of a local cluster (up --regions).",
+            cut="local.link:cut",
+            restore="local.link:restore",
+            show="local.link:show",
+        ),
+        "drill": "drill.drill:command",
+    },
+}
+
+
+class RootGroup(LazyGroup):
+    """``gitquorum`` itself, with the commands of ``SECTIONS``."""
+
+    def __init__(self, *, commands: dict[str, Any], **settings: Any) -> None:
+        table = {name: entry or commands[name] for section in SECTIONS.values() for name, entry in section.items()}
+        super().__init__(commands=table, **settings)
+
+    def section_of(self, name: str) -> str:
+        return next(title for title, section in SECTIONS.items() if name in section)

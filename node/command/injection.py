@@ -1,0 +1,61 @@
+"""Turns a plain function into a command, by supplying the parameters that do not come straight from the command line.
+
+A parameter annotated with ``From(function)`` gets the result of that function, whose own parameters become arguments and
+options of the command. ``Home`` and ``Output`` need no annotation. A parameter that may be ``None`` is optional.
+"""
+
+from collections.abc import Callable, Iterator
+from inspect import Parameter, Signature, signature
+from typing import Annotated, Any, get_args, get_origin
+
+from node.command.lazy import resume_collection
+from node.command.local.home import Home
+from node.command.options import Apply, At, From, Json, Yes, home_of
+from node.command.output import Output
+
+Function = Callable[..., object]
+_LAST = (Apply, Yes, At, Json)
+"""The shared options, in the order in which they end a command's help."""
+
+
+def callback_for(function: Function) -> Callable[..., None]:
+    """Returns a function whose signature has only what typer parses, and which calls ``function``."""
+
+    def callback(**given: Any) -> None:
+        resume_collection()
+        _call(function, given, {})
+
+    unique = {each.name: each for each in _parsed(function)}.values()
+    parameters = sorted(unique, key=lambda each: _LAST.index(each.annotation) if each.annotation in _LAST else -1)
+    callback.__signature__ = Signature(parameters)  # type: ignore[attr-defined]
+    callback.__annotations__ = {each.name: each.annotation for each in parameters}
+    callback.__doc__ = function.__doc__
+    return callback
+
+
+def _parsed(function: Function) -> Iterator[Parameter]:
+    for parameter in signature(function).parameters.values():
+        if source := _source(parameter):
+            yield from _parsed(source)
+        else:
+            optional = type(None) in get_args(getattr(parameter.annotation, "__origin__", None))
+            yield parameter.replace(kind=Parameter.KEYWORD_ONLY, default=None if optional else parameter.default)
+
+
+def _call(function: Function, given: dict[str, Any], results: dict[Function, object]) -> object:
+    """Calls each function only once, so that all parameters of a command refer to the same node."""
+    if function not in results:
+        sources = {name: _source(parameter) for name, parameter in signature(function).parameters.items()}
+        values = {name: _call(source, given, results) if source else given[name] for name, source in sources.items()}
+        results[function] = function(**values)
+    return results[function]
+
+
+def _source(parameter: Parameter) -> Function | None:
+    if get_origin(parameter.annotation) is Annotated:
+        return next((each.function for each in parameter.annotation.__metadata__ if isinstance(each, From)), None)
+    return home_of if parameter.annotation is Home else _output if parameter.annotation is Output else None
+
+
+def _output(as_json: Json = False) -> Output:
+    return Output(as_json)

@@ -1,0 +1,76 @@
+"""Command groups that import a command's module only when that command is used, so that every command starts quickly."""
+
+import ast
+import gc
+from collections import UserDict
+from copy import copy
+from functools import cache
+from importlib import import_module
+from pathlib import Path
+from typing import Any
+
+import typer
+from typer.core import TyperCommand, TyperGroup
+from typer.main import get_command
+
+
+class LazyGroup(TyperGroup):
+    """A group whose commands are given as ``module:function``, relative to this package, or as finished commands."""
+
+    def __init__(self, **settings: Any) -> None:
+        super().__init__(**settings | {"no_args_is_help": True, "rich_markup_mode": "rich"})
+        self._entries = self.commands = _Commands(self.commands)
+
+    def format_help(self, ctx: Any, formatter: Any) -> None:
+        """Lists the commands without importing them."""
+        listing = copy(self)
+        listing.commands = {
+            name: TyperCommand(name, help=_help_of(entry), rich_help_panel=self.section_of(name))
+            for name, entry in self._entries.data.items()
+        }
+        TyperGroup.format_help(listing, ctx, formatter)
+
+    def section_of(self, name: str) -> str | None:
+        """Returns the heading under which the help lists the command, if not the default one."""
+        return None
+
+
+def resume_collection() -> None:
+    """Turns garbage collection back on after the imports, and exempts everything loaded so far.
+
+    Modules live as long as the process. Scanning them costs a tenth of startup time, and later stalls a node's event loop.
+    """
+    if not gc.isenabled():
+        gc.freeze()
+        gc.enable()
+
+
+class _Commands(UserDict[str, Any]):
+    def __getitem__(self, name: str) -> Any:
+        if isinstance(entry := self.data[name], str):
+            return _load(name, entry)
+        entry.name = name
+        return entry
+
+
+def _load(name: str, entry: str) -> Any:
+    from node.command.injection import callback_for  # listing the commands does not need it
+
+    module, _, function = entry.partition(":")
+    app = typer.Typer(add_completion=False, rich_markup_mode="rich")
+    app.command(name)(callback_for(getattr(import_module(f"{__package__}.{module}"), function)))
+    return get_command(app)
+
+
+def _help_of(entry: str | TyperGroup) -> str | None:
+    if not isinstance(entry, str):
+        return entry.help
+    module, _, function = entry.partition(":")
+    return _docstrings(module)[function]
+
+
+@cache
+def _docstrings(module: str) -> dict[str, str | None]:
+    """Reads the docstrings of a module's functions from its source, which is much faster than importing it."""
+    source = Path(__file__).parent.joinpath(*module.split(".")).with_suffix(".py").read_bytes()
+    return {each.name: ast.get_docstring(each) for each in ast.parse(source).body if isinstance(each, ast.FunctionDef)}
