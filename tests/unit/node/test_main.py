@@ -13,9 +13,9 @@ import typer
 from structlog.testing import capture_logs
 
 import node.__main__ as command
+from node.command.commands import SECTIONS
 from node.command.doctor import disks, machine, nodes, running, settings
 from node.command.doctor.run import doctor
-from node.command.line.sections import SECTIONS
 from node.command.local import faults
 from node.command.local.home import ClusterNode, Home
 from node.command.local.init import init
@@ -91,9 +91,9 @@ def test_an_expected_failure_has_no_traceback(
 
 
 def test_every_command_has_help(capsys: pytest.CaptureFixture[str]) -> None:
-    names = list(command_names(command.app))
-    assert {"up", "env", "broker kill", "repo import", "tx show", "user add", "token operator", "access export"} <= set(names)
     built = typer.main.get_command(command.app)
+    names = list(command_names(built))
+    assert {"up", "env", "broker kill", "repo import", "tx show", "user add", "token operator", "access export"} <= set(names)
     for name in names:
         assert built.main([*name.split(), "--help"], standalone_mode=False) == Exit.OK
         assert "Usage:" in capsys.readouterr().out
@@ -107,12 +107,9 @@ def test_help_lists_every_command_under_a_task_and_begins_with_up(capsys):
     assert lines[headings["Get started"] + 1].split()[1] == "up"
 
 
-def command_names(app: typer.Typer, before: str = "") -> Iterator[str]:
-    for each in app.registered_commands:
-        yield before + (each.name or (each.callback.__name__.replace("_", "-") if each.callback else ""))
-    for inner in app.registered_groups:
-        assert inner.typer_instance is not None
-        yield from command_names(inner.typer_instance, f"{inner.name} ")
+def command_names(group, before=""):
+    for name, each in group.commands.items():
+        yield from command_names(each, f"{name} ") if hasattr(each, "commands") else [before + name]
 
 
 @pytest.mark.parametrize(
