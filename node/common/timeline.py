@@ -56,7 +56,7 @@ def picture(body: Body) -> Iterator[Row]:
     for step in steps(body):
         name = f"  {step.name}" if step.vote else step.name
         yield name, f"{step.ms:.1f} ms", _bar(step.at_ms, step.ms, total_ms), step.remark
-    yield "together", f"{total_ms:.1f} ms", "", ""
+    yield "total", f"{total_ms:.1f} ms", "", ""
 
 
 def _own_and_peers(body: Body) -> tuple[list[Body], list[Body]]:
@@ -95,8 +95,8 @@ def _parts(vote: Body, body: Body) -> dict[str, float]:
     if vote["held_ms"] is None:
         return {}
     disk_ms = vote["disk_ms"] or 0.0
-    way = {} if vote["node_id"] == body["node_id"] else {"way": max(0.0, vote["after_ms"] - vote["held_ms"])}
-    return {**way, "disk": disk_ms, "work": max(0.0, vote["held_ms"] - disk_ms)}
+    transit = {} if vote["node_id"] == body["node_id"] else {"transit": max(0.0, vote["after_ms"] - vote["held_ms"])}
+    return {**transit, "disk": disk_ms, "work": max(0.0, vote["held_ms"] - disk_ms)}
 
 
 def causes(body: Body) -> list[str]:
@@ -138,6 +138,6 @@ def _cause(vote: Body, body: Body) -> str:
     name, ms = max(parts.items(), key=lambda part: part[1])
     if name == "disk":
         return f": its disk took {ms:.0f} ms"
-    if name == "way":
+    if name == "transit":
         return f": the round trip to {node} took {ms:.0f} ms (network, broker, or a node too busy to read its messages)"
     return f": its own work took {ms:.0f} ms (it was catching up, fetching objects, or short of CPU time)"

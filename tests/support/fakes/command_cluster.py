@@ -13,7 +13,7 @@ from node.command.local.home import ClusterNode, Home
 from node.command.output import Output
 from tests.support.cluster.harness import free_port_range
 
-FAKE = Path(__file__).with_name("fake_node.py")
+FAKE = Path(__file__).with_name("node_process.py")
 
 
 class Recorder(Output):

@@ -67,11 +67,11 @@ async def test_the_timeline_has_every_phase_and_they_add_up_to_the_total() -> No
         assert list(timeline.picture(body))[3:] == [
             ("prepare", "10.0 ms", "█" * 10, ""),
             ("  node-1", "3.0 ms", "█" * 3, "disk 3.0 ms, work 0.0 ms"),
-            ("  node-2", "7.0 ms", " " * 3 + "█" * 7, "way 2.0 ms, disk 5.0 ms, work 0.0 ms"),
-            ("  node-3", "27.0 ms", " " * 3 + "█" * 27, "way 2.0 ms, disk 25.0 ms, work 0.0 ms; delayed only the answer"),
+            ("  node-2", "7.0 ms", " " * 3 + "█" * 7, "transit 2.0 ms, disk 5.0 ms, work 0.0 ms"),
+            ("  node-3", "27.0 ms", " " * 3 + "█" * 27, "transit 2.0 ms, disk 25.0 ms, work 0.0 ms; delayed only the answer"),
             ("decide", "0.0 ms", " " * 10 + "█", ""),
             ("answer", "20.0 ms", " " * 10 + "█" * 20, ""),
-            ("together", "30.0 ms", "", ""),
+            ("total", "30.0 ms", "", ""),
         ]
 
 
