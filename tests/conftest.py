@@ -33,7 +33,12 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 
 
 def pytest_configure() -> None:
-    """Uses plain tracebacks. By default structlog prints every local variable of every frame, which takes half a minute."""
+    """Keeps temporary folders in memory if there is room, because most tests would otherwise wait for fsync. Uses plain
+    tracebacks: by default structlog prints every local variable of every frame, which takes half a minute."""
+    if os.path.isdir("/dev/shm") and "TMPDIR" not in os.environ:
+        memory = os.statvfs("/dev/shm")
+        if memory.f_bavail * memory.f_frsize > 8 * 1024**3 and not memory.f_flag & os.ST_NOEXEC:
+            os.environ.setdefault("PYTEST_DEBUG_TEMPROOT", "/dev/shm")
     processors = structlog.get_config()["processors"]
     console = structlog.dev.ConsoleRenderer(exception_formatter=structlog.dev.plain_traceback)
     structlog.configure(processors=[*processors[:-1], console])
@@ -51,6 +56,16 @@ def pytest_collection() -> Iterator[None]:
 
 
 # ---------------------------------------------------------------- side by side
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_make_collect_report(collector: pytest.Collector) -> Iterator[None]:
+    """Lets one process at a time import a test module, so that the others find it compiled."""
+    if not isinstance(collector, pytest.Module):
+        return (yield)
+    with collector.path.open() as file:
+        fcntl.flock(file, fcntl.LOCK_EX)
+        return (yield)
 
 
 @pytest.hookimpl(trylast=True)
