@@ -59,10 +59,11 @@ from api.sub_path import SubPath
 from api.web.app import Web
 from node.common.platform.machine import Sampler
 from node.config import Config
+from node.maintenance.repair.scrub import Scrub
+from node.membership.membership import Membership
 from node.peers.partition import Isolation
-from node.ports.maintenance import IntegrityCheck, Rejoins
-from node.ports.service import Service
 from node.ports.transport import DirectEndpoint
+from node.services import Service
 from node.workers.pool import Workers
 
 VERSION = "1.0.0"
@@ -81,8 +82,8 @@ def create_app(
     smart_http: ASGIApp | None = None,
     web: Web | None = None,
     rest_workers: Workers | None = None,
-    integrity: IntegrityCheck | None = None,
-    rejoins: Rejoins | None = None,
+    integrity: Scrub | None = None,
+    rejoins: Membership | None = None,
     exchange_keys: Exchange | None = None,
     isolation: Isolation | None = None,
     request_log: RequestLog | None = None,

@@ -21,10 +21,10 @@ from api.request_log import log_entry_of
 from node.access import rules
 from node.access.rules import ANONYMOUS, CLUSTER, SELF, Credential, Decision, Right, Ruling, Target, Who, right_of
 from node.ports.errors import AccessRefused
-from node.ports.routing import require_local
-from node.ports.service import AccessControl
 from node.protocol.model.ids import RepoId
 from node.protocol.model.names import RepositoryName
+from node.service.access.authorizer import Access
+from node.service.routing import require_local
 
 
 class On(Enum):
@@ -149,7 +149,7 @@ class Authorizer:
     """Authorizes a request and stores ``by`` and ``who`` in its state. Every REST route depends on it."""
 
     def __init__(
-        self, access: Callable[[], AccessControl], rate_limiter: RateLimiter, routes: Mapping[tuple[str, str], Needs] = ROUTES
+        self, access: Callable[[], Access], rate_limiter: RateLimiter, routes: Mapping[tuple[str, str], Needs] = ROUTES
     ) -> None:
         self._routes = routes
         self._access = access
@@ -183,7 +183,7 @@ class Authorizer:
 
 
 async def admitted(
-    access: AccessControl,
+    access: Access,
     by: Credential,
     right: Right,
     on: Target,
@@ -216,7 +216,7 @@ async def admitted(
     return who
 
 
-def note(access: AccessControl, who: Who, what: str, repository: str, scope: Scope, *, reads: bool) -> None:
+def note(access: Access, who: Who, what: str, repository: str, scope: Scope, *, reads: bool) -> None:
     """Logs every operator request, and reads of non-public repositories, which no history records."""
     if access.open:
         return
@@ -232,7 +232,7 @@ def note(access: AccessControl, who: Who, what: str, repository: str, scope: Sco
         )
 
 
-async def visitor(access: AccessControl, credential: Credential) -> Who:
+async def visitor(access: Access, credential: Credential) -> Who:
     """Identifies the caller of an open route: the holder of a valid credential, or ``ANONYMOUS``.
 
     Raises:
@@ -246,14 +246,14 @@ async def visitor(access: AccessControl, credential: Credential) -> Who:
     return decision.who
 
 
-async def sees_all(access: AccessControl, credential: Credential) -> bool:
+async def sees_all(access: Access, credential: Credential) -> bool:
     """Whether to show the cluster's state. A request without a credential never waits: it must work on a cut-off node."""
     if credential == Credential() and not access.open:
         return False
     return (await access.decide(credential, Right.ADMIN)).answer is Ruling.ALLOWED
 
 
-def is_admin(access: AccessControl, request: Request) -> bool:
+def is_admin(access: Access, request: Request) -> bool:
     """Whether the admitted caller is also a cluster admin."""
     return right_of(access.snapshot, request.state.who, CLUSTER) >= Right.ADMIN
 
@@ -270,7 +270,7 @@ def named(request: Request) -> RepositoryName:
     return resolved or RepositoryName.parse("{owner}/{repo}".format_map(request.path_params))
 
 
-def client_of(access: AccessControl, who: Who, scope: Scope) -> str:
+def client_of(access: Access, who: Who, scope: Scope) -> str:
     """Returns the key for fair scheduling: an account, a repository's token, or an anonymous client's address. An open cluster
     uses no address, because all its clients are anonymous and on this machine."""
     address = scope.get("client")

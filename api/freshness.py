@@ -14,9 +14,9 @@ from dataclasses import dataclass
 
 from api.problems import problem
 from node.config import CONSISTENCIES, Config, check_consistency
-from node.ports.routing import current
-from node.ports.service import Bounded, Consistency, ReadConsistency
 from node.protocol.model.ids import Position
+from node.service.read.reads import Bounded, Consistency, ReadConsistency
+from node.service.routing import current
 
 CONSISTENCY_HEADER = "X-Gitquorum-Consistency"
 MIN_VERSION_HEADER = "X-Gitquorum-Min-Version"

@@ -4,8 +4,8 @@ from starlette.types import Scope
 
 from api.freshness import CONSISTENCY_HEADER, MIN_VERSION_HEADER
 from node.catalog.repositories import Resolved
-from node.ports.service import AccessControl
 from node.protocol.model.names import RepositoryName
+from node.service.access.authorizer import Access
 
 _NATIVE = frozenset(f"/repos/{{owner}}/{{repo}}/{part}" for part in ("refs", "commits", "search", "conflicts"))
 _GITHUB = "/api/v3/repos/{owner}/{repo}/"
@@ -17,7 +17,7 @@ def has_outpost_route(path: str) -> bool:
     return path in _NATIVE or (path.startswith(_GITHUB) and path != f"{_GITHUB}forks")
 
 
-def nearest(access: AccessControl, name: RepositoryName, scope: Scope) -> RepositoryName:
+def nearest(access: Access, name: RepositoryName, scope: Scope) -> RepositoryName:
     """Returns the repository to use. A request for a linearizable or bounded read, or for a minimum version, uses the home."""
     if not (isinstance(name, Resolved) and name.has_outposts):
         return name

@@ -16,7 +16,7 @@ from api.rest.tagged import TaggedRoute
 from api.web.contents import QUERY_LENGTH_MAX
 from api.web.revisions import rev_of
 from node.ports.errors import FetchFailed
-from node.ports.service import Service
+from node.services import Service
 from node.workers.links import PATH_LENGTH_MAX
 from node.workers.objects.calls import Search
 from node.workers.pool import Workers
@@ -84,7 +84,7 @@ class SearchRoutes:
         if self._workers is None:
             raise problem("no-such-path", "This node does not serve the contents of repositories.")
         contents, client = self._service.contents, client_of(self._service.access, request.state.who, request.scope)
-        register = await self._service.read(name, fresh.consistency, fresh.at_least, client=client)
+        register = await self._service.reads.read(name, fresh.consistency, fresh.at_least, client=client)
         folder, at = await contents.folder(register), rev_of(register, rev)
         target = str(folder.path), folder.copy, at.word, at.oid, path.strip("/")
         result = await self._workers.run(

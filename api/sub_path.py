@@ -16,7 +16,7 @@ from starlette.types import Message, Scope, Send
 from api.addresses import REST_ROOTS
 from node.access.records import SYSTEM
 from node.config import Config
-from node.ports.service import Service
+from node.services import Service
 
 _ROUTES = REST_ROOTS | {"-"}
 

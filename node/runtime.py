@@ -1,10 +1,11 @@
-"""A running node: builds its components, starts them in order (``start``), and ends every task (``stop``).
+"""The composition root: builds a node's components, starts them in order (``start``), and ends every task (``stop``).
 
-``replica/host.py`` performs one repository's effects, ``service/cluster/peer_requests.py`` answers other nodes, ``services.py``
-the API.
+``serve.py`` supplies the adapters. ``replica/host.py`` performs one repository's effects, ``service/cluster/peer_requests.py``
+answers other nodes, and ``services.py`` lists what the API calls.
 """
 
 import asyncio
+from collections.abc import Collection
 from contextlib import AsyncExitStack
 
 import structlog
@@ -29,6 +30,10 @@ from node.maintenance.repair.replica_check import ReplicaChecker
 from node.maintenance.repair.scrub import Scrub
 from node.membership.membership import Membership
 from node.membership.node_list import NodeListKeeper
+from node.outposts.carrier import Carrier
+from node.outposts.reconciler import ReconcilerServices
+from node.outposts.scheduler import Scheduler
+from node.outposts.service import OutpostService
 from node.peers.catalog import Catalog
 from node.peers.epochs import SeenEpochs
 from node.peers.fencing import Fence
@@ -46,17 +51,17 @@ from node.ports.hooks import HookEdges
 from node.ports.identity import ShowVoucher
 from node.ports.journal import Journal
 from node.ports.large_files import Bucket
-from node.ports.nodes import Probe
 from node.ports.objects import ObjectStore
 from node.ports.system import Clock, Entropy, Signer, StampFile
 from node.ports.transport import Direct, Transport
 from node.protocol.messages import Ping, Pong
-from node.protocol.model.ids import NodeId
+from node.protocol.model.ids import NodeId, RefName
 from node.protocol.recovery.epochs import MemberState
+from node.recovery.recoverer import RecoveryService
 from node.replica.alarms import Alarms
-from node.replica.context import Context
 from node.replica.damage_signs import DamageSigns
 from node.replica.dirty_set import DirtySet
+from node.replica.parts import ClusterView, Environment, NodeActivity, Storage
 from node.replica.registry import Registry
 from node.replica.transactions.lookup import Records
 from node.replica.transactions.recorder import Transactions
@@ -66,13 +71,34 @@ from node.replica.transfer.file_copies import FileCopies
 from node.replica.transfer.moves import Transfers
 from node.replica.transfer.relay import Relays
 from node.service.access.authorizer import Access
-from node.service.cluster.nodes import NodeService
+from node.service.admin.access_edits import AccessEdits
+from node.service.admin.access_log import AccessLogReader
+from node.service.admin.hooks import HookService
+from node.service.admin.lists import ListWriter
+from node.service.cluster.nodes import NodeService, Probe
 from node.service.cluster.overview import NodeOverview
 from node.service.cluster.peer_requests import PeerService
 from node.service.cluster.shared_keys import SharedKeyService
 from node.service.cluster.status import NodeStatus
 from node.service.disk import Disk
-from node.services import ClientService
+from node.service.lfs.files import LargeFileService
+from node.service.lfs.locks import LockService
+from node.service.read.bundles import BundleCache
+from node.service.read.contents import RepositoryContents
+from node.service.read.directory import Directory
+from node.service.read.inspector import Inspector
+from node.service.read.reads import Reads
+from node.service.read.shared_fetches import Fetches
+from node.service.read.upload_pack import FetchService
+from node.service.repositories.fork import Forks
+from node.service.repositories.names import NameService
+from node.service.repositories.snapshots import NodeSnapshots
+from node.service.routing import NodeRouting
+from node.service.write.outcomes import Outcomes
+from node.service.write.push import Pushes
+from node.service.write.quotas import QuotaService
+from node.service.write.writes import Writes
+from node.services import Service
 from node.telemetry.readings import Readings
 from node.telemetry.traces import Traces
 
@@ -116,70 +142,56 @@ class Runtime:
         requests itself and must share it. The runtime only monitors ``certificate``, and compares ``host_keys`` with peers'."""
         self._host_keys = host_keys
         self._bucket = bucket
-        self._tasks = Tasks()
+        self._tasks = tasks = Tasks()
         self._supervisor = supervisor = Supervisor(clock)
         self.journal_abandoned = asyncio.Event()
         """Set when the journal is gone and no longer in use. ``serve.py`` then starts over with a new one."""
+
+        # The basic parts.
+        self.env = env = Environment(config, clock, entropy, signer, Faults(config.fault_points))
+        self.storage = storage = Storage(journal, store, Fence(), DamageSigns(), DirtySet(config.join_packs), asyncio.Event())
         self._disk = disk = Disk(config, journal, store)
         self.nodes = nodes = nodes or Nodes(config)
-        peers = Peers(
-            config,
-            nodes,
-            clock,
-            direct,
-            transport,
-            journal,
-            epochs,
-            budget or RetryBudget(clock),
-            supervisor,
-            fallback,
-            identity,
-        )
+        budget = budget or RetryBudget(clock)
+        peers = Peers(config, nodes, clock, direct, transport, journal, epochs, budget, supervisor, fallback, identity)
+        majority, catalog = Majority(config.me, peers, clock), Catalog(nodes)
+        locator, outposts = Locator(config, peers, nodes, catalog), OutpostView(config, peers, catalog)
+        self.cluster = cluster = ClusterView(nodes, peers, majority, catalog, locator, outposts)
+        self.traces = traces = Traces(env, journal)
         report = Report(debug=config.log_level == "debug")
-        transfers = Transfers(config.move_bytes_per_s, clock)
-        self._context = context = Context(
-            config,
-            clock,
-            entropy,
-            signer,
-            journal,
-            store,
-            nodes,
-            peers,
-            Majority(config.me, peers, clock),
-            Fence(),
-            Transactions(journal, clock, report),
-            Alarms(),
-            Faults(config.fault_points),
-            DamageSigns(),
-            report,
-            transfers,
-            DirtySet(config.join_packs),
-            FileCopies(config, peers, store.files, transfers),
-            catalog := Catalog(nodes),
-            Locator(config, peers, nodes, catalog),
-            OutpostView(config, peers, nodes, catalog),
-        )
-        self._registry = registry = Registry(context)
-        self.membership = Membership(context, registry, self._tasks, show_voucher, grace_s)
-        checker = ReplicaChecker(context, registry)
-        self._reconciler = reconciler = LfsReconciler(context)
-        self.integrity = Scrub(context, registry, checker, Repair(context, registry, checker, self.membership), reconciler)
-        context.fence.components.append(self)
-        self.read_repair = ReadRepair(context, registry, checker, self.integrity)
-        self.anti_entropy = AntiEntropy(context, registry, self.membership, self._tasks)
-        self._backfill = backfill = Backfill(context, registry)
-        self._old_history = HistoryCompaction(context, registry)
-        self._access = access = Access(context, registry, self.read_repair, access_stamp)
-        self.hooks = sender = Sender(context, registry, access, access.changed, hooks)
-        copies = IncomingCopies(context, registry, sender.copy_marks, self._tasks)
-        read_replicas = ReadReplicas(context, registry, copies)
-        self._lag_detector = LagDetector(peers, registry, read_replicas, journal.followed, clock, self._tasks)
+        transactions = Transactions(journal, clock, report, traces.add if config.otlp_url else None)
+        transfers = Transfers(config.move_bytes_per_s, clock, transactions)
+        files = FileCopies(config, peers, store.files, transfers)
+        self.activity = activity = NodeActivity(transactions, transfers, files, report, Alarms())
+
+        # Replicas, membership and repair.
+        self._registry = registry = Registry(env, storage, cluster, activity)
+        records = Records(journal, peers, transactions)
+        distributor, relays = Distributor(env, cluster), Relays(config, store, cluster, files)
+        self.membership = membership = Membership(env, storage, cluster, activity, registry, tasks, show_voucher, grace_s)
+        checker = ReplicaChecker(env, storage, registry)
+        repair = Repair(env, storage, cluster, activity.alarms, registry, checker, membership)
+        self._reconciler = reconciler = LfsReconciler(env, storage, files)
+        self.integrity = scrub = Scrub(env, storage, catalog, activity.alarms, registry, checker, repair, reconciler)
+        self.read_repair = read_repair = ReadRepair(clock, storage, registry, checker, scrub)
+        self.anti_entropy = anti_entropy = AntiEntropy(env, journal, cluster, registry, membership, tasks)
+        self._backfill = backfill = Backfill(env, storage, cluster, transfers, registry)
+
+        # Access rights, webhooks and placement.
+        access = Access(env, storage, cluster, registry, read_repair, access_stamp)
+        self.hooks = sender = Sender(env, storage, cluster, registry, access, access.changed, hooks)
+        copies = IncomingCopies(env, storage, activity, registry, sender.copy_marks, tasks)
+        read_replicas = ReadReplicas(config, cluster, transfers, registry, copies)
+        self.rebalancer = Rebalancer(env, storage, cluster, activity, registry, read_replicas)
+        self._lag_detector = lag_detector = LagDetector(peers, registry, read_replicas, journal.followed, clock, tasks)
         self.status = status = NodeStatus(
-            context,
-            self.membership,
+            env,
+            storage,
+            cluster,
+            activity,
+            membership,
             disk,
-            self.integrity,
+            scrub,
             access,
             supervisor,
             certificate,
@@ -188,85 +200,126 @@ class Runtime:
             reconciler,
             bucket,
             backfill,
-            self._lag_detector,
+            lag_detector,
         )
-        records, distributor, relays = Records(context), Distributor(context), Relays(context)
-        usage = Usage(context, self._tasks)
-        self._overview = overview = NodeOverview(context, registry, records, disk, usage)
-        self._node_list = NodeListKeeper(context)
-        self.shared_keys = SharedKeyService(config, nodes, signer, self._node_list)
+
+        # The services for clients.
+        reads = Reads(env, cluster, registry, read_repair)
+        fetches = Fetches(config.fetches_max, clock, store, config.free_bytes_min)
+        contents = RepositoryContents(env, storage, cluster, registry, read_repair, fetches)
+        writes = Writes(env, storage, cluster, transactions, registry, records, disk, read_repair, reads, access)
+        quotas = QuotaService(clock, storage, cluster, access)
+        pushes = Pushes(env, storage, catalog, registry, distributor, disk, read_repair, reads, writes, access, quotas)
+        self._list_writer = writer = ListWriter(env, storage, cluster, access, reads, writes, pushes)
+        issuers = [issuer.name for issuer in config.issuers]
+        edits = AccessEdits(access, reads, writes, writer, issuers, sender.exchange, journal.levels)
+        names = NameService(env, cluster, access, reads, writes, edits, writer, quotas)
+        carrier = Carrier(env, store, files, registry, distributor, relays, writes, pushes)
+        for_outposts = ReconcilerServices(registry, access, reads, carrier, pushes.protector, names.transitions)
+        self._outpost_scheduler = scheduler = Scheduler(env, storage, cluster, for_outposts)
+        self._node_list = node_list = NodeListKeeper(env, storage.fence, cluster, writer)
+        self.shared_keys = SharedKeyService(config, nodes, signer, node_list)
+        usage = Usage(clock, storage, tasks)
         probe = probe or (lambda node, _: peers.request(node, Ping(), timeout_s=config.suspect_after_s))
-        self.service = ClientService(
-            context,
-            registry,
-            records,
-            distributor,
-            disk,
-            self.read_repair,
-            access,
-            status,
-            sender,
-            overview,
-            relays,
-            bucket,
-            self.membership.upgrade,
-            NodeService(context, self._node_list, disk, status, probe),
+        self.service = service = Service(
+            status=status,
+            access=access,
+            routing=NodeRouting(env, storage.fence, cluster, transfers, registry, writes.limiter, disk),
+            reads=reads,
+            fetches=FetchService(store, registry, read_repair, fetches),
+            bundles=BundleCache(env, store, nodes, registry, contents, read_repair),
+            contents=contents,
+            directory=Directory(env, storage, cluster, registry),
+            inspector=Inspector(config, storage, cluster, registry, reads),
+            writes=writes,
+            pushes=pushes,
+            outcomes=Outcomes(env, journal, cluster, registry, records, access, reads.limiter),
+            quotas=quotas,
+            files=LargeFileService(env, storage, cluster, files, relays, bucket, disk, writes, access, quotas),
+            locks=LockService(env, reads, writes, access),
+            names=names,
+            forks=Forks(env, storage, catalog, registry, distributor, reads, writes, access, names, quotas),
+            snapshots=NodeSnapshots(env, storage, cluster, transfers, registry, reads, writes),
+            edits=edits,
+            access_log=AccessLogReader(journal, registry, reads),
+            hooks=HookService(clock, cluster, access, edits, sender),
+            overview=NodeOverview(env, journal, cluster, activity, registry, records, disk, usage),
+            nodes=NodeService(env, storage, cluster, transfers, writer, node_list, disk, status, probe),
+            upgrade=membership.upgrade,
+            outposts=OutpostService(entropy, cluster, access, writer, names.transitions, scheduler),
+            recovery=RecoveryService(env, storage, cluster, transfers, registry, access, reads, writes, writer, carrier),
         )
-        replacing = PackReplacement(context, registry, distributor)
-        self._packing = packing = PackScheduler(context, registry, replacing, self.service.writes.limiter, self._tasks)
-        self.rebalancer = Rebalancer(context, registry, read_replicas)
-        transfers.clients_wait = lambda: context.transactions.clients_wait
+
+        # Housekeeping, the service for peers, and the metrics.
+        self._old_history = HistoryCompaction(env, journal, peers, report, registry)
+        replacing = PackReplacement(env, storage, cluster, registry, distributor)
+        self._packing = packing = PackScheduler(env, storage, cluster, report, registry, replacing, writes.limiter, tasks)
         self.serving = PeerService(
-            context,
+            env,
+            storage,
+            cluster,
+            activity,
             disk,
             registry,
             records,
             distributor,
             relays,
             packing,
-            self.membership,
-            self.anti_entropy,
+            membership,
+            anti_entropy,
             sender,
             copies,
             read_replicas,
             status,
-            self._tasks,
+            tasks,
             host_keys,
         )
-        self.traces = Traces(context)
-        if config.otlp_url:
-            context.transactions.on_end = self.traces.add
         self.readings = Readings(
-            context,
+            env,
+            storage,
+            cluster,
+            activity,
             status,
-            self.membership,
+            membership,
             registry,
             access,
-            self.service,
+            service,
             disk,
-            self.integrity,
+            scrub,
             usage,
             certificate,
             sender,
-            self.traces,
+            traces,
             reconciler,
             backfill,
         )
+        self._subscribe()
+
+    def _subscribe(self) -> None:
+        """Makes every connection by which a basic part calls one that is built on it. Subscribers are called in this order."""
+        peers, catalog, registry, restorer = self.cluster.peers, self.cluster.catalog, self._registry, self.membership.restorer
+        fenced = registry, restorer, self._reconciler, self.integrity, self, self._backfill, self.rebalancer
+        self.storage.fence.subscribe(self.membership, restorer, *fenced)
+        for follower in peers, self.membership.upgrade, self._node_list, self._outpost_scheduler, self.rebalancer:
+            self.nodes.subscribe(follower.on_nodes_changed)
+        catalog.source = self.service.access
+        catalog.listeners.append(self._on_lists_changed)
+        self.cluster.locator.answer = self.service.directory.locations
         peers.on_pong = self._on_pong
-        peers.heartbeats.since = self._lag_detector.since
         peers.on_change = lambda: registry.suspect(peers.suspected)
+        peers.heartbeats.since = self._lag_detector.since
 
     async def start(self) -> None:
         """Replay the journal, remove leftovers, connect, and contact the peers. Earlier doubts are then settled. A rejoining
         node replays its journal only after restoring it. Raises ``StorageError``."""
-        if self._context.journal.epochs.member_record.state is not MemberState.REJOINING:
+        if self.storage.journal.epochs.member_record.state is not MemberState.REJOINING:
             await self._registry.replay_once()
-        peers, spawn, supervisor = self._context.peers, self._tasks.spawn, self._supervisor.run
+        peers, spawn, supervisor = self.cluster.peers, self._tasks.spawn, self._supervisor.run
         await peers.outbox.start(self.serving)
         spawn(peers.heartbeats.run())
         spawn(supervisor("the transport monitor", peers.watch_transport))
         spawn(supervisor("the saving of peers' epochs", peers.epochs.run))
-        spawn(supervisor("the refresh of access rights", self._access.run))
+        spawn(supervisor("the refresh of access rights", self.service.access.run))
         spawn(supervisor("the list of repositories", self.service.names.transitions.run))
         spawn(supervisor("the disk monitor", self._watch_disk))
         spawn(supervisor("the journal file monitor", self._watch_journal))
@@ -284,35 +337,35 @@ class Runtime:
         spawn(supervisor("the download of large files", self._reconciler.fetch))
         spawn(supervisor("the large file scrub", self._reconciler.scrub))
         spawn(supervisor("the bucket monitor", self.service.files.check_bucket))
-        spawn(supervisor("the outposts", self.service.outposts.run))
+        spawn(supervisor("the outposts", self._outpost_scheduler.run))
         spawn(supervisor("the webhooks", self.hooks.run))
-        if self._context.config.otlp_url:
+        if self.env.config.otlp_url:
             spawn(supervisor("the traces", self.traces.run))
         await self.membership.start()
         self.status.started = True
-        identity = self._context.journal.identity
+        identity = self.storage.journal.identity
         log.info("node started", node=identity.node, transport=peers.transport.name, journal=identity.journal)
 
     async def stop(self) -> None:
         """Stop taking requests, end every task, close the journal last, even if a step fails."""
         self.status.started = False
-        context = self._context
         async with AsyncExitStack() as stack:
-            stack.push_async_callback(context.journal.close)
-            stack.push_async_callback(context.store.close)
-            stack.push_async_callback(context.peers.stop)
+            stack.push_async_callback(self.storage.journal.close)
+            stack.push_async_callback(self.storage.store.close)
+            stack.push_async_callback(self.cluster.peers.stop)
             if self._bucket is not None:
                 stack.push_async_callback(self._bucket.close)
-            stack.push_async_callback(context.files.close)
+            stack.push_async_callback(self.activity.files.close)
             stack.push_async_callback(self._registry.close)
             stack.push_async_callback(self.membership.close)
             stack.push_async_callback(self.read_repair.close)
-            stack.push_async_callback(self.service.close)
-            stack.push_async_callback(self._access.close)
-            stack.push_async_callback(context.majority.close)
+            stack.push_async_callback(self.service.bundles.close)
+            stack.push_async_callback(self.service.fetches.shared.close)
+            stack.push_async_callback(self.service.access.close)
+            stack.push_async_callback(self.cluster.majority.close)
             stack.push_async_callback(self.hooks.close)
             stack.push_async_callback(self._tasks.end)
-            await context.peers.outbox.stop()
+            await self.cluster.peers.outbox.stop()
 
     def rejoin(self, reason: str) -> None:
         """Start rejoining, because the journal has lost writes. The node fences itself and restores its state (R4)."""
@@ -320,7 +373,7 @@ class Runtime:
 
     async def leave(self, reason: str) -> None:
         """Clear all alarms, since rejoining restores every replica (R4). A problem that persists raises a new alarm."""
-        self._context.alarms.clear()
+        self.activity.alarms.clear()
 
     def enter(self) -> None:
         """Do nothing: the runtime has no work to resume when the fence is lifted."""
@@ -341,19 +394,25 @@ class Runtime:
         log.error("disk failed", reason=self._disk.failed)
 
     async def _watch_journal(self) -> None:
-        journal = self._context.journal
+        journal = self.storage.journal
         while not journal.gone:
             await asyncio.sleep(JOURNAL_WATCH_S)
             await journal.check_gone()
         if await self.membership.abandon_journal():
             self.journal_abandoned.set()
 
+    def _on_lists_changed(self, tags: Collection[RefName]) -> None:
+        self._node_list.on_lists_changed()
+        self._list_writer.on_lists_changed()
+        self._outpost_scheduler.on_lists_changed(tags)
+        self.rebalancer.enter()
+
     def _on_pong(self, peer: NodeId, pong: Pong) -> None:
         self.membership.on_heartbeat(peer, pong)
         self._node_list.pongs[peer] = pong
-        self._context.outposts.heard[peer] = pong.outposts or ()
+        self.cluster.outposts.heard[peer] = pong.outposts or ()
         self.hooks.exchange.versions[peer] = pong.version
-        self._overview.free_bytes[peer] = pong.free_bytes
+        self.service.overview.free_bytes[peer] = pong.free_bytes
         if self._host_keys is not None:
             self._host_keys.peers[peer] = pong.host_keys
         self._lag_detector.on_pong(peer, pong)

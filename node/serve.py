@@ -342,7 +342,7 @@ def _keyring(config: Config) -> Keyring:
 
 
 async def _probe(config: Config, own: Keyring, epochs: SeenEpochs, node: NodeId, record: NodeRecord) -> Pong:
-    """Implements ``ports.Probe``, with its own keys and connection so that a wrong address disturbs nothing."""
+    """Implements ``Probe``, with its own keys and connection so that a wrong address disturbs nothing."""
     signer = Keyring(config.me, own.private, {config.me: [public_text(own.private)], node: record.public_keys})
     mutual = None if config.mutual_tls == "off" else PeerTls(signer.private, signer.public_keys)
     peers = HttpPeers(Codec(config.signed_cluster, config.me, signer, epochs), {node: record.url}, mutual=mutual)

@@ -27,8 +27,8 @@ from api.request_log import log_entry_of
 from api.server.connection import RELAYED
 from node.config import Config
 from node.ports.errors import ReadUnavailable
-from node.ports.routing import Elsewhere, RoutedRequest
 from node.protocol.model.ids import RepoId
+from node.service.routing import Elsewhere, RoutedRequest
 
 KEPT_BYTES_MAX = 64 * 1024
 
@@ -86,7 +86,7 @@ class HttpForwarding:
 
     def unwrap(self, scope: Scope, receive: Receive, send: Send) -> tuple[Scope, Receive, Send]:
         """Restores the client's original request from one that a peer has forwarded. Raises ``Problem``."""
-        request, signed = self._upstream.accept(scope)
+        request, txn, signed = self._upstream.accept(scope)
         context = msgspec.json.decode(signed, type=_Context)
         request.repository, request.consistency = context.repository, context.consistency
         headers = [pair for pair in scope["headers"] if pair[0] != b"host"]
@@ -114,7 +114,7 @@ class HttpForwarding:
             "path": scope["path"].removeprefix(_HTTP),
             "raw_path": scope["raw_path"].partition(_HTTP.encode())[2],
             "headers": headers,
-            "state": {},
+            "state": {"txn": txn},
             "forwarded": request,
         }
         return original, receive_body, send_answer

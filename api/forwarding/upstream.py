@@ -23,8 +23,8 @@ from yarl import URL
 from api.problems import problem
 from api.request_log import log_entry_of
 from node.ports.errors import ReadUnavailable
-from node.ports.routing import RoutedRequest, Routing
 from node.protocol.model.ids import NodeId, RepoId, TxnId
+from node.service.routing import NodeRouting, RoutedRequest
 
 PATH = "/replicate/forward/"
 CONTEXT_HEADER, SIGNATURE_HEADER = "x-gitquorum-forwarded", "x-gitquorum-signature"
@@ -76,7 +76,7 @@ class Outgoing:
 class Upstream:
     """This node's connections for forwarding. There is at most one for each client request."""
 
-    def __init__(self, routing: Routing, tls: Callable[[NodeId], ssl.SSLContext | None]) -> None:
+    def __init__(self, routing: NodeRouting, tls: Callable[[NodeId], ssl.SSLContext | None]) -> None:
         self.routing = routing
         self._tls = tls
         self._sessions: dict[bool, aiohttp.ClientSession] = {}
@@ -125,15 +125,16 @@ class Upstream:
         if last is not None:
             yield _Attempt(self.routing, last, request, offer=False)
 
-    def accept(self, scope: Scope) -> tuple[RoutedRequest, bytes]:
-        """Returns the state and context of a received request. Raises ``Problem`` unless a member has signed it."""
+    def accept(self, scope: Scope) -> tuple[RoutedRequest, TxnId, bytes]:
+        """Returns the state, transaction ID and context of a request. Raises ``Problem`` unless a member has signed it."""
         headers: Mapping[bytes, bytes] = dict(scope["headers"])
         context, signature = headers.get(CONTEXT_HEADER.encode(), b""), headers.get(SIGNATURE_HEADER.encode(), b"")
         target = scope["raw_path"].partition(PATH.encode())[2] + b"?" + scope["query_string"]
         signed = self.routing.verify(signature.decode("latin-1"), b"%b %b" % (target, context))
         if signed is None:
             raise problem("not-a-voter", "Only nodes of this cluster may forward requests.")
-        return RoutedRequest(self.routing, *signed), context
+        via, txn = signed
+        return RoutedRequest(self.routing, via), txn, context
 
     async def consider(self, scope: Scope, repository: RepoId) -> None:
         """Raises ``Problem`` to decline an offer if this node is cut off. The receiver calls it after ``accept``."""
@@ -168,7 +169,7 @@ class _Request(aiohttp.ClientRequest):
 class _Attempt:
     """One request to one voter."""
 
-    def __init__(self, routing: Routing, node: NodeId, request: Outgoing, *, offer: bool) -> None:
+    def __init__(self, routing: NodeRouting, node: NodeId, request: Outgoing, *, offer: bool) -> None:
         self._signature, self.txn = routing.sign(node, f"{request.target} {request.context}".encode())
         self.accepted = False
         """Whether the voter has asked for the body, or has answered."""

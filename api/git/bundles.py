@@ -19,12 +19,12 @@ from api.outpost_routing import region_of
 from api.ranges import file_headers, range_of
 from node.access.rules import Credential, Right, Ruling
 from node.config import Config
-from node.ports.bundles import Bundle
 from node.ports.errors import NodeError
-from node.ports.routing import require_first
-from node.ports.service import Service
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.register import Register
+from node.service.read.bundles import SpooledBundle
+from node.service.routing import require_first
+from node.services import Service
 
 PATH = re.compile(r"bundles/([0-9a-f]{8})-([0-9a-f]{64})\.bundle")
 
@@ -69,7 +69,9 @@ async def send_bundle(exchange: GitExchange, service: Service, name: RepositoryN
     await exchange.end()
 
 
-async def _send_bytes(exchange: GitExchange, bundle: Bundle, part: tuple[int, int] | None, headers: list[Header]) -> None:
+async def _send_bytes(
+    exchange: GitExchange, bundle: SpooledBundle, part: tuple[int, int] | None, headers: list[Header]
+) -> None:
     first, end = part or (0, bundle.size_bytes)
     async with aclosing(bundle.read(first, first if exchange.method == "HEAD" else end)) as pieces:
         piece = await anext(pieces, b"")  # read before sending headers, so that a failure can still set the status

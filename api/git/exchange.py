@@ -26,8 +26,8 @@ from api.request_log import log_entry_of
 from node.common.text.printable import printable_lines
 from node.config import Config
 from node.ports.objects import Stored
-from node.ports.service import ReadConsistency
-from node.protocol.model.ids import Position
+from node.protocol.model.ids import Position, TxnId
+from node.service.read.reads import ReadConsistency
 
 Header = tuple[bytes, bytes]
 
@@ -68,6 +68,7 @@ class GitExchange:
         self.warning = ""
         """A warning about the client's token, shown during a push."""
         self.log_entry = log_entry_of(scope)
+        self.txn = take_txn(scope)
         self.started = False
         self.linger = (LINGER_BYTES_MAX, LINGER_S)
         """How many bytes of the request are drained after the response, and for how long."""
@@ -157,3 +158,9 @@ class GitExchange:
                 await self._send(message)
         except TimeoutError:
             raise ClientStalled(f"the client read nothing for {self.config.body_timeout_s:g} s") from None
+
+
+def take_txn(scope: Scope) -> TxnId | None:
+    """Returns the ID that a forwarding node chose for this request's push. Only the first call gets it: IDs are unique."""
+    txn: TxnId | None = scope.get("state", {}).pop("txn", None)
+    return txn

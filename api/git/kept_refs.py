@@ -8,10 +8,10 @@ it deletes one by name and when it pushes its own copy. The name of a kept ref e
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
-from node.ports.service import Command
 from node.protocol.model.ids import ZERO_OID, RefName
 from node.protocol.model.outpost_refs import KEPT_PREFIXES, is_kept_ref, recovered_ref
 from node.protocol.model.refs import Ref
+from node.service.write.command import Command
 
 
 class Translated(NamedTuple):

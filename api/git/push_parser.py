@@ -9,8 +9,8 @@ import re
 from dataclasses import dataclass
 
 from api.git.pkt import BadPktLine, PktParser, Special
-from node.ports.service import Command
 from node.protocol.model.ids import Oid
+from node.service.write.command import Command
 
 PUSH_OPTIONS_MAX = 256
 PUSH_OPTION_BYTES_MAX = 4096

@@ -6,10 +6,11 @@ from contextlib import suppress
 from api.freshness import CONSISTENCY_HEADER, MIN_VERSION_HEADER, Freshness, freshness_of
 from api.git.exchange import GitExchange
 from node.ports.errors import ReadUnavailable, RepositoryAbsent, VersionNotReached
-from node.ports.routing import current
-from node.ports.service import Consistency, Service
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.register import Register
+from node.service.read.reads import Consistency
+from node.service.routing import current
+from node.services import Service
 
 READ_TO_PUSH_S = 0.3
 """How long a push waits for the newest refs. It is short, so that a push does not wait twice for unresponsive peers."""
@@ -22,7 +23,7 @@ async def read(service: Service, exchange: GitExchange, name: RepositoryName, fr
     advertisement reads again, because a request must not rely on an earlier one's result (R5), and git can fetch exact IDs
     without listing refs first."""
     exchange.consistency = fresh.consistency
-    register = await service.read(name, fresh.consistency, fresh.at_least, client=exchange.client)
+    register = await service.reads.read(name, fresh.consistency, fresh.at_least, client=exchange.client)
     exchange.position = register.position
     return register
 
@@ -30,7 +31,7 @@ async def read(service: Service, exchange: GitExchange, name: RepositoryName, fr
 async def for_capabilities(service: Service, exchange: GitExchange, name: RepositoryName, fresh: Freshness) -> Register:
     """Reads locally for the v2 capabilities, which only reveal that the repository exists. Refs come in a separate request,
     which consults the peers. Whatever that request would refuse is refused here already, where git reports errors best."""
-    register = await service.require_exists(name, fresh.consistency, client=exchange.client)
+    register = await service.reads.require_exists(name, fresh.consistency, client=exchange.client)
     exchange.position, exchange.consistency = register.position, Consistency.LOCAL
     return register
 
@@ -65,9 +66,9 @@ async def find(service: Service, exchange: GitExchange, name: RepositoryName) ->
     """Checks that the repository of a push exists. A local copy is proof enough, because the coordinator rechecks everything
     else. The peers are consulted only if it is absent here."""
     try:
-        register = await service.read(name, Consistency.LOCAL)
+        register = await service.reads.read(name, Consistency.LOCAL)
     except RepositoryAbsent:
-        register = await service.read(name, Consistency.LINEARIZABLE, client=exchange.client)
+        register = await service.reads.read(name, Consistency.LINEARIZABLE, client=exchange.client)
     exchange.position = register.position
 
 

@@ -24,11 +24,13 @@ from node.access.rules import Credential, Ruling
 from node.config import Config
 from node.ports.errors import AccessRefused, DiskRefused, NodeError, PackRefused, PreReceiveFailed, RepositoryAbsent
 from node.ports.objects import EMPTY_PACK
-from node.ports.service import Command, Consistency, Service
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.model.ids import TxnId
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.outpost_refs import RECOVERED_PREFIX
+from node.service.read.reads import Consistency
+from node.service.write.command import Command
+from node.services import Service
 
 SKIP_BYTES_MAX = 256 * 1024
 SKIP_S = 2.0
@@ -139,11 +141,11 @@ async def _push(
         if request.refusal:
             return LimitExceeded(request.refusal), {}
         if names_kept_refs(commands):
-            register = await service.read(name, Consistency.LINEARIZABLE, client=exchange.client)
+            register = await service.reads.read(name, Consistency.LINEARIZABLE, client=exchange.client)
             commands, written_as = await asyncio.to_thread(translate, commands, register.refs)
             if not commands:
                 return _NOTHING_TO_WRITE, written_as
-        outcome = await service.push(
+        outcome = await service.pushes.push(
             name,
             commands,
             pack,
@@ -153,6 +155,7 @@ async def _push(
             options=request.options,
             progress=band.progress,
             say=band.send_message,
+            txn=exchange.txn,
         )
     except (PackRefused, DiskRefused, PreReceiveFailed) as error:
         return error, {}

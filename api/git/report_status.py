@@ -11,8 +11,8 @@ from api.addresses import transaction_path
 from api.git.pkt import FLUSH_PKT, pkt
 from node.common.text.printable import printable
 from node.ports.errors import Busy, NodeError, PreReceiveFailed
-from node.ports.service import Command
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
+from node.service.write.command import Command
 
 REASON_LENGTH_MAX = 1000
 

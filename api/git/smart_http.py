@@ -6,7 +6,7 @@
     POST git-receive-pack                      receive_pack.py   the quorum decides
     GET  bundles/…                             bundles.py        files for caches
 
-This module handles paths and headers. It leaves all access to disk and git to ``ports.Service``.
+This module handles paths and headers. It leaves all access to disk and git to the node's services.
 Other paths under ``.git/`` belong to the dumb protocol, which is not served: it would expose the files of a lagging replica.
 References: gitprotocol-http(5), git-http-backend(1).
 """
@@ -37,11 +37,11 @@ from node.config import Config
 from node.ports.errors import (
     ReadRefused,
 )
-from node.ports.routing import Elsewhere, require_node
-from node.ports.service import Service
 from node.protocol.model.ids import RepoId
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.register import Register
+from node.service.routing import Elsewhere, require_node
+from node.services import Service
 
 QUERY_FIELDS_MAX = 16
 
@@ -144,7 +144,7 @@ class SmartHttp:
     async def _advertise(self, exchange: GitExchange, name: RepositoryName, service: str) -> None:
         fresh, head = reads.freshness(exchange), pkt(f"# service={service}\n".encode()) + FLUSH_PKT
         if service == "git-receive-pack":
-            self._service.check_push(name)
+            self._service.writes.check(name)
             pieces = advertise.receive_pack(await reads.to_push(self._service, exchange, name, fresh), head)
         elif _protocol_version(exchange) == 2:
             register = await reads.for_capabilities(self._service, exchange, name, fresh)

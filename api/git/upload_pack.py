@@ -18,8 +18,10 @@ from api.request_log import RequestLogEntry, RequestResult
 from node.config import Config
 from node.ports.errors import FetchFailed, FetchRefused, NodeError, RepositoryAbsent, TooSlow
 from node.ports.objects import Stored
-from node.ports.service import Service, UploadPackRequest, Waiting
 from node.protocol.model.register import Register
+from node.service.read.shared_answer import Waiting
+from node.service.read.upload_pack import UploadPackRequest
+from node.services import Service
 
 BundleList = Callable[[Register], Awaitable[bytes]]
 """Makes the answer to ``bundle-uri``."""
@@ -64,12 +66,12 @@ async def answer_fetch(
     elif isinstance(asked, BundleUri):
         await exchange.answer(HTTPStatus.OK, RESULT, await bundle_list(register) if bundle_list else FLUSH_PKT)
     elif isinstance(asked, LsRefs):
-        service.expect_fetch(register)
+        service.fetches.expect_fetch(register)
         await send_pieces(exchange, RESULT, ls_refs(register, asked))
     else:
         body = share.one_copy((register.repository, version, asked.same), body)
         wanted = UploadPackRequest(body, "version=2" if version == 2 else "", asked.same)
-        await _stream(exchange, asked, service.upload_pack(register, wanted, client=exchange.client))
+        await _stream(exchange, asked, service.fetches.upload_pack(register, wanted, client=exchange.client))
 
 
 async def send_pieces(exchange: GitExchange, content_type: bytes, pieces: Iterator[bytes]) -> None:

@@ -92,7 +92,7 @@ class _Commit:
     async def _build(self, ref: RefName, old: str) -> CallResult:
         req, asked = self._req, self._target
         if key := self._key():
-            self._earlier = await req.service.pushed_with(await req.target(), key, req.register.position.version)
+            self._earlier = await req.service.writes.pushed_with(await req.target(), key, req.register.position.version)
             if self._earlier is not None:
                 return CallResult(oid=old)
         if asked.expected_head not in (msgspec.UNSET, old or None):

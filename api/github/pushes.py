@@ -6,15 +6,16 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 
 from api.addresses import transaction_path
 from api.freshness import position_headers
+from api.git.exchange import take_txn
 from api.github.request import ApiRequest
 from api.problems import Problem, ProblemType, problem
 from api.rest.outcomes import note, raise_aborted
 from node.ports.errors import PackRefused, PreReceiveFailed
 from node.ports.objects import EMPTY_PACK
-from node.ports.service import Command
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.model.ids import ZERO_OID, Oid, RefName, RepoId
 from node.protocol.model.names import check_writable_ref
+from node.service.write.command import Command
 from node.workers.objects.calls import CallResult
 
 TRIES, PAUSE_S = 12, 0.01
@@ -93,7 +94,8 @@ async def _push(req: ApiRequest, commands: Sequence[Command], result: CallResult
 
     pack, stores = _chunks(result.pack or EMPTY_PACK), None if commands else Oid(result.oid)
     try:
-        outcome = await req.service.push(await req.target(), commands, pack, by=req.by, say=collect, key=key, stores=stores)
+        name, txn = await req.target(), take_txn(req.request.scope)
+        outcome = await req.service.pushes.push(name, commands, pack, by=req.by, say=collect, key=key, stores=stores, txn=txn)
     except PackRefused as error:
         raise problem("push-refused", f"Git refuses these objects: {error}.") from error
     except PreReceiveFailed as error:

@@ -91,7 +91,7 @@ async def show(req: ApiRequest, status: int = 200) -> Response:
     ):
         shown |= dict.fromkeys(fields, timestamp(0))
         with suppress(HistorySkipped):
-            for entry in await req.service.history(name, since, 1):
+            for entry in await req.service.inspector.history(name, since, 1):
                 request = entry.change.requests[0]
                 shown |= dict.fromkeys(fields, timestamp(request.at_ms // 1000))
                 shown["fork"] |= bool(request.parent)
@@ -102,11 +102,11 @@ async def create(req: ApiRequest) -> Response:
     """Unlike on GitHub, a repository is private unless the request says otherwise."""
     asked = req.decode_body(_NewRepository)
     name = RepositoryName.new(f"{req.parts.get('owner') or _own_name(req)}/{asked.name}")
-    new = _created(req, name, await req.service.create(name, by=req.by, head=None, key=None))
+    new = _created(req, name, await req.service.names.create(name, by=req.by, head=None, key=None))
     public = asked.visibility == "public" if asked.visibility else asked.private is False
     if (public or asked.description) and not req.service.access.open:
         patch = {str(name).lower(): {"public": public, "about": asked.description or ""}}
-        require_committed(req, await req.service.edit_access(req.by, patch))
+        require_committed(req, await req.service.edits.edit(req.by, patch))
         await req.service.access.try_refresh()
     if asked.auto_init:
         body = msgspec.json.encode({"message": "Initial commit", "content": b64encode(f"# {name.name}\n".encode()).decode()})
@@ -120,13 +120,13 @@ async def fork(req: ApiRequest) -> Response:
     asked = req.decode_body(_NewFork | None) or _NewFork()  # type: ignore[arg-type]
     owner = asked.organization or req.query("organization") or req.query("org")
     name = RepositoryName.new(f"{owner or _own_name(req)}/{asked.name or req.parts['repo']}")
-    new = _created(req, name, (await req.service.fork(await req.target(), name, by=req.by, key=None)).outcome)
+    new = _created(req, name, (await req.service.forks.fork(await req.target(), name, by=req.by, key=None)).outcome)
     await new.read_repository()
     return await show(new, 202)
 
 
 async def delete(req: ApiRequest) -> Response:
-    outcome = await req.service.delete(await req.target(), by=req.by, key=None)
+    outcome = await req.service.names.delete(await req.target(), by=req.by, key=None)
     if outcome.kind is OutcomeKind.REJECTED:
         raise problem("repository-absent")
     require_committed(req, outcome)

@@ -28,9 +28,10 @@ from node.access.records import RepositoryRecord
 from node.access.rules import ANONYMOUS, Right, Who
 from node.common.concurrency_limiter import ConcurrencyLimiter
 from node.config import Config
-from node.ports.service import Consistency, Service
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.register import Register
+from node.service.read.reads import Consistency
+from node.services import Service
 from node.workers.objects.calls import Body, Call, CallResult, Refused, decoded
 from node.workers.pool import Workers
 
@@ -114,7 +115,7 @@ class ApiRequest(PageRequest):
     async def read_repository(self, fresh: Freshness = LATEST) -> None:
         """Sets ``register``, and checks permission again, because reading the body or queuing may have taken a long time."""
         name = await self.target()
-        self.found = await self.service.read(name, fresh.consistency, fresh.at_least, client=self.client)
+        self.found = await self.service.reads.read(name, fresh.consistency, fresh.at_least, client=self.client)
         await self.service.access.require(self.by, Right.FETCH, name)
         self.headers |= position_headers(self.found.position) | consistency_headers(fresh.consistency)
 

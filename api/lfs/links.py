@@ -4,16 +4,14 @@ from typing import Any
 
 from node.access.rules import Credential, Right
 from node.access.tickets import LIFETIME_S
-from node.ports.service import AccessControl
 from node.protocol.model.names import RepositoryName
+from node.service.access.authorizer import Access
 
 RIGHTS = {"download": Right.FETCH, "upload": Right.WRITE}
 """The permission that each direction requires."""
 
 
-def action(
-    access: AccessControl, by: Credential, name: RepositoryName, direction: str, url: str, shown: str = ""
-) -> dict[str, Any]:
+def action(access: Access, by: Credential, name: RepositoryName, direction: str, url: str, shown: str = "") -> dict[str, Any]:
     """Returns the action for a repository on the node at ``url``. Without a ticket, the client reuses its header ``shown``."""
     ticket = access.ticket(by, name.key, max(RIGHTS[direction], Right.READ))
     secret = f"Bearer {ticket}" if ticket else shown

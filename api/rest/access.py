@@ -37,9 +37,11 @@ from node.access.rules import CLUSTER, Right, Who, right_of, right_to_record, ro
 from node.access.snapshot import Snapshot
 from node.access.tokens import MINUTES_MAX
 from node.config import Config
-from node.ports.service import Consistency, Service, TokenRequest
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.model.names import RepositoryName, check_owner
+from node.service.admin.access_edits import TokenRequest
+from node.service.read.reads import Consistency
+from node.services import Service
 
 Account = Annotated[str | None, Query(max_length=64, description="Show only changes made by or to this account.")]
 
@@ -218,7 +220,7 @@ class AccessRoutes:
     ) -> Response:
         """List the changes to records that the caller may edit, with author and time. Any page may be empty."""
         about = None if account is None else check_owner(account)
-        page = await self._service.access_log(since, limit, fresh.consistency, fresh.at_least)
+        page = await self._service.access_log.page(since, limit, fresh.consistency, fresh.at_least)
         access = self._service.access
         all_ = is_admin(access, request)
         changes = [each for each in page.changes if about is None or concerns(each, about)]
@@ -246,12 +248,12 @@ class AccessRoutes:
                 return listing.last.at_ms
         elif lists.complete:
             return inf
-        first = await self._service.history(lists.resolve(RepositoryName.parse(name)), 0, 1)
+        first = await self._service.inspector.history(lists.resolve(RepositoryName.parse(name)), 0, 1)
         return first[0].change.requests[0].at_ms if first else inf
 
     async def of_repository(self, request: Request, name: Name) -> Response:
         """List who has access to a repository, and where each permission comes from."""
-        register = await self._service.require_exists(name, Consistency.LINEARIZABLE)
+        register = await self._service.reads.require_exists(name, Consistency.LINEARIZABLE)
         access = self._service.access
         await access.try_refresh()
         roles = [
@@ -262,7 +264,7 @@ class AccessRoutes:
     async def change(self, request: Request) -> Response:
         """Change accounts, groups, tokens and rights. Responds once a quorum of nodes has the change on disk."""
         patch = await read_json(request, dict[str, Any], self._config)
-        outcome = await self._service.edit_access(by(request), patch)
+        outcome = await self._service.edits.edit(by(request), patch)
         note(request, outcome)
         return changed_answer(outcome)
 
@@ -276,7 +278,7 @@ class AccessRoutes:
         if minutes and wish.days is not msgspec.UNSET:
             raise problem("bad-record", "Give either days or minutes.")
         asked = TokenRequest(wish.holder, wish.name, may, days, wish.rotate, minutes, refs, wish.days is msgspec.UNSET)
-        made = await self._service.create_token(by(request), asked)
+        made = await self._service.edits.create_token(by(request), asked)
         note(request, made.outcome)
         if refused := not_committed(made.outcome):
             return refused

@@ -7,8 +7,8 @@ from fastapi import Request, Response
 from pydantic import BaseModel
 
 from api.freshness import consistency_headers, position_headers
-from node.ports.service import ReadConsistency
 from node.protocol.model.register import Register
+from node.service.read.reads import ReadConsistency
 
 
 def answer(

@@ -1,7 +1,7 @@
 """``Idempotency-Key``: the same key and content gets the original answer, the same key with other content is refused.
 
 The original answer comes from history: a change stores its request's key, so every node recognizes a retry, indefinitely and
-across restarts (``Service.create`` and ``delete`` look it up). History is kept per repository, so it cannot show that a key was
+across restarts (``NameService`` looks it up). History is kept per repository, so it cannot show that a key was
 used for *another repository*. To detect that, each node caches its recent keys. The cache is bounded and local: it catches
 client mistakes, but guarantees nothing.
 """

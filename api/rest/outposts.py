@@ -19,12 +19,12 @@ from api.rest.tagged import TaggedRoute
 from node.catalog.node_edits import REGION_PATTERN
 from node.catalog.repositories import Writes, requested_name
 from node.config import Config
+from node.outposts.service import OutpostState
 from node.ports.errors import RepositoryAbsent
-from node.ports.outposts import OutpostState
-from node.ports.service import Service
 from node.protocol.model.names import CONFLICTS_PREFIX, RepositoryName
 from node.protocol.model.outpost_refs import Policy, conflict_of
 from node.protocol.outpost_reports import OutpostReport
+from node.services import Service
 
 _ONE = "/repos/{owner}/{repo}"
 
@@ -134,7 +134,7 @@ class OutpostRoutes:
         """The values that have lost a conflict between home and an outpost."""
         service, after = self._service, read_cursor(cursor)
         client = client_of(service.access, request.state.who, request.scope)
-        register = await service.read(name, fresh.consistency, fresh.at_least, client=client)
+        register = await service.reads.read(name, fresh.consistency, fresh.at_least, client=client)
         wanted = (ref for ref in register.refs if ref.startswith(CONFLICTS_PREFIX) and ref > after)
         names = await asyncio.to_thread(heapq.nsmallest, limit + 1, wanted)
         states = service.outposts.of(service.access.snapshot.lists.home_id(name.key))

@@ -12,8 +12,9 @@ from api.rest.parameters import Name, only
 from api.rest.schemas.common import example
 from api.rest.tagged import TaggedRoute
 from node.access.rules import Right
-from node.ports.service import Consistency, Service
 from node.protocol.model.names import check_owner
+from node.service.read.reads import Consistency
+from node.services import Service
 
 Owner = Annotated[str, Path(description="An account or a group.", examples=["alice"])]
 
@@ -44,7 +45,7 @@ class QuotaRoutes:
 
     async def of_repository(self, name: Name) -> Response:
         """The usage and quota of a repository. Its owner's quota applies too."""
-        await self._service.require_exists(name, Consistency.LINEARIZABLE)
+        await self._service.reads.require_exists(name, Consistency.LINEARIZABLE)
         used, limit = await self._service.quotas.usage(name.key)
         return answer(Quota(name=str(name), used_bytes=used, quota_bytes=limit))
 

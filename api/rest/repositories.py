@@ -1,7 +1,7 @@
 """``/repos``: create, list, show, sweep, delete; refs, replicas and history of a repository.
 
 A thin layer: it checks the request, calls the ``Service``, and translates the result into HTTP. Reads of one repository begin
-with ``Service.read``, so all of them have the requested consistency. The list is always ``local``.
+with ``Reads.read``, so all of them have the requested consistency. The list is always ``local``.
 """
 
 import asyncio
@@ -56,14 +56,15 @@ from node.access.records import REGISTER, RecordRefused
 from node.access.rules import Right, Who, right_of
 from node.catalog.repositories import requested_name
 from node.config import Config
-from node.ports.lfs import Forked
-from node.ports.service import Consistency, Service
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.model.change import ChangeKind
 from node.protocol.model.ids import RefName, RepoId
 from node.protocol.model.names import HIDDEN_PREFIX, RESTORE_KEY_PREFIX, RepositoryName, check_repo_id, check_writable_ref
 from node.protocol.model.register import Register
 from node.protocol.repack import size_of
+from node.service.read.reads import Consistency
+from node.service.repositories.fork import Forked
+from node.services import Service
 
 LISTS_MAX = 4
 """How many lists are built at once. A caller with few rights makes the node scan all repositories."""
@@ -209,13 +210,13 @@ class RepositoryRoutes:
         forked = None
         if asked.parent is None:
             try:
-                outcome = await self._service.create(name, by=by(request), head=head, key=key, home=asked.home or "")
+                outcome = await self._service.names.create(name, by=by(request), head=head, key=key, home=asked.home or "")
             except RecordRefused as error:
                 raise problem("invalid-request", str(error)) from error
         elif asked.home is not None:
             raise problem("invalid-request", "A fork has the home region of its parent: leave home out.")
         elif head is None:
-            forked = await self._service.fork(RepositoryName.parse(asked.parent), name, by=by(request), key=key)
+            forked = await self._service.forks.fork(RepositoryName.parse(asked.parent), name, by=by(request), key=key)
             outcome = forked.outcome
         else:
             raise problem("invalid-request", "A fork has the default branch of its parent: leave head out.")
@@ -249,7 +250,7 @@ class RepositoryRoutes:
         key = key_of(request)
         content = Content(ChangeKind.DELETE, requested_name(name).key)
         self._keys.check(_of(request, key), content)
-        outcome = await self._service.delete(name, by=by(request), key=key, permanent=permanent == "true")
+        outcome = await self._service.names.delete(name, by=by(request), key=key, permanent=permanent == "true")
         note(request, outcome)
         check_outcome(key, content, outcome)
         match outcome.kind:
@@ -267,7 +268,7 @@ class RepositoryRoutes:
     async def edit(self, request: Request, name: Name) -> Response:
         """Change the default branch. Rights and all other settings are at ``/access``."""
         head = _branch((await read_json(request, EditRepository, self._config)).head)
-        outcome = await self._service.set_head(name, head, by=by(request))
+        outcome = await self._service.writes.set_head(name, head, by=by(request))
         note(request, outcome)
         match outcome.kind:
             case OutcomeKind.COMMITTED:
@@ -282,7 +283,7 @@ class RepositoryRoutes:
     async def sweep(self, request: Request, name: Name) -> Response:
         """Start removing unreachable objects. Pushes continue meanwhile. ``GET`` on this path shows whether it has finished."""
         now = (await read_json(request, SweepRepository, self._config)).now
-        outcome = await self._service.mark(name, by=by(request), now=now)
+        outcome = await self._service.writes.mark(name, by=by(request), now=now)
         note(request, outcome)
         match outcome.kind:
             case OutcomeKind.COMMITTED:
@@ -305,7 +306,7 @@ class RepositoryRoutes:
 
     async def _read(self, request: Request, name: RepositoryName, fresh: Freshness) -> Register:
         client = client_of(self._service.access, request.state.who, request.scope)
-        return await self._service.read(name, fresh.consistency, fresh.at_least, client=client)
+        return await self._service.reads.read(name, fresh.consistency, fresh.at_least, client=client)
 
     async def index(self, request: Request, cursor: Cursor = None, limit: Limit = 100) -> Response:
         """List repositories, each from a local read on one of its voters. The version is 0 if no voter answers."""
@@ -338,7 +339,7 @@ class RepositoryRoutes:
         found: list[Register] = []
         size = count
         while len(found) < count:
-            page = await self._service.repositories(after, size, readable)
+            page = await self._service.directory.repositories(after, size, readable)
             found += (register for register in page if readable(register.repository))
             if len(page) < size:
                 break
@@ -348,7 +349,7 @@ class RepositoryRoutes:
     async def show(self, request: Request, name: Name, fresh: Fresh) -> Response:
         """One repository."""
         register = await self._read(request, name, fresh)
-        size = await self._service.size_bytes(name)
+        size = await self._service.inspector.size_bytes(name)
         path = self._config.data_dir / f"{register.name}.git"
         shown = Repository(
             repo_id=self._shown(register),
@@ -361,7 +362,7 @@ class RepositoryRoutes:
             large_files_size=register.files.size_bytes,
             about=self._service.access.snapshot.repository(name.key).about,
             limits=PushLimits(
-                level=self._service.state().levels.active,
+                level=self._service.status.state().levels.active,
                 pack_bytes_max=self._config.pack_bytes_max,
                 lfs_file_bytes_max=self._config.lfs_file_bytes_max,
             ),
@@ -404,7 +405,7 @@ class RepositoryRoutes:
                 digest=replica.position.digest if replica.position else None,
                 applied=replica.applied,
             )
-            for replica in await self._service.replicas(name)
+            for replica in await self._service.inspector.replicas(name)
         ]
         position = register.position
         shown = Replicas(repo_id=self._shown(register), version=position.version, digest=position.digest, replicas=states)
@@ -436,7 +437,9 @@ class RepositoryRoutes:
         # The journal may be one change ahead of the applied value. An answer shows its own version and nothing later.
         entries = [
             entry
-            for entry in await self._service.history(name, since, limit, earlier=is_admin(self._service.access, request))
+            for entry in await self._service.inspector.history(
+                name, since, limit, earlier=is_admin(self._service.access, request)
+            )
             if entry.change.position.version <= register.position.version
         ]
         shown = await asyncio.to_thread(history_page, replace(register, name=self._shown(register)), entries)

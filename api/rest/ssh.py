@@ -10,7 +10,7 @@ from api.rest.parameters import only
 from api.rest.schemas.nodes import Ssh
 from node.access.ssh_keys import fingerprint_of_line
 from node.config import Config
-from node.ports.service import Service
+from node.services import Service
 
 PATH = "/-/ssh"
 
@@ -30,7 +30,7 @@ class SshRoutes:
         """Lines for `known_hosts`: as text with their fingerprints, or as JSON if `Accept` asks for that."""
         url = urlsplit(self._config.ssh_url)
         host = url.hostname if url.port in (None, 22) else f"[{url.hostname}]:{url.port}"
-        keys = self._service.state().host_keys
+        keys = self._service.status.state().host_keys
         lines = [f"{host} {key}" for key in keys]
         if "application/json" in request.headers.get("accept", ""):
             return answer(Ssh(url=self._config.ssh_url, known_hosts=lines))

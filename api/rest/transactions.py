@@ -18,10 +18,12 @@ from api.rest.tagged import TaggedRoute
 from node.access.rules import Credential, Right, Ruling
 from node.ports.errors import AccessRefused
 from node.ports.journal import TransactionRecord
-from node.ports.service import AccessControl, Consistency, Service
 from node.protocol.consensus.outcome import Base, OutcomeKind, VoterReport
 from node.protocol.model.ids import TxnId
 from node.protocol.model.names import RepositoryName, check_txn_id
+from node.service.access.authorizer import Access
+from node.service.read.reads import Consistency
+from node.services import Service
 
 TxnPath = Annotated[str, Path(examples=["tx-01jd6w0v9k"], json_schema_extra={"pattern": TXN_PATTERN, "maxLength": 128})]
 RepoQuery = Annotated[
@@ -68,26 +70,26 @@ class TransactionRoutes:
         return answer(state_of(record), headers=headers)
 
 
-def is_at_outpost(access: AccessControl, record: TransactionRecord) -> bool:
+def is_at_outpost(access: Access, record: TransactionRecord) -> bool:
     return access.snapshot.lists.home_id(record.repository) != record.repository
 
 
 async def find(service: Service, by: Credential, txn: TxnId, base: Base | None, *, admin: bool) -> TransactionRecord | None:
     """Finds a transaction, for REST and the web UI. Returns ``None`` if it does not exist or ``by`` may not see it; both cases
-    follow the same steps. Raises the same errors as ``Service.outcome_at``."""
+    follow the same steps. Raises the same errors as ``Outcomes.at``."""
     judged_by = service.access.snapshot
-    record = await service.transaction(txn, by=by, earlier=admin)
+    record = await service.outcomes.transaction(txn, by=by, earlier=admin)
     if base is not None:
         open_there = record is None or (record.outcome is OutcomeKind.UNKNOWN and record.repository == base.repository)
-        return _with_outcome(record, await service.outcome_at(txn, base, by=by)) if open_there else record
+        return _with_outcome(record, await service.outcomes.at(txn, base, by=by)) if open_there else record
     if record is None:
         await _confirm_rights(service.access, by)
         if service.access.snapshot is not judged_by:
-            return await service.transaction(txn, by=by, earlier=admin)
+            return await service.outcomes.transaction(txn, by=by, earlier=admin)
     return record
 
 
-async def _confirm_rights(access: AccessControl, by: Credential) -> None:
+async def _confirm_rights(access: Access, by: Credential) -> None:
     """Picks up newly granted rights. ``decide`` queries a majority, except for cluster admins, who already have all rights."""
     decision = await access.decide(by, Right.ADMIN)
     if decision.answer is Ruling.UNKNOWN:

@@ -7,6 +7,7 @@ from fastapi import APIRouter, Depends, Query, Request, Response
 
 from api.authorization import by, client_of
 from api.freshness import CONSISTENCY_HEADER, DIGEST_HEADER, VERSION_HEADER, VERSION_MAX, position_headers
+from api.git.exchange import take_txn
 from api.problems import problem
 from api.rest.answers import answer, link_next, read_headers
 from api.rest.bodies import read_json
@@ -17,11 +18,12 @@ from api.rest.schemas.outcomes import Unsettled
 from api.rest.schemas.undo import RESTORE_BODY, RefChange, Reflog, RefRestored, RestoreRef
 from api.rest.tagged import TaggedRoute
 from node.config import Config
-from node.ports.service import Consistency, Service
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.model.change import RefUpdate
 from node.protocol.model.ids import ZERO_OID, Oid, RefName
+from node.service.read.reads import Consistency
 from node.service.write.undo import NotRestored, ReflogEntry, reflog, restore_ref
+from node.services import Service
 
 RefFilter = Annotated[str, Query(max_length=1024, description="Only this ref. A short name matches a branch and a tag.")]
 Until = Annotated[int, Query(ge=0, le=VERSION_MAX, description="The newest version to show.")]
@@ -62,8 +64,8 @@ class UndoRoutes:
         self, request: Request, name: Name, fresh: Fresh, ref: RefFilter = "", until: Until = VERSION_MAX, limit: Limit = 100
     ) -> Response:
         """Updates of refs, newest first. A page ends after a whole version, so it may exceed the limit."""
-        register = await self._service.read(name, fresh.consistency, fresh.at_least, client=self._client(request))
-        entries, following = await reflog(self._service, register, ref, until, limit)
+        register = await self._service.reads.read(name, fresh.consistency, fresh.at_least, client=self._client(request))
+        entries, following = await reflog(self._service.inspector, register, ref, until, limit)
         headers = read_headers(register, fresh.consistency)
         if following is not None:
             headers |= link_next(request, ref=ref, until=following, limit=limit)
@@ -77,9 +79,9 @@ class UndoRoutes:
         """Give a ref a former value. This is a push: protection, pre_receive and webhooks apply."""
         asked = await read_json(request, RestoreRef, self._config)
         update = RefUpdate(RefName(asked.ref), ZERO_OID if asked.expected is None else Oid(asked.expected), Oid(asked.to))
-        await self._service.read(name, Consistency.LINEARIZABLE, client=self._client(request))
+        await self._service.reads.read(name, Consistency.LINEARIZABLE, client=self._client(request))
         try:
-            outcome = await restore_ref(self._service, name, update, by(request))
+            outcome = await restore_ref(self._service.pushes, name, update, by(request), take_txn(request.scope))
         except NotRestored as error:
             raise problem("ref-not-restored", f"{update.ref}: {error}.") from error
         note(request, outcome)

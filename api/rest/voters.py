@@ -8,7 +8,7 @@ from api.rest.openapi import READ_PROBLEMS, documented
 from api.rest.parameters import Name, only
 from api.rest.schemas.common import example
 from api.rest.tagged import TaggedRoute
-from node.ports.service import Service
+from node.services import Service
 
 
 class Voters(BaseModel):
@@ -51,7 +51,7 @@ class VoterRoutes:
 
     async def show(self, name: Name) -> Response:
         """The nodes that store the repository and vote on it, and those that it is moving to."""
-        location, target, read_replicas = await self._service.where(name)
+        location, target, read_replicas = await self._service.directory.where(name)
         voters = location.voters.nodes
         shown = Voters(
             repo_id=location.name,
@@ -59,7 +59,9 @@ class VoterRoutes:
             voters=list(voters),
             target=list(target),
             read_replicas=list(read_replicas),
-            unreachable=[peer.node for peer in self._service.state().peers if peer.node in voters and peer.state != "alive"],
+            unreachable=[
+                peer.node for peer in self._service.status.state().peers if peer.node in voters and peer.state != "alive"
+            ],
             handovers=location.voters.number,
             version=location.position.version,
         )

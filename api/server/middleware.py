@@ -26,6 +26,7 @@ from node.access.edit import HookAbsent, HookExists, TokenExists
 from node.access.records import RecordRefused
 from node.catalog.repository_edits import NameTaken
 from node.config import Config
+from node.membership.upgrade import UpgradeRefused
 from node.ports.errors import (
     AccessRefused,
     Busy,
@@ -36,7 +37,6 @@ from node.ports.errors import (
     StorageError,
     VersionNotReached,
 )
-from node.ports.levels import UpgradeRefused
 from node.protocol.model.names import NameRefused
 
 log = structlog.get_logger(__name__)

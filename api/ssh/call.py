@@ -21,10 +21,10 @@ from api.ssh.channel import Channel
 from node.access.rules import Credential, Right, warning
 from node.config import Config
 from node.ports.errors import FetchRefused
-from node.ports.routing import Elsewhere
-from node.ports.service import Service
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.register import Register
+from node.service.routing import Elsewhere
+from node.services import Service
 
 
 class Failed(Exception):

@@ -18,6 +18,7 @@ from api.git.pkt import FLUSH_PKT, PktParser, Special, framed
 from api.request_log import RequestLogEntry, log_entry_of
 from node.common.text.printable import printable_lines
 from node.config import Config
+from node.protocol.model.ids import TxnId
 from node.ssh import ipc
 
 READ_BYTES = 64 * 1024
@@ -36,6 +37,8 @@ class Channel:
         self.address = address
         self.client_url = config.client_url
         """The URL of the node that the client connected to."""
+        self.txn: TxnId | None = None
+        """The ID that a forwarding node chose for the command's push."""
         self._data = data
         self._exits = exits
         self._config = config
@@ -206,7 +209,8 @@ class Channel:
     def scope(self, log_entry: RequestLogEntry) -> Scope:
         """Builds an ASGI scope that looks like stock git's, so that errors are sent in the body instead of the status."""
         headers = [(b"user-agent", b"git/ssh")]
-        return {"method": "POST", "headers": headers, "client": (self.address, 0), "state": {"log_entry": log_entry}}
+        state = {"log_entry": log_entry, "txn": self.txn}
+        return {"method": "POST", "headers": headers, "client": (self.address, 0), "state": state}
 
     def exchange(self, scope: Scope, *, pack: bool = False) -> GitExchange:
         """Creates an exchange whose request body is the pack that follows if ``pack`` is set, and otherwise empty."""

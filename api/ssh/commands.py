@@ -16,8 +16,8 @@ from api.ssh.forwarding import forward
 from api.ssh.push import push
 from node.access.rules import SELF, Credential, Right
 from node.ports.errors import AccessRefused
-from node.ports.routing import Elsewhere, RoutedRequest
 from node.protocol.model.names import BadRepositoryName, RepositoryName
+from node.service.routing import Elsewhere, RoutedRequest
 from node.ssh.ipc import Command
 
 NOT_AVAILABLE = 127

@@ -23,8 +23,8 @@ from api.ssh.call import Failed, SshContext
 from api.ssh.channel import DELIVERY_S, Channel
 from node.access.rules import Credential
 from node.ports.errors import ReadUnavailable
-from node.ports.routing import Elsewhere, require_local
-from node.protocol.model.ids import RepoId
+from node.protocol.model.ids import RepoId, TxnId
+from node.service.routing import Elsewhere, require_local
 from node.ssh import ipc
 
 DATA, END, PADDING = b"\x01", b"\x02", b"\x03"
@@ -111,7 +111,7 @@ class ForwardedCommands:
         self._execute = execute
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
-        request, signed = self._upstream.accept(scope)
+        request, txn, signed = self._upstream.accept(scope)
         context = msgspec.json.decode(signed, type=_Context)
         request.repository, request.consistency = context.repository, context.consistency
         await self._upstream.consider(scope, context.repository)
@@ -124,21 +124,21 @@ class ForwardedCommands:
             first = await anext(pieces)  # sends 100 Continue, which must precede the response
             headers = [(SIGNATURE_HEADER.encode(), b"accepted")]
             await send({"type": "http.response.start", "status": HTTPStatus.OK, "headers": headers})
-            status = await self._run(context, _chain(first, pieces), send)
+            status = await self._run(context, txn, _chain(first, pieces), send)
             await send({"type": "http.response.body", "body": _frame(END + msgspec.json.encode(status)), "more_body": True})
             with suppress(TimeoutError):  # let the peer close first: a reset could discard what it has not read yet
                 async with asyncio.timeout(DELIVERY_S):
                     while (await receive())["type"] != "http.disconnect":
                         pass
 
-    async def _run(self, context: _Context, pieces: AsyncIterator[bytes], send: Send) -> ipc.Packet | None:
+    async def _run(self, context: _Context, txn: TxnId, pieces: AsyncIterator[bytes], send: Send) -> ipc.Packet | None:
         loop = asyncio.get_running_loop()
         (data, their_data), (exits, their_exits) = socket.socketpair(), ipc.pair()
         with data, exits, closing(Channel(their_data, their_exits, context.address, self._ssh_context.config)) as channel:
             data.setblocking(False)
             exits.setblocking(False)
             async with asyncio.TaskGroup() as tasks:
-                channel.client_url = context.client_url
+                channel.client_url, channel.txn = context.client_url, txn
                 command = tasks.create_task(self._command(context, channel))
                 command.add_done_callback(lambda _: their_data.shutdown(socket.SHUT_RDWR))
                 channel.when_gone = command.cancel  # cancel the command if its client disconnects (S10)

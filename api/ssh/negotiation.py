@@ -17,8 +17,9 @@ from api.git.upload_pack import parse_request
 from api.ssh.call import Call
 from node.ports.errors import TooSlow
 from node.ports.objects import Stored
-from node.ports.service import UploadPackRequest, Waiting
 from node.protocol.model.register import Register
+from node.service.read.shared_answer import Waiting
+from node.service.read.upload_pack import UploadPackRequest
 
 NAK = pkt(b"NAK\n")
 CHECK_SHARE = 8
@@ -104,7 +105,7 @@ class _Negotiation:
         await self._call.check()
         ssh_context.rate_limiter.count(self._exchange.client)
         parser, before, lines = PktParser(ssh_context.config.fetch_request_bytes_max), list[bytes](), list[bytes]()
-        answer = ssh_context.service.upload_pack(
+        answer = ssh_context.service.fetches.upload_pack(
             self._register, UploadPackRequest(body, "", asked.same), client=self._exchange.client
         )
         async with aclosing(answer):  # type: ignore[type-var]

@@ -17,7 +17,7 @@ async def push(call: Call) -> None:
     """Serves a push. An idle client holds no slot. Rejections go in the report, so the exit code is 0, as with git itself."""
     service, config, channel = call.ssh_context.service, call.ssh_context.config, call.channel
     async with call.request("refs") as exchange:
-        service.check_push(call.name)
+        service.writes.check(call.name)
         await channel.write(advertise.receive_pack(await reads.to_push(service, exchange, call.name, call.fresh)))
     if not await channel.more(SILENT_S):
         return

@@ -10,8 +10,8 @@ from api.web.page_request import Page, PageRequest
 from node.access.edit import TokenExists
 from node.access.records import tokens_of
 from node.access.rules import SELF, Right
-from node.ports.service import TokenRequest
 from node.protocol.model.names import check_token_name
+from node.service.admin.access_edits import TokenRequest
 
 MAY: dict[Literal["read", "write", "all"], str] = {
     "read": "read",
@@ -68,7 +68,7 @@ async def _create(req: PageRequest, fields: Fields) -> Page:
     forms.check_token(req, fields)
     wish = TokenRequest(req.who.holder, check_token_name(name), may, int(days) if days.isdigit() else None, rotate=False)
     try:
-        made = await req.service.create_token(req.by, wish)
+        made = await req.service.edits.create_token(req.by, wish)
     except TokenExists:
         message = f"Not done: you already have a token named {name}. Choose another name, or revoke it if you never saw it."
         raise NotDone(message, 409, "name") from None
@@ -86,5 +86,5 @@ async def _revoke(req: PageRequest, fields: Fields) -> Page | Response:
     message += " You are signed in with it: you need another token to come back." if own else ""
     if asked := forms.question(req, fields, f"Revoke {name}", message):
         return asked
-    forms.check(req, await req.service.edit_access(req.by, {req.who.holder: {"tokens": {name: None, f"{name}~": None}}}))
+    forms.check(req, await req.service.edits.edit(req.by, {req.who.holder: {"tokens": {name: None, f"{name}~": None}}}))
     return await sign_in.end(req) if own else forms.redirect(f"{req.root}/-/account?done=revoke#revoke")

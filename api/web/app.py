@@ -20,8 +20,8 @@ from api.web import addresses, authorization, error_pages, go_import, sign_in, s
 from api.web.frame import framed
 from api.web.page_request import NotFound, Page, PageRequest, templates
 from node.config import Config
-from node.ports.routing import Elsewhere
-from node.ports.service import Service
+from node.service.routing import Elsewhere
+from node.services import Service
 from node.workers.pool import Workers
 
 _WITHOUT_DOT_GIT = re.compile(r"(/\w[\w.-]*/[\w.-]+?)(?:\.git/?|/info/refs)", re.ASCII)

@@ -20,9 +20,9 @@ from api.web.sign_in import COOKIE
 from node.access.rules import ANONYMOUS, CLUSTER, SELF, Credential, Right, Ruling
 from node.common.bounded_dict import BoundedDict
 from node.ports.errors import AccessRefused, ReadUnavailable
-from node.ports.routing import require_local
-from node.ports.service import Consistency
 from node.protocol.model.names import BadRepositoryName, RepositoryName
+from node.service.read.reads import Consistency
+from node.service.routing import require_local
 
 MAJORITY_S = 0.3
 """How long a page waits for a majority. After that it shows this node's local data, with a notice."""
@@ -97,11 +97,11 @@ async def _open(req: PageRequest, right: Right) -> None:
     wanted = freshness_of((), (), req.config).consistency
     try:
         async with asyncio.timeout(MAJORITY_S):
-            register = await req.service.read(
+            register = await req.service.reads.read(
                 name, Consistency.LINEARIZABLE if wanted is Consistency.LOCAL else wanted, client=req.client
             )
     except (ReadUnavailable, TimeoutError):
-        register, req.old = await req.service.read(name, Consistency.LOCAL), True
+        register, req.old = await req.service.reads.read(name, Consistency.LOCAL), True
     await require_visible(req, name)
     req.found = register
     await access.require(req.by, right, name.key)

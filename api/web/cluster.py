@@ -10,10 +10,11 @@ from typing import Any
 
 from api.web.page_request import Page, PageRequest
 from node.access.rules import CLUSTER, Right
+from node.outposts.service import OutpostState
+from node.peers.heartbeats import PeerState
 from node.ports.errors import NodeError
-from node.ports.outposts import OutpostState
-from node.ports.overview import Activity
-from node.ports.service import NodeState, PeerState
+from node.service.cluster.overview import Activity
+from node.service.cluster.status import NodeState
 from node.workers.html.formatting import counted, number
 
 SHOWN = 20
@@ -34,9 +35,9 @@ class Line:
 
 async def show(req: PageRequest) -> Page:
     if not req.signed_in:
-        return _page(req, req.service.state(), pause_s=STRANGERS_PAUSE_S)
+        return _page(req, req.service.status.state(), pause_s=STRANGERS_PAUSE_S)
     activity, trouble = await _activity(req)
-    state, overview = req.service.state(), req.service.overview
+    state, overview = req.service.status.state(), req.service.overview
     lines = [_own(state), *(_of_peer(peer, peer.node in overview.heard) for peer in state.peers)]
     return _page(
         req,

@@ -17,8 +17,8 @@ from api.server.middleware import noted
 from api.web.page_request import Page, PageRequest
 from node.access.records import RecordRefused, RepositoryRecord
 from node.access.rules import Ruling
+from node.membership.upgrade import UpgradeRefused
 from node.ports.errors import AccessRefused, Busy, QuotaExceeded, ReadUnavailable
-from node.ports.levels import UpgradeRefused
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.model.ids import RefName
 from node.protocol.model.names import NameRefused, check_writable_ref

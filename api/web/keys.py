@@ -20,7 +20,7 @@ async def add(req: PageRequest, holder: str, fields: Fields) -> Page | None:
     message = f"Anyone with the private key can {'read and push' if may == 'write' else 'read'} as {holder}."
     if asked := forms.question(req, fields, f"Add the key {name}", message, opens=True):
         return asked
-    forms.check(req, await req.service.edit_access(req.by, {holder: {"keys": {name: {"key": key, "may": may}}}}))
+    forms.check(req, await req.service.edits.edit(req.by, {holder: {"keys": {name: {"key": key, "may": may}}}}))
     return None
 
 
@@ -28,7 +28,7 @@ async def remove(req: PageRequest, holder: str, fields: Fields) -> Page | None:
     name = check_token_name(fields.get("name", ""))
     if asked := forms.question(req, fields, f"Remove the key {name}", "Clients that use it lose access."):
         return asked
-    forms.check(req, await req.service.edit_access(req.by, {holder: {"keys": {name: None}}}))
+    forms.check(req, await req.service.edits.edit(req.by, {holder: {"keys": {name: None}}}))
     return None
 
 

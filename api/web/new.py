@@ -12,10 +12,10 @@ from api.web.page_request import Page, PageRequest
 from node.access.records import Group, User
 from node.access.rules import CLUSTER, Right
 from node.ports.errors import RepositoryAbsent
-from node.ports.service import Consistency
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.model.ids import OwnerId
 from node.protocol.model.names import RepositoryName
+from node.service.read.reads import Consistency
 
 _KEY = re.compile(r"[0-9a-f]{32}")
 
@@ -71,7 +71,7 @@ async def _create(req: PageRequest, fields: dict[str, str]) -> RepositoryName:
         head = forms.branch_in(fields)
     with forms.refusals(req, "name"):
         name = RepositoryName.new(f"{fields.get('owner', '').strip()}/{fields.get('name', '').strip()}")
-        outcome = await req.service.create(name, by=req.by, head=head, key=key)
+        outcome = await req.service.names.create(name, by=req.by, head=head, key=key)
         if outcome.kind is OutcomeKind.REJECTED or (outcome.change and outcome.change.requests[0].head != head):
             del fields["key"]
             raise NotDone(f"Not done: {name} exists already, possibly in a different case. Choose another name.", 409, "name")
@@ -94,7 +94,7 @@ async def _create(req: PageRequest, fields: dict[str, str]) -> RepositoryName:
 async def _describe(req: PageRequest, name: RepositoryName, about: str) -> None:
     """Sets the description only if there is none, so that a form that is resubmitted much later cannot overwrite one."""
     access = req.service.access
-    await req.service.require_exists(name, Consistency.LINEARIZABLE, client=req.client)
+    await req.service.reads.require_exists(name, Consistency.LINEARIZABLE, client=req.client)
     if about and not access.open and not access.snapshot.named(name.key).about:
-        forms.check(req, await req.service.edit_access(req.by, {name.key: {"about": about}}))
+        forms.check(req, await req.service.edits.edit(req.by, {name.key: {"about": about}}))
         await access.try_refresh()  # refresh the records, so that the next page shows the description

@@ -16,9 +16,9 @@ from api.sub_path import root_of
 from node.access.records import Name
 from node.access.rules import ANONYMOUS, Credential, Right, Who, right_of
 from node.config import Config
-from node.ports.service import Service
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.register import Register
+from node.services import Service
 from node.workers.html.formatting import environment
 from node.workers.links import Links
 from node.workers.pool import Workers

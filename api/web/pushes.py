@@ -13,13 +13,13 @@ from node.access.rules import CLUSTER, Right
 from node.common import timeline
 from node.ports.errors import ReadUnavailable, RepositoryAbsent
 from node.ports.journal import TransactionRecord
-from node.ports.overview import Push
-from node.ports.service import Consistency
 from node.protocol.consensus.outcome import Base
 from node.protocol.messages import HistoryEntry
 from node.protocol.model.change import ChangeKind, RefUpdate
 from node.protocol.model.ids import ZERO_OID
 from node.protocol.model.names import BadIdentifier, RepositoryName, check_txn_id
+from node.service.cluster.overview import Push
+from node.service.read.reads import Consistency
 from node.workers.links import Links
 
 CHANGES_SHOWN = 30
@@ -42,7 +42,7 @@ async def of_repository(req: PageRequest) -> Page:
                 pushes += (Push.of(str(req.name), change, request) for request in reversed(change.requests))
             elif not pushes or pushes[-1].kind is not ChangeKind.UPLOAD:  # one line for all that a push has uploaded
                 pushes.append(Push.of(str(req.name), change, change.requests[-1]))
-    copies = await req.service.replicas(req.name)
+    copies = await req.service.inspector.replicas(req.name)
     values: dict[str, Any] = {
         "pushes": pushes,
         "copies": copies,
@@ -69,7 +69,7 @@ async def _entries(req: PageRequest, until: int, admin: bool) -> Sequence[Histor
     """Returns the latest entries up to ``until``. Large changes come in smaller batches, and the page then shows fewer."""
     since = max(0, until - CHANGES_SHOWN)
     entries: Sequence[HistoryEntry] = ()
-    while since < until and (found := await req.service.history(req.name, since, until - since, earlier=admin)):
+    while since < until and (found := await req.service.inspector.history(req.name, since, until - since, earlier=admin)):
         entries, since = [each for each in found if each.change.base.version < until], found[-1].change.base.version + 1
     return entries
 
@@ -115,7 +115,7 @@ async def _for_readers(req: PageRequest, record: TransactionRecord, admin: bool)
     name = RepositoryName.parse(record.repository)
     found["links"] = await _links(req, name)
     if record.position is not None:
-        for entry in await req.service.history(name, record.position.version - 1, 1, earlier=admin):
+        for entry in await req.service.inspector.history(name, record.position.version - 1, 1, earlier=admin):
             for request in entry.change.requests:
                 if request.txn == record.txn:
                     found["push"] = Push.of(record.repository, entry.change, request, REFS_SHOWN)
@@ -131,6 +131,6 @@ async def _links(req: PageRequest, name: RepositoryName) -> Links | None:
     if lists.complete:
         return Links(lists.name_of(name.key), root=req.root) if lists.is_live(name.key) else None
     try:
-        return Links((await req.service.read(name, Consistency.LOCAL)).name, root=req.root)
+        return Links((await req.service.reads.read(name, Consistency.LOCAL)).name, root=req.root)
     except (RepositoryAbsent, ReadUnavailable):
         return None

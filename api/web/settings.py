@@ -79,7 +79,7 @@ async def _set_head(req: PageRequest, fields: Fields) -> Page | None:
     message = f"The rule for the default branch then no longer protects {old.removeprefix(HEADS)}."
     if asked := forms.question(req, fields, f"Make {head.removeprefix(HEADS)} the default branch", message, opens=True):
         return asked
-    forms.check(req, await req.service.set_head(req.name, head, by=req.by))
+    forms.check(req, await req.service.writes.set_head(req.name, head, by=req.by))
     return None
 
 
@@ -103,7 +103,7 @@ async def _delete(req: PageRequest, fields: Fields) -> Page | None:
     message = f"Clones and pushes stop working. An admin of {req.name.owner} can undelete it."
     if asked := forms.question(req, fields, f"Move {req.name} to the trash", message, opens=True):
         return asked
-    forms.check(req, await req.service.delete(req.name, by=req.by, key=None))
+    forms.check(req, await req.service.names.delete(req.name, by=req.by, key=None))
     return None
 
 
@@ -155,7 +155,7 @@ async def _change_keys(req: PageRequest, fields: Fields) -> Page | None:
 
 
 async def _patch(req: PageRequest, patch: Mapping[str, object]) -> None:
-    forms.check(req, await req.service.edit_access(req.by, {_record(req): patch}))
+    forms.check(req, await req.service.edits.edit(req.by, {_record(req): patch}))
 
 
 def _record(req: PageRequest) -> str:

@@ -2,6 +2,7 @@
 
 from starlette.responses import Response
 
+from api.git.exchange import take_txn
 from api.problems import problem
 from api.web import forms
 from api.web.forms import Fields, NotDone, SubmittedForm
@@ -22,7 +23,7 @@ async def restore(req: PageRequest) -> Page | Response:
     try:
         with forms.refusals(req):
             try:
-                forms.check(req, await restore_ref(req.service, req.name, update, req.by))
+                forms.check(req, await restore_ref(req.service.pushes, req.name, update, req.by, take_txn(req.request.scope)))
             except NotRestored as error:
                 raise problem("ref-not-restored", f"Not restored: {error}.") from error
     except NotDone as why:

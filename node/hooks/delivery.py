@@ -6,13 +6,15 @@ Only ``_post`` reaches a receiver, and it checks ``hook_targets`` each time.
 import heapq
 import secrets
 from collections import Counter
-from typing import NamedTuple
+from datetime import datetime
+from typing import NamedTuple, Protocol
 
 import msgspec
 
 from node.access import rules
 from node.access.hooks import PREFIX, Hook, patterns_of, split_url
 from node.access.rules import Credential, Right, Ruling
+from node.access.snapshot import Snapshot
 from node.common.bounded_dict import BoundedDict
 from node.crypto.hook_keys import fingerprint
 from node.hooks import commits, github, signatures, slack
@@ -20,15 +22,28 @@ from node.hooks.backlog import id_of
 from node.hooks.events import NAMES_MAX, EventHistory, Movement
 from node.ports.errors import ReadUnavailable
 from node.ports.hooks import HookEdges, Reception
-from node.ports.service import AccessControl
 from node.protocol.model.ids import ZERO_OID, RepoId
 from node.protocol.model.register import Register
-from node.replica.context import Context
+from node.replica.parts import ClusterView, Environment, Storage
 from node.replica.reads import Reader
 from node.replica.registry import Registry
 
 WRITE_OUT_S = 10.0
 DELIVERED_MAX = 10_000
+
+
+class AccessRecords(Protocol):
+    """What webhooks need of ``service/access/authorizer.py``, which is in a higher layer."""
+
+    snapshot: Snapshot
+
+    @property
+    def known(self) -> bool: ...
+
+    @property
+    def now(self) -> datetime: ...
+
+    async def try_refresh(self) -> bool: ...
 
 
 class DeliveryResult(NamedTuple):
@@ -45,14 +60,22 @@ class Superseded(Exception):
 class Delivery:
     """Makes and sends the events of one node."""
 
-    def __init__(self, context: Context, registry: Registry, access: AccessControl, edges: HookEdges) -> None:
+    def __init__(
+        self,
+        env: Environment,
+        storage: Storage,
+        cluster: ClusterView,
+        registry: Registry,
+        access: AccessRecords,
+        edges: HookEdges,
+    ) -> None:
         self.results = Counter({"ok": 0, "failed": 0})
         """Event counts by result, excluding test events."""
-        self._context = context
+        self._config, self._storage, self._cluster = env.config, storage, cluster
         self._registry = registry
         self._access = access
         self._edges = edges
-        self._reader = Reader(context)
+        self._reader = Reader(env, cluster)
         self._delivered = BoundedDict[tuple[str, str], None](DELIVERED_MAX)
         """Recently delivered GitHub events by hook, so that retrying one failed ref of a push does not repeat the others."""
 
@@ -66,7 +89,7 @@ class Delivery:
 
     def obstacle(self, hook: Hook) -> str:
         """Why this node sends nothing to this hook, or empty."""
-        config = self._context.config
+        config = self._config
         return "" if hook.target in config.hook_targets else f"the target {hook.target} is not in hook_targets of {config.me}"
 
     def ruling(self, hook: Hook, on: str) -> Ruling:
@@ -84,7 +107,7 @@ class Delivery:
         Raises:
             Superseded, NodeError: nothing was sent.
         """
-        past = EventHistory(self._context.journal, repository)
+        past = EventHistory(self._storage.journal, repository)
         start = taken or await past.version_at(hook.since, version)
         if start >= version or not self._may_read(hook, repository):
             return None
@@ -96,7 +119,7 @@ class Delivery:
         if start >= end:
             return None
         moved = await past.movement(start if taken or start >= deleted_at else 0, end, deleted_at)
-        if not self._context.catalog.lists.is_live(repository):
+        if not self._cluster.catalog.lists.is_live(repository):
             if not await self._reports_deletion(past, repository, moved):
                 return None
             moved.exists, moved.refs, moved.changes_left_out = False, {}, 0
@@ -106,7 +129,7 @@ class Delivery:
             return None
         if hook.format == "github":  # this format cannot say that changes are left out, so they follow
             return DeliveryResult(await self._send_each_ref(name, hook, register, moved), version - moved.changes_left_out)
-        shown, url = self._context.catalog.lists.shown(register), self._context.config.client_url
+        shown, url = self._cluster.catalog.lists.shown(register), self._config.client_url
         body = (
             slack.message(slack.line(moved, shown, url))
             if hook.format == "slack"
@@ -117,7 +140,7 @@ class Delivery:
     async def test(self, name: str, hook: Hook) -> Reception:
         match hook.format:
             case "github":
-                body = msgspec.json.encode(github.ping(self._context.config, id_of(name, hook), hook))
+                body = msgspec.json.encode(github.ping(self._config, id_of(name, hook), hook))
             case "slack":
                 body = slack.message(f"This is a test of the gitquorum webhook {name.removeprefix(PREFIX)}.")
             case None:
@@ -126,8 +149,8 @@ class Delivery:
 
     async def _reports_deletion(self, past: EventHistory, repository: RepoId, moved: Movement) -> bool:
         """Whether to report a deletion: only once, and not if the name is reused, or receivers would discard its new holder."""
-        listing = self._context.catalog.get(repository)
-        if listing is None or self._context.catalog.lists.holder(listing.name):
+        listing = self._cluster.catalog.get(repository)
+        if listing is None or self._cluster.catalog.lists.holder(listing.name):
             return False
         if listing.until_ms and moved.deleted:  # the trash was emptied
             moved = await past.movement(moved.start, moved.end, 0)
@@ -138,12 +161,12 @@ class Delivery:
         ruling = self.ruling(hook, repository)
         if ruling is Ruling.UNKNOWN or not self._access.known:
             raise ReadUnavailable("access rights are not known")
-        name = self._context.catalog.name_of(repository).lower()
+        name = self._cluster.catalog.name_of(repository).lower()
         return ruling is Ruling.ALLOWED and not set(hook.repos).isdisjoint(patterns_of(name))
 
     async def _send_each_ref(self, name: str, hook: Hook, register: Register, moved: Movement) -> Reception:
         """Sends a GitHub event for each branch and tag, the default branch first, until one fails."""
-        config, key, head = self._context.config, register.repository, register.head
+        config, key, head = self._config, register.repository, register.head
         refs = (ref for ref, (old, new) in moved.refs.items() if old != new and ref.startswith(("refs/heads/", "refs/tags/")))
         reception = Reception(204, "there was nothing to send")
         for ref in heapq.nsmallest(NAMES_MAX, refs, key=lambda ref: (ref != head, ref)):
@@ -154,7 +177,7 @@ class Delivery:
             if not await (await self._registry.get(key)).write_out(register.position.version, WRITE_OUT_S, patient=True):
                 raise ReadUnavailable(f"this node cannot write the files of {key} now")
             base = register.refs[head].oid if ref != head and head in register.refs else ZERO_OID
-            added = await commits.added(self._context.store.reader, register.name, old, new, base)
+            added = await commits.added(self._storage.store.reader, register.name, old, new, base)
             deleted = (await self._registry.get(key)).register.deleted_at_version != register.deleted_at_version
             if deleted or self._access.snapshot.hooks.get(name) != hook or not self._may_read(hook, key):
                 raise Superseded
@@ -174,7 +197,7 @@ class Delivery:
     async def _post(self, name: str, hook: Hook, kind: str, event: str, body: bytes) -> Reception:
         if obstacle := self.obstacle(hook):
             return Reception(0, obstacle)
-        at_s = self._context.peers.heartbeats.wall_ms() // 1000
+        at_s = self._cluster.peers.heartbeats.wall_ms() // 1000
         headers = signatures.headers_of(self._edges.keys(), id_of(name, hook), event, at_s, body)
         if hook.format == "github":
             headers |= github.headers_of(self.secret(name, hook), id_of(name, hook), kind, event, body)

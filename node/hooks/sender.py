@@ -21,18 +21,17 @@ from node.access.hooks import Hook, patterns_of
 from node.access.records import SYSTEM
 from node.common.tasks import Tasks
 from node.hooks.backlog import Backlog, id_of
-from node.hooks.delivery import Delivery, Superseded
+from node.hooks.delivery import AccessRecords, Delivery, Superseded
 from node.hooks.exchange import Exchange
 from node.hooks.marks import Marks
 from node.ports.errors import NodeError
 from node.ports.hooks import HookEdges, Reception
 from node.ports.journal import Held
-from node.ports.service import AccessControl
 from node.protocol.messages import HookMark, HookMarkPage, HookMarks, HookPause
 from node.protocol.model.ids import NodeId, RepoId
 from node.protocol.model.quorum import VoterSet
 from node.protocol.model.register import preferred
-from node.replica.context import Context
+from node.replica.parts import ClusterView, Environment, Storage
 from node.replica.registry import Registry
 
 ROUND_S = 0.5
@@ -51,14 +50,21 @@ class Sender:
     """Schedules and sends the webhook events of one node."""
 
     def __init__(
-        self, context: Context, registry: Registry, access: AccessControl, records_changed: asyncio.Event, edges: HookEdges
+        self,
+        env: Environment,
+        storage: Storage,
+        cluster: ClusterView,
+        registry: Registry,
+        access: AccessRecords,
+        records_changed: asyncio.Event,
+        edges: HookEdges,
     ) -> None:
-        self.delivery = Delivery(context, registry, access, edges)
-        self.exchange = Exchange(context.peers, self._mark, self._merge_pause)
+        self.delivery = Delivery(env, storage, cluster, registry, access, edges)
+        self.exchange = Exchange(cluster.peers, self._mark, self._merge_pause)
         self.backlogs: dict[str, Backlog] = {}
         """The backlogs by hook id. The hook that sent most recently comes last."""
         self._records_changed = records_changed
-        self._context = context
+        self._env, self._journal, self._cluster = env, storage.journal, cluster
         self._registry = registry
         self._access = access
         self._receivers = edges.receivers
@@ -97,7 +103,7 @@ class Sender:
 
     def oldest_s(self) -> float:
         """Returns how long this node has known of the oldest undelivered event."""
-        now = self._context.clock.now()
+        now = self._env.clock.now()
         firsts = (next(iter(backlog.waiting.values())) for backlog in self.backlogs.values() if backlog.waiting)
         return max((now - waiting.since_at for waiting in firsts), default=0.0)
 
@@ -111,7 +117,7 @@ class Sender:
 
     def waiting(self) -> tuple[tuple[str, RepoId, float], ...]:
         """Returns (hook, repository, seconds) for the oldest events that wait on this node."""
-        now, count = self._context.clock.now(), min(COUNTED_MAX, COUNTED_TOTAL_MAX // (len(self.backlogs) or 1))
+        now, count = self._env.clock.now(), min(COUNTED_MAX, COUNTED_TOTAL_MAX // (len(self.backlogs) or 1))
         return tuple(
             (backlog.id, repository, now - each.since_at)
             for backlog in self.backlogs.values()
@@ -120,7 +126,7 @@ class Sender:
 
     async def copy_marks(self, voters: Collection[NodeId]) -> bool:
         """Fetches the marks for a repository that is moving to this node. Returns whether one of its voters answered."""
-        live = self.exchange.able.intersection(voters) - self._context.peers.silent
+        live = self.exchange.able.intersection(voters) - self._cluster.peers.silent
         if not self._access.snapshot.hooks:
             return True
         answered = await self.exchange.fetch_marks(live, self._marks.hooks_digest)
@@ -143,7 +149,7 @@ class Sender:
             backlog.merge_pause(pause)
 
     def _now_ms(self) -> int:
-        return self._context.peers.heartbeats.wall_ms()
+        return self._cluster.peers.heartbeats.wall_ms()
 
     # ------------------------------------------------------------ queueing
 
@@ -162,38 +168,39 @@ class Sender:
         self._hooks, self._read = hooks, (0, 0)
 
     async def _follow_journal(self) -> None:
-        journal = self._context.journal
+        journal = self._journal
         incarnation = journal.identity.incarnation
         sequence = self._read[1] if self._read[0] == incarnation else 0
         more = sequence < journal.sequence
         while more:
             sequence, rows = await journal.changed(sequence, SUMMARY_PAGE)
-            if self._context.catalog.enabled:  # names must be as new as these changes; a later rename brings another change
-                await self._context.catalog.refresh()
+            if self._cluster.catalog.enabled:  # names must be as new as these changes; a later rename brings another change
+                await self._cluster.catalog.refresh()
             for row in rows:
                 self._moved(row)
             self._read, more = (incarnation, sequence), len(rows) == SUMMARY_PAGE
 
     def _moved(self, row: Held) -> None:
-        context, repository, version = self._context, row.repository, row.position.version
-        voters = row.voters or VoterSet((context.config.me,))  # a damaged row must not lose the event
-        if context.config.me not in voters.nodes:
+        repository, version = row.repository, row.position.version
+        voters = row.voters or VoterSet((self._env.config.me,))  # a damaged row must not lose the event
+        if self._env.config.me not in voters.nodes:
             for backlog in self.backlogs.values() if self._voters.pop(repository, None) else ():
                 backlog.forget(repository)
             return
-        if context.catalog.lists.home_id(repository) != repository:  # an outpost's pushes are reported when they reach home
+        if self._cluster.catalog.lists.home_id(repository) != repository:
+            # An outpost's pushes are reported when they reach home.
             return
-        name = context.catalog.name_of(repository).lower()
+        name = self._cluster.catalog.name_of(repository).lower()
         for pattern in () if name.startswith(f"{SYSTEM}/") else patterns_of(name):
             for backlog in self._by_pattern.get(pattern, ()):
                 if version > self._marks.of(backlog.id, repository).seen:
-                    backlog.moved(repository, version, context.clock.now())
+                    backlog.moved(repository, version, self._env.clock.now())
                     self._voters[repository] = voters
 
     def _mark(self, marks: Iterable[HookMark]) -> None:
         for mark in self._marks.merge(marks):
             if backlog := self.backlogs.get(mark.hook):
-                backlog.seen(mark.repository, mark.seen, self._context.clock.now())
+                backlog.seen(mark.repository, mark.seen, self._env.clock.now())
 
     # ------------------------------------------------------------ sending
 
@@ -205,7 +212,7 @@ class Sender:
         if not any(backlog.waiting for backlog in self.backlogs.values()):
             self._voters.clear()
             return
-        alive = self.exchange.able - self._context.peers.heartbeats.unanswering
+        alive = self.exchange.able - self._cluster.peers.heartbeats.unanswering
         due = self._due(alive, await self.exchange.fetch_marks(alive, self._marks.hooks_digest))
         if any(due.values()) and await self._access.try_refresh():  # after the journal was read: see ``Delivery.deliver``
             for backlog, turns in due.items():
@@ -213,7 +220,7 @@ class Sender:
             self._start()
 
     def _due(self, alive: frozenset[NodeId], answered: set[NodeId]) -> dict[Backlog, list[tuple[RepoId, int]]]:
-        me, now = self._context.config.me, self._context.clock.now()
+        me, now = self._env.config.me, self._env.clock.now()
 
         def mine(repository: RepoId) -> bool:
             voters = self._voters[repository]
@@ -247,9 +254,7 @@ class Sender:
             ours = not isinstance(error, NodeError)
             if ours or not backlog.trouble:
                 log.warning("hook event not made", hook=backlog.name, repository=repository, error=str(error), exc_info=ours)
-            backlog.failed(
-                repository, f"{self._context.config.me} cannot build an event; see its log", self._context.clock.now()
-            )
+            backlog.failed(repository, f"{self._env.config.me} cannot build an event; see its log", self._env.clock.now())
         finally:
             backlog.sending.discard(repository)
             self._sending -= 1
@@ -266,7 +271,7 @@ class Sender:
         else:
             if not backlog.trouble:
                 log.warning("hook event not taken", hook=backlog.name, repository=repository, reason=reception.summary)
-            backlog.refused(repository, reception.summary, self._context.clock.now())
+            backlog.refused(repository, reception.summary, self._env.clock.now())
             now_ms = self._now_ms()
             if reception.status == HTTPStatus.GONE:
                 backlog.set_pause(now_ms, None, f"{reception.summary}: paused until gitquorum hook test succeeds")

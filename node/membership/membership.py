@@ -36,7 +36,7 @@ from node.protocol.model.ids import NodeId
 from node.protocol.recovery.epochs import MemberRecord, MemberState
 from node.protocol.recovery.founding import Found, Lost, foreign, founding, has_been_member
 from node.protocol.unset import UNSET, Unset
-from node.replica.context import Context
+from node.replica.parts import ClusterView, Environment, NodeActivity, Storage
 from node.replica.registry import Registry
 
 log = structlog.get_logger()
@@ -70,21 +70,28 @@ class Membership:
     """Tracks one node's membership, and decides whether the node is fenced (``peers/fencing.py``)."""
 
     def __init__(
-        self, context: Context, registry: Registry, tasks: Tasks, show: ShowVoucher | None = None, grace_s: float = 0.0
+        self,
+        env: Environment,
+        storage: Storage,
+        cluster: ClusterView,
+        activity: NodeActivity,
+        registry: Registry,
+        tasks: Tasks,
+        show: ShowVoucher | None = None,
+        grace_s: float = 0.0,
     ) -> None:
         """For ``grace_s`` after its start, the node waits for vouchers: it neither founds a cluster nor serves alone."""
-        context.fence.decider = self
-        self.vouchers = Vouchers(context, self._rolled_back, show)
-        self._identity = context.peers.identity
+        self.vouchers = Vouchers(env, cluster, self._rolled_back, show)
+        self._identity = cluster.peers.identity
         self._grace_s = grace_s
         self._grace_ends_at = math.inf
-        self._context = context
-        self.upgrade = Upgrade(context)
-        self._seen = context.peers.epochs
+        self._env, self._storage, self._cluster, self._activity = env, storage, cluster, activity
+        self.upgrade = Upgrade(env, storage, cluster)
+        self._seen = cluster.peers.epochs
         self._registry = registry
         self._tasks = tasks
-        self._epochs = context.journal.epochs
-        self._restorer = Restorer(context)
+        self._epochs = storage.journal.epochs
+        self.restorer = Restorer(env, storage, cluster, activity)
         self._known_incarnation = 0
         self._heard: dict[NodeId, tuple[str, MemberRecord]] = {}
         self._other_lists: dict[NodeId, tuple[NodeId, ...]] = {}
@@ -106,14 +113,14 @@ class Membership:
 
     @property
     def _others(self) -> tuple[NodeId, ...]:
-        return self._context.nodes.others
+        return self._cluster.nodes.others
 
     # ------------------------------------------------------------ queries from other components
 
     @property
     def refusal(self) -> str:
         """The reason why this node answers nothing for any repository, or empty."""
-        unsaid = self._losing or self._context.journal.gone or self._stopped
+        unsaid = self._losing or self._storage.journal.gone or self._stopped
         if self._peers_queried and not unsaid and self._epochs.member_record.state is MemberState.MEMBER:
             return ""
         view = self.view()
@@ -125,7 +132,7 @@ class Membership:
         record = self._epochs.member_record
         if self._stopped:
             return View("stopped", self._stopped)
-        if gone := self._context.journal.gone:
+        if gone := self._storage.journal.gone:
             return View("rejoining", gone, waits_for=self.wants)
         if self._losing:
             return View("rejoining", self._losing, waits_for="its own disk, to record that")
@@ -134,10 +141,10 @@ class Membership:
             return View("new" if record.reason == JOINING else "rejoining", record.reason, record.since_ms, waits_for)
         if not self._peers_queried:
             return View("starting", "it is asking its peers for the last state that they saw of it")
-        if record.state is MemberState.NEW and self._context.nodes.joined:
+        if record.state is MemberState.NEW and self._cluster.nodes.joined:
             return View("new", "it joins an existing cluster", waits_for="a member that has it in its list of nodes")
         if record.state is MemberState.NEW and self._other_lists:
-            lists = ((self._context.config.me, self._context.config.voters.nodes), *self._other_lists.items())
+            lists = ((self._env.config.me, self._env.config.voters.nodes), *self._other_lists.items())
             reason = "; ".join(f"{node} has the members {', '.join(members)}" for node, members in lists)
             return View("new", reason, waits_for="the same members in every node.toml")
         if record.state is MemberState.NEW:
@@ -149,7 +156,7 @@ class Membership:
             return View(
                 "new", "its cluster is not founded yet", waits_for=waits_for or "the answers of all members to a second round"
             )
-        return View("member", since_ms=record.since_ms, waits_for=self._restorer.waits_for)
+        return View("member", since_ms=record.since_ms, waits_for=self.restorer.waits_for)
 
     def on_heartbeat(self, peer: NodeId, message: Ping | Pong) -> None:
         """Handles a peer's heartbeat, which reports the peer's own state and what it has seen of this node."""
@@ -162,21 +169,21 @@ class Membership:
             mine = self._epochs.epoch.incarnation
             self._on_outdated(peer, f"incarnation {message.granted} of it was granted, this one is {mine}")
         if isinstance(message, Pong) and message.others:
-            self._seen.learn(each for each in message.others if each[0] != self._context.config.me)
+            self._seen.learn(each for each in message.others if each[0] != self._env.config.me)
         if message.life is None or message.member_record is None:
             return
         if has_been_member(message.life, message.member_record):
             self._seen.accept(peer, message.life)
-        if self._context.nodes.listed:
+        if self._cluster.nodes.listed:
             self._other_lists.clear()
-        elif message.members in ((), self._context.config.voters.nodes):
+        elif message.members in ((), self._env.config.voters.nodes):
             self._other_lists.pop(peer, None)
         else:
             self._other_lists[peer] = message.members
         before = self._heard.get(peer)
         self._heard[peer] = (message.life.journal, message.member_record)
         if isinstance(message, Ping) and (before is None or before[1].state is not message.member_record.state):
-            self._context.peers.doubt(peer)  # its state changed, so send a heartbeat now
+            self._cluster.peers.doubt(peer)  # its state changed, so send a heartbeat now
         self._consider()
 
     # ------------------------------------------------------------ the start
@@ -186,12 +193,12 @@ class Membership:
         await self._identity.save()
         if self._epochs.member_record.state is MemberState.REJOINING:
             self._begin(None)
-        ping, pongs = self._context.peers.heartbeats.ping, await self._hello_all()
+        ping, pongs = self._cluster.peers.heartbeats.ping, await self._hello_all()
         unreached = tuple(peer for peer in self._others if not pongs.get(peer))
         if unreached and self._epochs.member_record.state is MemberState.MEMBER:
             relays = (peer for peer, pong in pongs.items() if pong and pong.levels.active > LOWEST)
             await asyncio.gather(*(self._hello(peer, replace(ping(peer), unreached=unreached)) for peer in relays))
-        self._grace_ends_at = self._context.clock.now() + self._grace_s
+        self._grace_ends_at = self._env.clock.now() + self._grace_s
         if self._grace_s and not self._others:
             self._tasks.spawn(self._start_alone())
         else:
@@ -207,16 +214,16 @@ class Membership:
         self._open()
 
     async def _grace(self) -> None:
-        if (left_s := self._grace_ends_at - self._context.clock.now()) > 0:
+        if (left_s := self._grace_ends_at - self._env.clock.now()) > 0:
             await asyncio.sleep(left_s)
 
     async def _hello_all(self) -> dict[NodeId, Pong | None]:
-        ping, peers = self._context.peers.heartbeats.ping, self._others
+        ping, peers = self._cluster.peers.heartbeats.ping, self._others
         return dict(zip(peers, await asyncio.gather(*(self._hello(peer, ping(peer)) for peer in peers)), strict=True))
 
     async def _hello(self, peer: NodeId, ping: Ping, timeout_s: float = HELLO_S) -> Pong | None:
         try:
-            pong = await self._context.peers.request(peer, ping, timeout_s=timeout_s)
+            pong = await self._cluster.peers.request(peer, ping, timeout_s=timeout_s)
         except TransportError as error:
             log.debug("a peer says nothing at the start", peer=peer, error=str(error))
             return None
@@ -225,29 +232,29 @@ class Membership:
 
     async def query_on_behalf(self, starting: NodeId, unreached: tuple[NodeId, ...]) -> None:
         """Learn what these peers have seen of a starting node that cannot reach them."""
-        ping = self._context.peers.heartbeats.ping
+        ping = self._cluster.peers.heartbeats.ping
         peers = (peer for peer in self._others if peer in unreached)
         await asyncio.gather(*(self._hello(peer, replace(ping(peer), about=starting), RELAY_S) for peer in peers))
 
     def seen_of_others(self, ping: Ping) -> Seen | Unset:
         """Returns the value of ``Pong.others``: the epochs that this node has seen of other nodes."""
-        if self._context.journal.levels.current.active == LOWEST:
+        if self._storage.journal.levels.current.active == LOWEST:
             return UNSET
-        return self._seen.among((ping.about,) if ping.about else sorted(self._context.peers.heartbeats.unanswering)) or UNSET
+        return self._seen.among((ping.about,) if ping.about else sorted(self._cluster.peers.heartbeats.unanswering)) or UNSET
 
     def _consider(self) -> None:
         """Founds the cluster, or detects that it was founded without this journal."""
         if self._epochs.member_record.state is not MemberState.NEW or self._deciding or self._losing or not self._peers_queried:
             return
-        nodes = self._context.nodes
-        if self._other_lists or (nodes.joined and not (nodes.listed and self._context.config.me in nodes.members)):
+        nodes = self._cluster.nodes
+        if self._other_lists or (nodes.joined and not (nodes.listed and self._env.config.me in nodes.members)):
             return
         verdict = founding(self._epochs.epoch.journal, self._identity.founders, self._others, self._heard)
         if isinstance(verdict, Found) and not nodes.joined:
             self._deciding = True
             self._tasks.spawn(self._found(verdict))
         elif isinstance(verdict, Lost):
-            self.lose(JOINING if nodes.state(self._context.config.me) == "joining" else verdict.reason)
+            self.lose(JOINING if nodes.state(self._env.config.me) == "joining" else verdict.reason)
 
     async def _found(self, verdict: Found) -> None:
         try:
@@ -260,7 +267,7 @@ class Membership:
                 return
             if foreign(self._identity.founders, verdict.founders):
                 return
-            await self._epochs.found(verdict.founders, self._context.clock.wall_ms())
+            await self._epochs.found(verdict.founders, self._env.clock.wall_ms())
         except StorageError as error:
             log.error("founding of the cluster not recorded", error=str(error))
             return
@@ -278,9 +285,9 @@ class Membership:
 
     def _open(self) -> None:
         if not self.refusal:
-            self._context.fence.lift()
+            self._storage.fence.lift()
             for peer in self._others:
-                self._context.peers.doubt(peer)  # so that it learns at once that this node is a member
+                self._cluster.peers.doubt(peer)  # so that it learns at once that this node is a member
 
     # ------------------------------------------------------------ loss
 
@@ -303,20 +310,20 @@ class Membership:
         """Stops permanently. If another process has this identity, rejoining again would make the two replace each other."""
         self._stopped = (
             f"it has rejoined once since its start, and {peer} says again that {reason}: "
-            f"another process uses the identity {self._context.config.me} (then stop one of them), "
+            f"another process uses the identity {self._env.config.me} (then stop one of them), "
             "or this disk was rolled back again, or an operator accepted a loss; then restart this node, and it rejoins"
         )
         log.error("stopped for good", reason=self._stopped)
         self._tasks.spawn(self._end())
 
     async def _end(self) -> None:
-        await self._context.fence.engage(self._stopped)
+        await self._storage.fence.engage(self._stopped)
 
     def lose(self, reason: str, first: Callable[[], Awaitable[None]] | None = None) -> None:
         """Fences the node and starts a rejoin, because its promises may be lost. ``first`` runs once the mark is written,
         before anything is learned; it does not run if the node is already rejoining."""
         rejoins = self._epochs.member_record.state is MemberState.REJOINING
-        if rejoins or self._losing or self._stopped or self._context.journal.gone:
+        if rejoins or self._losing or self._stopped or self._storage.journal.gone:
             return
         self._losing, self._before_learning = reason, first is not None
         if reason != JOINING:
@@ -326,10 +333,10 @@ class Membership:
     async def _mark(self, reason: str, first: Callable[[], Awaitable[None]] | None) -> None:
         while True:
             try:
-                await self._context.fence.engage(f"this node is rejoining: {reason}")
-                await self._epochs.mark_rejoining(reason, self._context.clock.wall_ms())
+                await self._storage.fence.engage(f"this node is rejoining: {reason}")
+                await self._epochs.mark_rejoining(reason, self._env.clock.wall_ms())
             except Exception as error:
-                if self._context.journal.gone:
+                if self._storage.journal.gone:
                     return
                 log.error("need to rejoin not recorded", error=str(error), exc_info=not isinstance(error, StorageError))
                 await asyncio.sleep(MARK_PAUSE_S)
@@ -343,32 +350,32 @@ class Membership:
 
     async def abandon_journal(self) -> bool:
         """Stops everything that uses the vanished journal. Returns false if this node has stopped permanently."""
-        log.error("journal gone", reason=self._context.journal.gone)
+        log.error("journal gone", reason=self._storage.journal.gone)
         await self.close()
-        await self._context.fence.engage(f"this node is rejoining: {self._context.journal.gone}")
+        await self._storage.fence.engage(f"this node is rejoining: {self._storage.journal.gone}")
         return not self._stopped
 
     def plan(self, sources: frozenset[NodeId], *, accept_loss: bool) -> str:
-        """Implements ``ports.Rejoins``: describes what ``rejoin_from`` would do."""
-        me, state = self._context.config.me, self._epochs.member_record.state
+        """Describes what ``rejoin_from`` would do. Raises ``RejoinRefused``."""
+        me, state = self._env.config.me, self._epochs.member_record.state
         if self._stopped:
             raise RejoinRefused(self._stopped)
-        if gone := self._context.journal.gone:
+        if gone := self._storage.journal.gone:
             raise RejoinRefused(f"{gone}; it waits for {self.wants}")
         member = state is MemberState.MEMBER and not self._losing
-        if member and not self._restorer.left:
+        if member and not self.restorer.left:
             raise RejoinRefused("this node is a member and has lost nothing; there is nothing to restore")
         if self._before_learning:
             raise RejoinRefused("its journal is being repaired before the rejoin begins; try again when that is done")
         if strangers := sources - set(self._others):
             raise RejoinRefused(f"{', '.join(sorted(strangers))} is not another member of this cluster")
-        if others := sources.intersection(self._identity.conflicts(self._context.clock.now())):
+        if others := sources.intersection(self._identity.conflicts(self._env.clock.now())):
             raise RejoinRefused(f"{', '.join(sorted(others))} belongs to another cluster; gitquorum doctor says what to do")
         if member:
             return self._plan_rest(sources, accept_loss=accept_loss)
-        members = grantors(self._context)
+        members = grantors(self._cluster.nodes)
         majority, voters = members.majority, len(members.nodes)
-        if len(sources) >= majority and not (accept_loss and self._context.nodes.listed):  # they may be no voters
+        if len(sources) >= majority and not (accept_loss and self._cluster.nodes.listed):  # they may be no voters
             raise RejoinRefused("these nodes are a majority: the node rejoins from them by itself as soon as they answer")
         if not accept_loss:
             raise RejoinRefused(
@@ -379,7 +386,7 @@ class Membership:
         return f"{me} becomes a member again in a new incarnation; {taken}; whatever only other nodes held is lost"
 
     def _plan_rest(self, sources: frozenset[NodeId], *, accept_loss: bool) -> str:
-        waiting = f"{self._context.config.me} waits for {self._restorer.waits_for}"
+        waiting = f"{self._env.config.me} waits for {self.restorer.waits_for}"
         if not accept_loss:
             raise RejoinRefused(
                 f"{waiting}: acknowledged pushes that only absent nodes hold would be lost permanently; "
@@ -398,10 +405,10 @@ class Membership:
             self.plan(sources, accept_loss=True)
             log.warning("operator chose what to rejoin from", sources=sorted(sources))
             if self._epochs.member_record.state is MemberState.MEMBER and not self._losing:
-                self._restorer.sources = sources
+                self.restorer.sources = sources
                 return
             if self._epochs.member_record.state is not MemberState.REJOINING:
-                await self._epochs.mark_rejoining("an operator decided", self._context.clock.wall_ms())
+                await self._epochs.mark_rejoining("an operator decided", self._env.clock.wall_ms())
             if not sources and not self._identity.founders:
                 await self._identity.join((self._epochs.epoch.journal,))
             if self._task is not None:
@@ -413,7 +420,7 @@ class Membership:
     async def _mark_again(self) -> None:
         """Writes the mark again, because the cancelled attempt may have queued a write that clears it."""
         try:
-            await self._epochs.mark_rejoining("an operator decided", self._context.clock.wall_ms())
+            await self._epochs.mark_rejoining("an operator decided", self._env.clock.wall_ms())
         except BaseException:
             self._begin(None)
             raise
@@ -429,7 +436,15 @@ class Membership:
             await asyncio.sleep(CLUSTER_POLL_S)
         self._obstacle = ""
         while True:
-            self._rejoining = Rejoining(self._context, self._registry, known=lambda: self._known_incarnation, sources=sources)
+            self._rejoining = Rejoining(
+                self._env,
+                self._storage,
+                self._cluster,
+                self._activity,
+                self._registry,
+                known=lambda: self._known_incarnation,
+                sources=sources,
+            )
             try:
                 await self._rejoining.run()
             except Exception as error:
@@ -439,9 +454,9 @@ class Membership:
                 self._obstacle = ""
             else:
                 break
-        self._rejoined, self._restorer.sources = not joining, sources
+        self._rejoined, self.restorer.sources = not joining, sources
         self._rejoining = self._task = None
-        if self._context.nodes.current.grown:  # the earlier record may be about a journal that is lost
+        if self._cluster.nodes.current.grown:  # the earlier record may be about a journal that is lost
             self._tasks.spawn(self._identity.record_growth())
         if joining:
             log.info("joined the cluster")
@@ -453,4 +468,4 @@ class Membership:
         if self._task is not None:
             self._task.cancel()
             await asyncio.gather(self._task, return_exceptions=True)
-        await self._restorer.leave("")
+        await self.restorer.leave("")

@@ -8,6 +8,7 @@ import asyncio
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from functools import partial
+from typing import Protocol
 
 import structlog
 from msgspec.structs import replace
@@ -17,11 +18,13 @@ from node.catalog import node_edits
 from node.catalog.node_edits import NodeChangeRefused
 from node.catalog.nodes import LIST_BYTES_MAX, NODES_KEY, NodeList, decode_nodes, encode_nodes
 from node.catalog.repositories import Lists
+from node.peers.catalog import Edit
+from node.peers.fencing import Fence
 from node.ports.errors import NodeError, TransportError
 from node.protocol.messages import Pong
 from node.protocol.model.ids import NodeId
 from node.protocol.recovery.epochs import MemberState
-from node.replica.context import Context
+from node.replica.parts import ClusterView, Environment
 
 ANSWER_S = 2.0
 CHECK_S, JOINING_CHECK_S = 5.0, 0.5
@@ -29,28 +32,36 @@ CHECK_S, JOINING_CHECK_S = 5.0, 0.5
 log = structlog.get_logger()
 
 
+class Writer(Protocol):
+    """Writes the lists. ``service/admin/lists.py``, in a higher layer, implements it."""
+
+    async def update(self, actor: str, edit: Edit) -> None: ...
+
+
 class NodeListKeeper:
     """Maintains the list of nodes on one node."""
 
-    def __init__(self, context: Context) -> None:
+    def __init__(self, env: Environment, fence: Fence, cluster: ClusterView, writer: Writer) -> None:
         self.pongs: dict[NodeId, Pong] = {}
         """The last answer of each peer."""
-        self._context = context
-        self._nodes = nodes = context.nodes
+        self._env, self._fence, self._cluster = env, fence, cluster
+        self._nodes = cluster.nodes
+        self._writer = writer
         self._silent_since: dict[NodeId, float] = {}
         self._blob = b""
         self._changed = asyncio.Event()
-        context.catalog.listeners.append(lambda _: self._on_lists())
-        nodes.subscribe(self._changed.set)
 
-    def _on_lists(self) -> None:
-        if (blob := self._context.catalog.lists.cluster.get(NODES_KEY, b"")) != self._blob:
+    def on_nodes_changed(self) -> None:
+        self._changed.set()
+
+    def on_lists_changed(self) -> None:
+        if (blob := self._cluster.catalog.lists.cluster.get(NODES_KEY, b"")) != self._blob:
             self._blob = blob
             self._changed.set()
 
     async def refresh(self) -> None:
         """Loads the list, including every change that was acknowledged before this call. Raises ``NodeError``."""
-        await self._context.catalog.refresh()
+        await self._cluster.catalog.refresh()
         await self._adopt()
 
     async def change(self, actor: str, edit: Callable[[NodeList], NodeList]) -> None:
@@ -66,7 +77,7 @@ class NodeListKeeper:
                 raise NodeChangeRefused("the list of nodes is full")
             return {NODES_KEY: blob}
 
-        await self._context.catalog.update(actor, write)
+        await self._writer.update(actor, write)
         await self._adopt()
 
     async def _adopt(self) -> None:
@@ -75,7 +86,7 @@ class NodeListKeeper:
 
     async def survey(self) -> dict[NodeId, Pong]:
         """Pings all peers now, and omits those that do not answer."""
-        peers, pongs = self._context.peers, {}
+        peers, pongs = self._cluster.peers, {}
 
         async def query(peer: NodeId) -> None:
             with suppress(TransportError):
@@ -87,7 +98,7 @@ class NodeListKeeper:
     def obstacle(self, node: NodeId, pongs: Mapping[NodeId, Pong]) -> str:
         """Returns why a peer cannot accept repositories, or an empty string."""
         if (pong := pongs.get(node)) is None:
-            reason = next((each.reason for each in self._context.peers.states() if each.node == node), "")
+            reason = next((each.reason for each in self._cluster.peers.states() if each.node == node), "")
             return f"unreachable ({reason})" if reason else "unreachable"
         if pong.member_record is not None and pong.member_record.state is not MemberState.MEMBER:
             return f"it is {pong.member_record.state.value}"
@@ -97,7 +108,7 @@ class NodeListKeeper:
             other = pongs.get(peer)
             if other is not None and (node in other.unheard or node not in other.members):
                 return f"{peer} cannot reach it"
-            if (other is not None or peer == self._context.config.me) and peer in pong.unheard:
+            if (other is not None or peer == self._env.config.me) and peer in pong.unheard:
                 return f"it cannot reach {peer}"
         return ""
 
@@ -110,7 +121,7 @@ class NodeListKeeper:
             self._changed.clear()
             try:
                 await self._adopt()
-                if self._context.catalog.complete and not self._context.fence.refusal:
+                if self._cluster.catalog.complete and not self._fence.refusal:
                     await self._check_peers()
                     await self._publish_keys()
                 told = ""
@@ -123,20 +134,20 @@ class NodeListKeeper:
                     await self._changed.wait()
 
     async def _check_peers(self) -> None:
-        context, current, now = self._context, self._nodes.current, self._context.clock.now()
-        heard = context.peers.heartbeats.heard
+        current, now = self._nodes.current, self._env.clock.now()
+        heard = self._cluster.peers.heartbeats.heard
         # If no peer answers, this node is the one cut off. If no node of a region answers, that region is only cut off.
-        reached = {current.region_of(node) for node in (*heard, context.config.me)} if heard else ()
+        reached = {current.region_of(node) for node in (*heard, self._env.config.me)} if heard else ()
         silent = {node for node in self._nodes.others if node not in heard and current.region_of(node) in reached}
         self._silent_since = {node: self._silent_since.get(node, now) for node in silent}
-        if min(set(current.within(current.home, "active")) - context.peers.silent, default=None) != context.config.me:
+        if min(set(current.within(current.home, "active")) - self._cluster.peers.silent, default=None) != self._env.config.me:
             return
         for node in current.having("joining", "gone"):
             if node in heard and not self.obstacle(node, await self.survey()):
                 await self.change(SYSTEM, partial(node_edits.activate, node=node))
         for node, since in sorted(self._silent_since.items()):
             mark = partial(node_edits.mark_gone, node=node)
-            if now - since >= context.config.replace_after_s > 0 and mark(self._nodes.current) != self._nodes.current:
+            if now - since >= self._env.config.replace_after_s > 0 and mark(self._nodes.current) != self._nodes.current:
                 pongs = await self.survey()
                 if all(node in pong.unheard for pong in pongs.values()):
                     await self.change(SYSTEM, mark)
@@ -144,7 +155,7 @@ class NodeListKeeper:
 
     async def _publish_keys(self) -> None:
         """Spreads a key rotation in this node's ``members`` to the nodes whose ``members`` do not name it."""
-        me = self._context.config.me
+        me = self._env.config.me
         listed, own = self._nodes.current.nodes.get(me), self._nodes.records[me]
         if listed is not None and listed.public_keys and listed != (wanted := replace(own, url=listed.url)):
             await self.change(SYSTEM, lambda now: node_edits.update(now, me, wanted) if now.nodes.get(me) == listed else now)

@@ -8,9 +8,11 @@ import asyncio
 
 import structlog
 
+from node.config import Config
+from node.peers.nodes import Nodes
 from node.ports.errors import JournalDamaged, WrongKind
 from node.protocol.model.ids import RepoId
-from node.replica.context import Context
+from node.replica.parts import Storage
 from node.replica.replay import set_aside
 
 KEYS_PAGE = 256
@@ -20,45 +22,45 @@ AGAIN_S = 1.0
 log = structlog.get_logger()
 
 
-async def check_packs(context: Context) -> None:
+async def check_packs(config: Config, storage: Storage) -> None:
     """Sets aside each replica that lacks a pack, until a round finds none. The scrub repairs them as soon as the node is a
     member. Raises ``StorageError``."""
     found: set[RepoId] = set()
-    while await _round(context, found):  # noqa: ASYNC110  (no event signals a removed file)
+    while await _round(config, storage, found):  # noqa: ASYNC110  (no event signals a removed file)
         await asyncio.sleep(AGAIN_S)
 
 
-async def report_missing_packs(context: Context) -> None:
+async def report_missing_packs(config: Config, storage: Storage, nodes: Nodes) -> None:
     """Reports missing packs on a node that already serves its replicas, so that they are repaired while in service."""
     after = ""
-    while page := await context.journal.integrity.keys(after, KEYS_PAGE):
+    while page := await storage.journal.integrity.keys(after, KEYS_PAGE):
         for repository in page:
-            if lack := await _lack(context, repository):
-                context.damage_signs.add((await context.journal.load(repository, context.nodes.founders)).register, lack)
+            if lack := await _lack(config, storage, repository):
+                storage.damage_signs.add((await storage.journal.load(repository, nodes.founders)).register, lack)
         after = page[-1]
 
 
-async def _round(context: Context, found: set[RepoId]) -> bool:
+async def _round(config: Config, storage: Storage, found: set[RepoId]) -> bool:
     before, after = len(found), ""
-    while page := await context.journal.integrity.keys(after, KEYS_PAGE):
+    while page := await storage.journal.integrity.keys(after, KEYS_PAGE):
         for repository in page:
-            if repository in found or context.fence.unrestored(repository):
+            if repository in found or storage.fence.unrestored(repository):
                 continue
-            if lack := await _lack(context, repository):
+            if lack := await _lack(config, storage, repository):
                 log.error("files went during the rejoin", repository=repository, error=lack)
-                await set_aside(context.journal, repository, lack)
+                await set_aside(storage.journal, repository, lack)
                 found.add(repository)
         after = page[-1]
     return len(found) > before
 
 
-async def _lack(context: Context, repository: RepoId) -> str:
+async def _lack(config: Config, storage: Storage, repository: RepoId) -> str:
     try:
-        loaded = await context.journal.load(repository, context.config.voters)
+        loaded = await storage.journal.load(repository, config.voters)
         register = loaded.register
         if loaded.aside or not register.exists or loaded.synced < register.position.version:
             return ""  # the scrub or the replica already handles this
-        absent = await context.store.checker.verify_presence(register.name, register.needs(0).packs)
+        absent = await storage.store.checker.verify_presence(register.name, register.needs(0).packs)
     except (JournalDamaged, WrongKind) as error:
         return str(error)
     return absent[0].detail if absent else ""

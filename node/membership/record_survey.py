@@ -6,20 +6,28 @@ from contextlib import suppress
 
 import structlog
 
+from node.config import Config
+from node.peers.peers import Peers
 from node.ports.errors import TransportError
+from node.ports.journal import Journal
 from node.protocol.messages import AcceptorPage, AcceptorRecords
 from node.protocol.model.ids import NodeId, RepoId
 from node.protocol.model.quorum import VoterSet
 from node.protocol.recovery.incarnations import merged, newest
 from node.protocol.recovery.rejoin import ANSWER_S, Restore
 from node.protocol.recovery.rejoin_repository import Wait, decide
-from node.replica.context import Context
+from node.replica.parts import ClusterView
 
 log = structlog.get_logger()
 
 
 async def survey(
-    context: Context, incarnation: int, first_voters: Mapping[RepoId, VoterSet], sources: frozenset[NodeId] | None
+    config: Config,
+    journal: Journal,
+    cluster: ClusterView,
+    incarnation: int,
+    first_voters: Mapping[RepoId, VoterSet],
+    sources: frozenset[NodeId] | None,
 ) -> dict[RepoId, Restore | Wait]:
     """Returns a verdict for each repository. It waits for a slow node only if a verdict depends on it.
 
@@ -28,20 +36,20 @@ async def survey(
     Raises:
         StorageError: what the sources know of other nodes could not be stored.
     """
-    me, question = context.config.me, AcceptorRecords(incarnation, "", repositories=tuple(first_voters))
+    me, question = config.me, AcceptorRecords(incarnation, "", repositories=tuple(first_voters))
     pages: dict[NodeId, AcceptorPage] = {}
 
     async def query(node: NodeId) -> None:
         with suppress(TransportError):
-            page = await context.peers.request(node, question, timeout_s=ANSWER_S)
+            page = await cluster.peers.request(node, question, timeout_s=ANSWER_S)
             if isinstance(page, AcceptorPage) and page.granted:
-                context.peers.epochs.learn(each for each in page.seen if each[0] != me)
-                if context.peers.epochs.accept(node, page.life) or sources is not None:
+                cluster.peers.epochs.learn(each for each in page.seen if each[0] != me)
+                if cluster.peers.epochs.accept(node, page.life) or sources is not None:
                     pages[node] = page
                 else:
                     log.warning("outdated source skipped", peer=node, kind=type(page).__name__)
 
-    asking = {asyncio.create_task(query(node)) for node in context.nodes.others if first_voters}
+    asking = {asyncio.create_task(query(node)) for node in cluster.nodes.others if first_voters}
     try:
         while asking and any(isinstance(decide(me, *each, pages), Wait) for each in first_voters.items()):
             done, asking = await asyncio.wait(asking, return_when=asyncio.FIRST_COMPLETED)
@@ -53,14 +61,14 @@ async def survey(
     accept_loss = sources is not None and sources <= pages.keys()
     verdicts = {each: decide(me, each, first, pages, accept_loss=accept_loss) for each, first in first_voters.items()}
     if any(isinstance(verdict, Restore) for verdict in verdicts.values()):
-        await _remember(context, pages)
+        await _remember(config, journal, cluster.peers, pages)
     return verdicts
 
 
-async def _remember(context: Context, pages: Mapping[NodeId, AcceptorPage]) -> None:
+async def _remember(config: Config, journal: Journal, peers: Peers, pages: Mapping[NodeId, AcceptorPage]) -> None:
     """Stores the sources' incarnations and epochs, because the lost journal may have been the only other one to know them."""
-    epochs = context.journal.epochs
+    epochs = journal.epochs
     for node, incarnation in merged(*(page.incarnations for page in pages.values())):
-        if node != context.config.me and incarnation > newest(epochs.incarnations, node):
+        if node != config.me and incarnation > newest(epochs.incarnations, node):
             await epochs.enrol(node, incarnation, "")
-    await context.peers.epochs.keep_all()
+    await peers.epochs.keep_all()

@@ -14,6 +14,7 @@ import structlog
 from node.membership.pack_check import check_packs
 from node.membership.restore import Restoring
 from node.membership.restore_lists import may_be_complete, restore_lists
+from node.peers.nodes import Nodes
 from node.ports.errors import DamagedPart, MembersChanged, StorageError, TransportError
 from node.protocol.effects import Note, Wake
 from node.protocol.events import Tick
@@ -36,7 +37,7 @@ from node.protocol.recovery.rejoin import (
     Restored,
 )
 from node.protocol.recovery.rejoin_states import RejoinStep
-from node.replica.context import Context
+from node.replica.parts import ClusterView, Environment, NodeActivity, Storage
 from node.replica.registry import Registry
 
 log = structlog.get_logger()
@@ -52,19 +53,22 @@ class Rejoining:
 
     def __init__(
         self,
-        context: Context,
+        env: Environment,
+        storage: Storage,
+        cluster: ClusterView,
+        activity: NodeActivity,
         registry: Registry,
         *,
         known: Callable[[], int],
         sources: frozenset[NodeId] | None = None,
     ) -> None:
         """``known`` returns the newest incarnation of this node seen in any heartbeat."""
-        self._context = context
-        self._seen = context.peers.epochs
+        self._env, self._storage, self._cluster, self._activity = env, storage, cluster, activity
+        self._seen = cluster.peers.epochs
         self._registry = registry
         self._known = known
         self._sources = sources
-        self._members = grantors(context)
+        self._members = grantors(cluster.nodes)
         self._machine = self._new_machine()
         self._events: asyncio.Queue[RejoinEvent] = asyncio.Queue()
         self._tasks: set[asyncio.Task[None]] = set()
@@ -73,13 +77,13 @@ class Rejoining:
         self._contradiction = ""
 
     def _new_machine(self) -> Rejoin:
-        context, epochs = self._context, self._context.journal.epochs
+        epochs = self._storage.journal.epochs
         return Rejoin(
-            context.config.me,
+            self._env.config.me,
             self._members,
             incarnation=epochs.epoch.incarnation,
-            tried=max(epochs.member_record.tried, self._known() if context.nodes.listed else 0),
-            spread=context.entropy.uniform(1.0),
+            tried=max(epochs.member_record.tried, self._known() if self._cluster.nodes.listed else 0),
+            spread=self._env.entropy.uniform(1.0),
             sources=self._sources,
         )
 
@@ -93,8 +97,10 @@ class Rejoining:
             self._feed(Begin())
             while self._machine.step is not RejoinStep.DONE:
                 self._feed(await self._next())
-                if self._machine.step in (RejoinStep.WAITING, RejoinStep.ASKING) and self._members != grantors(self._context):
-                    self._members = grantors(self._context)
+                if self._machine.step in (RejoinStep.WAITING, RejoinStep.ASKING) and self._members != grantors(
+                    self._cluster.nodes
+                ):
+                    self._members = grantors(self._cluster.nodes)
                     self._machine = self._new_machine()
                     self._feed(Begin())
         finally:
@@ -103,7 +109,7 @@ class Rejoining:
             await asyncio.gather(*self._tasks, return_exceptions=True)
 
     async def _next(self) -> RejoinEvent:
-        timeout_s = None if self._wake_at is None else max(0.0, self._wake_at - self._context.clock.now())
+        timeout_s = None if self._wake_at is None else max(0.0, self._wake_at - self._env.clock.now())
         try:
             async with asyncio.timeout(timeout_s):
                 return await self._events.get()
@@ -113,7 +119,7 @@ class Rejoining:
     def _feed(self, event: RejoinEvent) -> None:
         before = self._machine.step
         self._wake_at = None
-        for effect in self._machine.handle(event, self._context.clock.now()):
+        for effect in self._machine.handle(event, self._env.clock.now()):
             self._perform(effect)
         if self._machine.step is not before:
             log.info("rejoining", step=self._machine.step.value, waits_for=self._machine.waits_for)
@@ -137,7 +143,7 @@ class Rejoining:
 
     async def _request(self, to: NodeId, message: Enrol | AcceptorRecords) -> None:
         try:
-            answer = await self._context.peers.request(to, message, timeout_s=ANSWER_S)
+            answer = await self._cluster.peers.request(to, message, timeout_s=ANSWER_S)
         except TransportError as error:
             log.debug("no answer to a rejoining node", peer=to, error=str(error))
             return
@@ -150,9 +156,9 @@ class Rejoining:
 
     def _other_members(self, sender: NodeId, page: AcceptorPage) -> str:
         """Detects a wrong ``members`` setting. This node has no data to compare it with, so it uses a peer's first page."""
-        voters = self._context.config.voters
+        voters = self._env.config.voters
         stored = [record.voters for record in page.records if record.committed.version]
-        if not stored or voters in stored or self._context.nodes.listed:
+        if not stored or voters in stored or self._cluster.nodes.listed:
             return ""
         return f"an operator: {MembersChanged(voters.nodes, stored[0].nodes, f'the data of {sender}')}"
 
@@ -160,7 +166,7 @@ class Rejoining:
         """Whether the answer counts. What its sender has seen of the others is learned first: this node may have been the only
         other one to know. A member that answers from an older epoch is no source, unless an operator accepted a loss."""
         if isinstance(answer, AcceptorPage):
-            members = self._context.nodes.others
+            members = self._cluster.nodes.others
             self._seen.learn((node, epoch) for node, epoch in answer.seen if node in members)
         if self._seen.accept(sender, answer.life) or self._sources is not None:
             return True
@@ -171,8 +177,8 @@ class Rejoining:
         epoch, problem = "", INTERNAL_ERROR
         try:
             await self._end_restores()
-            epoch = str(self._context.entropy.txn_id())
-            await self._context.journal.epochs.keep_attempt(incarnation)
+            epoch = str(self._env.entropy.txn_id())
+            await self._storage.journal.epochs.keep_attempt(incarnation)
             problem = ""
         except StorageError as error:
             problem = str(error)
@@ -189,7 +195,13 @@ class Rejoining:
     async def _restore(self, wanted: Restore) -> None:
         try:
             problem = await Restoring(
-                self._context, wanted, self._context.nodes.founders, lossy=self._sources is not None
+                self._env,
+                self._storage,
+                self._cluster,
+                self._activity,
+                wanted,
+                self._cluster.nodes.founders,
+                lossy=self._sources is not None,
             ).restore()
         except Exception:
             await self._restored(wanted, INTERNAL_ERROR)
@@ -202,21 +214,27 @@ class Rejoining:
         self._events.put_nowait(Restored(wanted.repository, problem))
 
     async def _clear(self, effect: Clear) -> None:
-        context, problem = self._context, INTERNAL_ERROR
+        problem = INTERNAL_ERROR
         try:
-            listed = effect.by_repository or await may_be_complete(context)
-            if listed and (failure := await restore_lists(context, effect.incarnation, self._sources)):
+            listed = effect.by_repository or await may_be_complete(self._storage.journal, self._cluster.nodes)
+            if listed and (
+                failure := await restore_lists(
+                    self._env, self._storage, self._cluster, self._activity, effect.incarnation, self._sources
+                )
+            ):
                 problem = failure
                 return
-            for damage in list(context.journal.damages):
+            for damage in list(self._storage.journal.damages):
                 if damage.repository is not None and damage.part is DamagedPart.RECORD:  # no other node remembers it
-                    await context.journal.epochs.forget(damage.repository)
-                    context.journal.repaired(damage)
+                    await self._storage.journal.epochs.forget(damage.repository)
+                    self._storage.journal.repaired(damage)
             await self._registry.replay_once()
-            await context.journal.integrity.erase_deleted()  # history has brought back small packs that were swept (K3)
-            await check_packs(context)
+            await self._storage.journal.integrity.erase_deleted()  # history has brought back small packs that were swept (K3)
+            await check_packs(self._env.config, self._storage)
             await self._seen.keep_all()
-            await context.journal.epochs.clear_rejoining(effect.incarnation, effect.incarnations, context.clock.wall_ms())
+            await self._storage.journal.epochs.clear_rejoining(
+                effect.incarnation, effect.incarnations, self._env.clock.wall_ms()
+            )
             problem = ""
         except StorageError as error:
             problem = str(error)
@@ -235,6 +253,6 @@ class Rejoining:
             log.error("task failed", exc_info=error)
 
 
-def grantors(context: Context) -> VoterSet:
+def grantors(nodes: Nodes) -> VoterSet:
     """The members of which a majority grants an incarnation."""
-    return VoterSet.of(context.nodes.current.having("active", "draining") or context.nodes.members)
+    return VoterSet.of(nodes.current.having("active", "draining") or nodes.members)

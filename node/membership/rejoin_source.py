@@ -9,7 +9,7 @@ from node.protocol.messages import AcceptorPage, AcceptorRecords, Enrolment, Hel
 from node.protocol.model.ids import NO_BALLOT, ORIGIN, NodeId, RepoId
 from node.protocol.recovery.incarnations import newest
 from node.protocol.recovery.rejoin import RECORDS_PAGE
-from node.replica.context import Context
+from node.replica.parts import ClusterView, Storage
 from node.replica.registry import Registry
 
 log = structlog.get_logger()
@@ -18,17 +18,17 @@ log = structlog.get_logger()
 class RejoinSource:
     """Answers rejoining peers. ``enrol`` and ``records`` raise ``NotAMember`` unless this node is a member."""
 
-    def __init__(self, context: Context, registry: Registry) -> None:
-        self._context = context
+    def __init__(self, storage: Storage, cluster: ClusterView, registry: Registry) -> None:
+        self._fence, self._cluster = storage.fence, cluster
         self._registry = registry
-        self._epochs = context.journal.epochs
+        self._epochs = storage.journal.epochs
 
     async def enrol(self, node: NodeId, incarnation: int, epoch: str) -> Enrolment:
         """Grants an incarnation, but only once it is durable and known to every state machine (R4, step 1)."""
         self._registry.check()
         known = newest(self._epochs.incarnations, node)
-        seen = self._context.peers.epochs.of(node)
-        if self._context.nodes.listed and seen is not None and seen.incarnation > known:
+        seen = self._cluster.peers.epochs.of(node)
+        if self._cluster.nodes.listed and seen is not None and seen.incarnation > known:
             await self._epochs.enrol(node, seen.incarnation, "")  # the nodes that granted it may have been removed
         enrolment = await self._epochs.enrol(node, incarnation, epoch)
         self._registry.enrolled(node, enrolment.newest)
@@ -40,33 +40,32 @@ class RejoinSource:
     async def records(self, node: NodeId, message: AcceptorRecords) -> AcceptorPage:
         """Returns acceptor records, but only to an enrolled incarnation (R4, step 2). The check is repeated because another
         process may have enrolled meanwhile. A node that names repositories already has its incarnation from a majority."""
-        context, epochs = self._context, self._epochs
+        epochs = self._epochs
         enrolment = await self.enrol(node, message.incarnation, message.life)
         granted = enrolment.newest == message.incarnation if message.repositories else enrolment.granted
         page = AcceptorPage(granted, (), False, epochs.epoch.incarnation)
         if granted:
             page = await self._filled(page, message)
-            page = replace(page, seen=tuple(each for each in context.peers.epochs.all if each[0] != node))
+            page = replace(page, seen=tuple(each for each in self._cluster.peers.epochs.all if each[0] != node))
         self._registry.check()
         held = tuple(map(self._as_it_answers, page.records))
         return replace(page, records=held, incarnations=epochs.incarnations, life=epochs.epoch)
 
     def abstain(self, repository: RepoId) -> Status:
         """Answers a query about an unrestored repository (P6). An error or a delay would count against the whole node."""
-        self._context.fence.hasten(repository)
+        self._fence.hasten(repository)
         incarnation = self._epochs.epoch.incarnation
         return Status(repository, ORIGIN.digest, incarnation, ORIGIN, NO_BALLOT, ORIGIN, False, 0, set_aside=UNRESTORED)
 
     async def _filled(self, page: AcceptorPage, message: AcceptorRecords) -> AcceptorPage:
-        context = self._context
         if message.repositories:
-            intact = [each for each in message.repositories[:RECORDS_PAGE] if not context.fence.unrestored(each)]
-            found = await self._epochs.records_of(intact, context.nodes.founders)
+            intact = [each for each in message.repositories[:RECORDS_PAGE] if not self._fence.unrestored(each)]
+            found = await self._epochs.records_of(intact, self._cluster.nodes.founders)
             unanswered = tuple(each for each in message.repositories if each not in found)
             return replace(page, records=tuple(filter(None, found.values())), unrestored=unanswered)
-        if context.catalog.complete or context.fence.restoring:
+        if self._cluster.catalog.complete or self._fence.restoring:
             return replace(page, by_repository=True)
-        records, more = await self._epochs.records(message.after, RECORDS_PAGE, context.nodes.founders)
+        records, more = await self._epochs.records(message.after, RECORDS_PAGE, self._cluster.nodes.founders)
         return replace(page, records=tuple(records), more=more)
 
     def _as_it_answers(self, record: HeldRecord) -> HeldRecord:

@@ -21,7 +21,7 @@ from node.protocol.model.register import Register
 from node.protocol.recovery.catch_up import HistoryRefused, Step
 from node.protocol.recovery.rejoin import Restore
 from node.replica.catch_up import CatchUpFailed, SnapshotNeeded, staged_history
-from node.replica.context import Context
+from node.replica.parts import ClusterView, Environment, NodeActivity, Storage
 from node.replica.replay import replay_one, set_aside
 from node.replica.snapshots import staged_snapshot
 from node.replica.transfer.packs import Packs
@@ -32,13 +32,23 @@ log = structlog.get_logger()
 class Restoring:
     """Restores ``wanted``. With ``lossy``, an operator has accepted the loss of objects that no node has."""
 
-    def __init__(self, context: Context, wanted: Restore, first_voters: VoterSet, *, lossy: bool = False) -> None:
-        self._context = context
+    def __init__(
+        self,
+        env: Environment,
+        storage: Storage,
+        cluster: ClusterView,
+        activity: NodeActivity,
+        wanted: Restore,
+        first_voters: VoterSet,
+        *,
+        lossy: bool = False,
+    ) -> None:
+        self._env, self._storage, self._cluster, self._activity = env, storage, cluster, activity
         self._wanted = wanted
         self._first_voters = first_voters
         self._lossy = lossy
         self._repository: RepoId = wanted.repository
-        self._packs = Packs(context, wanted.repository)
+        self._packs = Packs(env.config, storage, cluster, activity.transfers, wanted.repository)
         self._register: Register
         self._deleted_at_version = 0
         """Version of the last known deletion: changes before it have no objects any more."""
@@ -67,7 +77,7 @@ class Restoring:
 
     @property
     def _peers(self) -> tuple[NodeId, ...]:
-        me = self._context.config.me
+        me = self._env.config.me
         return tuple(node for node in (*self._wanted.holders, *self._wanted.voters.nodes) if node != me)
 
     @property
@@ -79,7 +89,7 @@ class Restoring:
 
     async def _load(self) -> Loaded:
         """If a row is damaged, the whole repository is dropped and learned again."""
-        journal, members = self._context.journal, self._first_voters
+        journal, members = self._storage.journal, self._first_voters
         try:
             return await journal.load(self._repository, members)
         except JournalDamaged as error:
@@ -93,14 +103,14 @@ class Restoring:
     async def _keep_copy(self) -> None:
         """Keeps a copy of the folder, which may hold the last copy of pushes that are given up. Their packs would otherwise be
         removed as obsolete (K4)."""
-        store, label = self._context.store, f"before-loss-{self._context.journal.identity.incarnation}"
+        store, label = self._storage.store, f"before-loss-{self._storage.journal.identity.incarnation}"
         for name in await store.cleanup.namesakes(self._repository):
             if kept := await store.cleanup.keep_copy(name, self._register.packs, label):
                 log.warning("repository kept aside", repository=name, kept=kept)
 
     async def _learn_history(self, synced: int) -> None:
         """Catches up one page at a time (R2). Each is applied before the next is requested, so only one is in memory."""
-        context, committed = self._context, self._wanted.committed
+        committed = self._wanted.committed
         here = self._register.position
         if here.version == committed.version and here != committed:
             raise HistoryRefused(f"version {here.version} is {here} here and {committed} elsewhere", divergent=True)
@@ -110,7 +120,9 @@ class Restoring:
             )
         while (version := self._register.position.version) < committed.version:
             holders = tuple(dict.fromkeys(self._peers))
-            history = staged_history(context, self._packs, self._register, holders, {committed}, lossy=self._lossy)
+            history = staged_history(
+                self._env.signer, self._cluster.peers, self._packs, self._register, holders, {committed}, lossy=self._lossy
+            )
             try:
                 async with aclosing(history) as parts:
                     async for part in parts:
@@ -131,37 +143,35 @@ class Restoring:
     def _notify_maintenance(self) -> None:
         """Notifies maintenance, because an old disk copy or early history may have brought packs since replaced (K3, K4)."""
         if self._register.marked:
-            self._context.moves.changed(self._register, None, mine=False)
+            self._storage.dirty.changed(self._register, None, mine=False)
         else:
-            self._context.moves.checked(self._register)
+            self._storage.dirty.checked(self._register)
 
     async def _unsorted(self, synced: int) -> bool:
         """Whether a folder may mix packs from before and after a deletion. Only the final value determines which stay."""
         return synced < self._register.deleted_at_version and bool(
-            await self._context.store.cleanup.namesakes(self._repository)
+            await self._storage.store.cleanup.namesakes(self._repository)
         )
 
     async def _apply(self, synced: int) -> int:
         """Apply what was learned. Returns the version up to which all is on stable storage. A file of the wrong kind, or
         objects that no node has, do not keep the node out: once it is a member, the scrub repairs and the replica downloads."""
-        context = self._context
         try:
-            done = await replay_one(context.config, context.journal, context.store, self._repository, synced)
+            done = await replay_one(self._env.config, self._storage.journal, self._storage.store, self._repository, synced)
         except WrongKind as error:
             log.error("not replayed, the repository is damaged", repository=self._repository, error=str(error))
-            await set_aside(context.journal, self._repository, error)
+            await set_aside(self._storage.journal, self._repository, error)
             return synced
         return self._register.position.version if done else synced
 
     async def _learn(self, proved: Sequence[Step]) -> None:
-        context = self._context
         steps = [step for step in proved if step.change.position.version > self._register.position.version]
         writes = [
-            context.journal.write(
+            self._storage.journal.write(
                 CommitOp(self._repository, step.change),
-                at_ms=context.clock.wall_ms(),
+                at_ms=self._env.clock.wall_ms(),
                 certificate=step.certificate,
-                packs=context.store.inline(step.change.packs) if step.needs_objects else (),
+                packs=self._storage.store.inline(step.change.packs) if step.needs_objects else (),
             )
             for step in steps
         ]
@@ -172,14 +182,23 @@ class Restoring:
 
     async def _skip(self, holders: tuple[NodeId, ...]) -> None:
         """Skips ahead by copying a peer's snapshot (K9)."""
-        context, here = self._context, self._register
-        snapshot = await staged_snapshot(context, self._packs, here, holders, {self._wanted.committed}, lossy=self._lossy)
+        here = self._register
+        snapshot = await staged_snapshot(
+            self._env.signer,
+            self._storage.store,
+            self._cluster.peers,
+            self._packs,
+            here,
+            holders,
+            {self._wanted.committed},
+            lossy=self._lossy,
+        )
         entry, register = snapshot.entry, snapshot.register
-        verdict, _ = await context.journal.write(
+        verdict, _ = await self._storage.journal.write(
             SnapshotOp(self._repository, entry.change, register),
-            at_ms=context.clock.wall_ms(),
+            at_ms=self._env.clock.wall_ms(),
             certificate=entry.certificate,
-            packs=context.store.inline(register.needs(here.position.version).packs),
+            packs=self._storage.store.inline(register.needs(here.position.version).packs),
         )
         if verdict not in (WriteVerdict.DONE, WriteVerdict.REPEATED):
             raise StorageError(f"the snapshot of version {register.position.version} was not written: {verdict.value}")
@@ -187,41 +206,40 @@ class Restoring:
 
     async def _adopt_record(self) -> str:
         """Take over ``promised`` and ``accepted``, with their ballots. No vote is sent for them."""
-        context, wanted = self._context, self._wanted
-        if context.config.me not in wanted.voters.nodes:
+        wanted = self._wanted
+        if self._env.config.me not in wanted.voters.nodes:
             return ""  # its history now shows that it votes in neither this set nor an earlier one
         accepted = wanted.accepted
         change = accepted.change if accepted is not None else None
         packs: tuple[InlinePack, ...] = ()
         if change is not None and change.base == self._register.position:
-            problem = await self._packs.stage_change(change, self._peers) or await context.files.for_vote(change)
+            problem = await self._packs.stage_change(change, self._peers) or await self._activity.files.for_vote(change)
             if problem and not self._lossy:
                 return problem
-            packs = context.store.inline(change.packs)
+            packs = self._storage.store.inline(change.packs)
         op = RejoinOp(self._repository, wanted.promised, accepted)
-        verdict, _ = await context.journal.write(op, at_ms=context.clock.wall_ms(), packs=packs)
+        verdict, _ = await self._storage.journal.write(op, at_ms=self._env.clock.wall_ms(), packs=packs)
         if verdict is WriteVerdict.DIVERGENT:
             return await self._set_aside("one ballot or one version has two values")
         return f"history ends before the base of the accepted change ({verdict.value})" if verdict is WriteVerdict.MOVED else ""
 
     async def _start_over(self, reason: str) -> str:
         """Hides this node's divergent copy from clients, and relearns the repository. A divergent copy is never newer."""
-        context = self._context
-        label = f"{context.config.me}-{context.clock.wall_ms()}"
+        label = f"{self._env.config.me}-{self._env.clock.wall_ms()}"
         if (synced := (await self._load()).synced) < self._register.position.version:
             await self._apply(synced)  # the journal may have the only copy of the last packs
         try:
-            kept = await context.store.cleanup.rescue(self._register, label)
+            kept = await self._storage.store.cleanup.rescue(self._register, label)
         except DiskFailed as error:  # a repeated fsync would succeed and prove nothing
-            context.journal.fail(f"{self._repository} could not be kept aside durably: {error}")
+            self._storage.journal.fail(f"{self._repository} could not be kept aside durably: {error}")
             raise
-        await context.journal.epochs.forget(self._repository)
+        await self._storage.journal.epochs.forget(self._repository)
         log.error("divergent history kept aside", repository=self._repository, reason=reason, kept=kept)
         return f"{reason}; the local copy is kept in {kept}, and the repository is downloaded again"
 
     async def _set_aside(self, reason: str) -> str:
         """Sets this divergent replica aside, since it never counts as newer. The node rejoins with its other replicas."""
         log.error("alarm", repository=self._repository, reason=reason, set_aside=True)
-        self._context.alarms.record(self._repository, reason)
-        await self._context.journal.set_aside(self._repository, SetAside(Cause.HISTORY, reason))
+        self._activity.alarms.record(self._repository, reason)
+        await self._storage.journal.set_aside(self._repository, SetAside(Cause.HISTORY, reason))
         return ""

@@ -9,57 +9,72 @@ import asyncio
 from node.access.records import REGISTER
 from node.catalog.nodes import decode_nodes
 from node.catalog.repositories import COMPLETE_TAG, cluster_tag, key_of
+from node.config import Config
 from node.membership.record_survey import survey
 from node.membership.restore import Restoring
+from node.peers.nodes import Nodes
+from node.ports.journal import Journal
+from node.ports.objects import ObjectStore
 from node.protocol.model.change import Change
 from node.protocol.model.ids import NodeId, RefName, RepoId
 from node.protocol.model.register import Register
 from node.protocol.recovery.rejoin import RESEND_S, TRIES_MAX, Restore
-from node.replica.context import Context
+from node.replica.parts import ClusterView, Environment, NodeActivity, Storage
 
 KEYS_PAGE = 1024
 NODES_TAG = cluster_tag("nodes")
 
 
-async def restore_lists(context: Context, incarnation: int, sources: frozenset[NodeId] | None) -> str:
+async def restore_lists(
+    env: Environment,
+    storage: Storage,
+    cluster: ClusterView,
+    activity: NodeActivity,
+    incarnation: int,
+    sources: frozenset[NodeId] | None,
+) -> str:
     """Returns why it has failed, or an empty string. Raises ``StorageError``."""
-    founders = context.nodes.founders
+    founders = cluster.nodes.founders
     for _ in range(TRIES_MAX):
-        verdict = (await survey(context, incarnation, {REGISTER.key: founders}, sources))[REGISTER.key]
+        verdict = (await survey(env.config, storage.journal, cluster, incarnation, {REGISTER.key: founders}, sources))[
+            REGISTER.key
+        ]
         if not isinstance(verdict, Restore):
             problem = verdict.reason
-        elif not (problem := await Restoring(context, verdict, founders, lossy=sources is not None).restore()):
-            await context.journal.epochs.set_unrestored(await _to_restore(context, verdict))
+        elif not (
+            problem := await Restoring(env, storage, cluster, activity, verdict, founders, lossy=sources is not None).restore()
+        ):
+            await storage.journal.epochs.set_unrestored(await _to_restore(env.config, storage, cluster.nodes, verdict))
             return ""
         await asyncio.sleep(RESEND_S)
     return f"{REGISTER}: {problem}"
 
 
-async def may_be_complete(context: Context) -> bool:
+async def may_be_complete(journal: Journal, nodes: Nodes) -> bool:
     """Whether this node's copy has the mark of complete lists, even in doubt. Its sources may not have known that yet."""
-    loaded = await context.journal.load(REGISTER.key, context.nodes.founders)
+    loaded = await journal.load(REGISTER.key, nodes.founders)
     return COMPLETE_TAG in loaded.register.refs or COMPLETE_TAG in _tags(loaded.record.in_doubt)
 
 
-async def _to_restore(context: Context, restored: Restore) -> set[RepoId]:
-    register = (await context.journal.load(REGISTER.key, context.nodes.founders)).register
+async def _to_restore(config: Config, storage: Storage, nodes: Nodes, restored: Restore) -> set[RepoId]:
+    register = (await storage.journal.load(REGISTER.key, nodes.founders)).register
     accepted = restored.accepted
     in_doubt = _tags(accepted.change if accepted and accepted.base == register.position else None)
-    if NODES_TAG not in in_doubt and await _is_joining(context, register):
+    if NODES_TAG not in in_doubt and await _is_joining(config, storage.store, nodes, register):
         return set()
     found, after = set(filter(None, map(key_of, (*register.refs, *in_doubt)))), ""
-    while page := await context.journal.integrity.keys(after, KEYS_PAGE):
+    while page := await storage.journal.integrity.keys(after, KEYS_PAGE):
         found.update(page)
         after = page[-1]
     return found - {REGISTER.key}
 
 
-async def _is_joining(context: Context, register: Register) -> bool:
+async def _is_joining(config: Config, store: ObjectStore, nodes: Nodes, register: Register) -> bool:
     """Whether the restored list shows this node as joining. The list from heartbeats may be older."""
-    me = context.config.me
-    if context.nodes.state(me) != "joining" or (ref := register.refs.get(NODES_TAG)) is None:
+    me = config.me
+    if nodes.state(me) != "joining" or (ref := register.refs.get(NODES_TAG)) is None:
         return False
-    blobs = await context.store.reader.read_blobs(register.name, [ref.oid])
+    blobs = await store.reader.read_blobs(register.name, [ref.oid])
     return ref.oid in blobs and me in decode_nodes(blobs[ref.oid]).having("joining")
 
 

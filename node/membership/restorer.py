@@ -20,7 +20,7 @@ from node.protocol.model.ids import NO_BALLOT, ORIGIN, NodeId, RepoId
 from node.protocol.model.quorum import VoterSet
 from node.protocol.recovery.rejoin import RECORDS_PAGE, RESTORES_MAX, Restore
 from node.protocol.recovery.rejoin_repository import Wait
-from node.replica.context import Context
+from node.replica.parts import ClusterView, Environment, NodeActivity, Storage
 
 URGENT_MAX = 8
 """Repositories that are restored on demand at the same time, in addition to ``RESTORES_MAX``."""
@@ -33,11 +33,9 @@ log = structlog.get_logger()
 class Restorer:
     """Implements ``fencing.Backlog``: restores this node's repositories in the background and on demand."""
 
-    def __init__(self, context: Context) -> None:
-        context.fence.components.append(self)
-        context.fence.backlog = self
-        self._context = context
-        self._epochs = context.journal.epochs
+    def __init__(self, env: Environment, storage: Storage, cluster: ClusterView, activity: NodeActivity) -> None:
+        self._env, self._storage, self._cluster, self._activity = env, storage, cluster, activity
+        self._epochs = storage.journal.epochs
         self.left = self._epochs.unrestored
         self.sources: frozenset[NodeId] | None = None
         """If set, the nodes that an operator has declared to hold all remaining data."""
@@ -55,7 +53,7 @@ class Restorer:
         stuck = ""
         if self._obstacle and self._obstacle[0] in self.left:
             repository, reason = self._obstacle
-            stuck = f" ({reason}), such as {reference_in(self._context.catalog.lists, repository)}"
+            stuck = f" ({reason}), such as {reference_in(self._cluster.catalog.lists, repository)}"
         return f"{len(self.left)} {'repository' if len(self.left) == 1 else 'repositories'} to be restored{stuck}"
 
     def enter(self) -> None:
@@ -67,7 +65,7 @@ class Restorer:
         await self._tasks.end()
 
     def hasten(self, repository: RepoId) -> asyncio.Task[None] | None:
-        wanted = repository in self.left and repository not in self._urgent and not self._context.fence.refusal
+        wanted = repository in self.left and repository not in self._urgent and not self._storage.fence.refusal
         if wanted and len(self._urgent) < URGENT_MAX:
             task = self._urgent[repository] = self._tasks.spawn(self._restore_now(repository))
             task.add_done_callback(lambda _: self._urgent.pop(repository))
@@ -79,14 +77,14 @@ class Restorer:
             await asyncio.sleep(PAUSE_S)  # or each request would query all nodes again
 
     async def _run(self) -> None:
-        context, pause_s, count = self._context, PAUSE_S, len(self.left)
+        pause_s, count = PAUSE_S, len(self.left)
         while True:
             ids = sorted(self.left)
             for start in range(0, len(ids), RECORDS_PAGE):
                 await self._restore_batch(ids[start : start + RECORDS_PAGE])
-            if len(self.left) < count and not context.fence.refusal:
+            if len(self.left) < count and not self._storage.fence.refusal:
                 pause_s, count = PAUSE_S, len(self.left)
-                context.fence.lift()  # so that maintenance handles their doubts, skipped history and large files
+                self._storage.fence.lift()  # so that maintenance handles their doubts, skipped history and large files
             if not self.left:
                 break
             log.info("still rejoining", reason=self.waits_for, repository=self._obstacle and self._obstacle[0])
@@ -94,21 +92,23 @@ class Restorer:
             pause_s = min(2 * pause_s, PAUSE_S_MAX)
         log.info("all repositories restored")
         try:
-            await context.journal.integrity.erase_deleted()  # restored history includes small packs that were swept (K3)
-            await report_missing_packs(context)
+            await self._storage.journal.integrity.erase_deleted()  # restored history includes small packs that were swept (K3)
+            await report_missing_packs(self._env.config, self._storage, self._cluster.nodes)
         except NodeError as error:
             log.debug("restored repositories are left to the scrub", error=str(error))
 
     async def _restore_batch(self, repositories: Sequence[RepoId]) -> None:
-        context, slots = self._context, asyncio.Semaphore(RESTORES_MAX)
+        slots = asyncio.Semaphore(RESTORES_MAX)
         try:
-            if not context.catalog.complete:  # it may still show the rolled-back disk
-                await context.catalog.refresh()
-            first = {each: await context.catalog.first_voters(each) for each in repositories if each in self.left}
+            if not self._cluster.catalog.complete:  # it may still show the rolled-back disk
+                await self._cluster.catalog.refresh()
+            first = {each: await self._cluster.catalog.first_voters(each) for each in repositories if each in self.left}
             listed = {each: voters for each, voters in first.items() if voters is not None}
             for unlisted in first.keys() - listed.keys():
                 await self._drop_unlisted(unlisted)
-            verdicts = await survey(context, self._epochs.epoch.incarnation, listed, self.sources)
+            verdicts = await survey(
+                self._env.config, self._storage.journal, self._cluster, self._epochs.epoch.incarnation, listed, self.sources
+            )
         except Exception as error:
             self._failed(repositories[0], error)
             return
@@ -118,10 +118,12 @@ class Restorer:
 
     async def _drop_unlisted(self, repository: RepoId) -> None:
         """Drops an unlisted entry, usually a name rather than an ID. Any local copy stems from a lost history of the list."""
-        context, founders = self._context, self._context.nodes.founders
+        founders = self._cluster.nodes.founders
         if await self._has_copy(repository, founders):
             nothing = Restore(repository, founders, NO_BALLOT, None, ORIGIN, ())
-            await Restoring(context, nothing, founders).discard("the list of repositories does not have it")
+            await Restoring(self._env, self._storage, self._cluster, self._activity, nothing, founders).discard(
+                "the list of repositories does not have it"
+            )
         await self._epochs.mark_restored(repository)
 
     async def _restore_once(
@@ -144,21 +146,22 @@ class Restorer:
 
     async def _restore(self, repository: RepoId, first_voters: VoterSet, verdict: Restore | Wait) -> str:
         """Returns why it has failed, or an empty string."""
-        context = self._context
         if isinstance(verdict, Wait):
             return await self._unless_abandoned(repository, verdict.reason)
-        if context.config.me in verdict.voters.nodes or await self._has_copy(repository, first_voters):
-            for name in await context.store.cleanup.namesakes(repository):
-                await context.store.cleanup.tidy(name, at_start=False)
-            problem = await Restoring(context, verdict, first_voters, lossy=self.sources is not None).restore()
+        if self._env.config.me in verdict.voters.nodes or await self._has_copy(repository, first_voters):
+            for name in await self._storage.store.cleanup.namesakes(repository):
+                await self._storage.store.cleanup.tidy(name, at_start=False)
+            problem = await Restoring(
+                self._env, self._storage, self._cluster, self._activity, verdict, first_voters, lossy=self.sources is not None
+            ).restore()
             return problem and await self._unless_abandoned(repository, problem)
         if verdict.voters.number:  # record the departure: this node may have voted in an earlier set (P7)
-            await context.journal.depart(repository, Moved(verdict.committed, verdict.voters))
+            await self._storage.journal.depart(repository, Moved(verdict.committed, verdict.voters))
         return ""
 
     async def _unless_abandoned(self, repository: RepoId, problem: str) -> str:
         """A repository that an operator has given up need not be restored, and may have no history left on any node."""
-        catalog = self._context.catalog
+        catalog = self._cluster.catalog
         if catalog.is_abandoned(repository):
             await catalog.refresh()  # a recovery's new ID begins in that state
         return "" if catalog.is_abandoned(repository) else problem
@@ -166,7 +169,7 @@ class Restorer:
     async def _has_copy(self, repository: RepoId, first_voters: VoterSet) -> bool:
         """Whether an old disk left a copy. It is brought up to date, and later deleted like any replaced voter's (P13)."""
         try:
-            return (await self._context.journal.load(repository, first_voters)).record.committed.version > 0
+            return (await self._storage.journal.load(repository, first_voters)).record.committed.version > 0
         except JournalDamaged:
             return True
 

@@ -1,17 +1,16 @@
 """Moves this node through the stages of an upgrade (``protocol/levels.py``), and starts one when an operator asks."""
 
 import asyncio
-from dataclasses import replace
+from dataclasses import dataclass, replace
 
 import structlog
 
 from node.common.platform.system import VERSION
-from node.ports.errors import StorageError, TransportError
-from node.ports.levels import MemberLevels, UpgradeRefused, UpgradeState
+from node.ports.errors import NodeError, StorageError, TransportError
 from node.protocol.levels import HIGHEST, UNAWARE, Levels, advance, common
 from node.protocol.model.ids import NodeId
 from node.protocol.recovery.epochs import MemberState
-from node.replica.context import Context
+from node.replica.parts import ClusterView, Environment, Storage
 
 log = structlog.get_logger()
 
@@ -23,18 +22,46 @@ RETRY_S = 5.0
 """Pause after the journal has refused to store a level."""
 
 
+class UpgradeRefused(NodeError):
+    """The level cannot be raised now. Nothing was changed."""
+
+
+@dataclass(frozen=True, slots=True)
+class MemberLevels:
+    """One member's part in an upgrade."""
+
+    node: NodeId
+    version: str
+    """The member's software version, or empty if it did not answer."""
+    levels: Levels | None
+    obstacle: str = ""
+    """Why the level cannot be raised because of this member."""
+
+
+@dataclass(frozen=True, slots=True)
+class UpgradeState:
+    """The levels of the queried node, and of all members including it."""
+
+    own: Levels
+    members: tuple[MemberLevels, ...]
+
+    @property
+    def in_progress(self) -> bool:
+        known = [member.levels for member in self.members if member.levels is not None]
+        return max(each.prepared for each in known) > min(each.active for each in known)
+
+
 class Upgrade:
-    """Implements ``ports.Upgrades``: tracks the peers' levels, and advances this node's."""
+    """Tracks the peers' levels, and advances this node's. It also backs ``gitquorum upgrade``."""
 
-    def __init__(self, context: Context) -> None:
-        self._context = context
-        self._store = context.journal.levels
-        self._reports = dict.fromkeys(context.nodes.others, UNAWARE)
+    def __init__(self, env: Environment, storage: Storage, cluster: ClusterView) -> None:
+        self._env, self._fence, self._cluster = env, storage.fence, cluster
+        self._store = storage.journal.levels
+        self._reports = dict.fromkeys(cluster.nodes.others, UNAWARE)
         self._reported = asyncio.Event()
-        context.nodes.subscribe(self._follow_nodes)
 
-    def _follow_nodes(self) -> None:
-        self._reports = {peer: self._reports.get(peer, UNAWARE) for peer in self._context.nodes.others}
+    def on_nodes_changed(self) -> None:
+        self._reports = {peer: self._reports.get(peer, UNAWARE) for peer in self._cluster.nodes.others}
         self._reported.set()
 
     def observe(self, peer: NodeId, levels: Levels) -> None:
@@ -63,14 +90,17 @@ class Upgrade:
         await self._advance(own.merged(Levels(level, level, level, level)) if first else own)
 
     async def survey(self) -> UpgradeState:
+        """Queries every member now."""
         peers = await asyncio.gather(*map(self._query_levels, self._reports))
-        context, own = self._context, self._store.current
-        me = MemberLevels(context.config.me, VERSION, own, context.fence.refusal)
+        own = self._store.current
+        me = MemberLevels(self._env.config.me, VERSION, own, self._fence.refusal)
         return UpgradeState(own, tuple(sorted((me, *peers), key=lambda member: member.node)))
 
     async def finalize(self, level: int) -> UpgradeState:
+        """Raise the cluster to ``level``, and wait a few seconds for that. If the result is still in progress, the nodes
+        finish by themselves. Safe to repeat. Raises ``UpgradeRefused`` or ``StorageError``."""
         if level > HIGHEST:
-            raise UpgradeRefused(f"{self._context.config.me} runs version {VERSION}, which supports level {HIGHEST} at most")
+            raise UpgradeRefused(f"{self._env.config.me} runs version {VERSION}, which supports level {HIGHEST} at most")
         state = await self.survey()
         if level > state.own.prepared:
             if obstacles := [f"{member.node}: {member.obstacle}" for member in state.members if member.obstacle]:
@@ -78,7 +108,7 @@ class Upgrade:
             await self._advance(replace(state.own, prepared=level))
             self._reported.set()
             state = await self.survey()
-        clock = self._context.clock
+        clock = self._env.clock
         give_up_at = clock.now() + FINALIZE_S
         while state.in_progress and clock.now() < give_up_at:
             await asyncio.sleep(POLL_S)
@@ -86,7 +116,7 @@ class Upgrade:
         return state
 
     async def _query_levels(self, peer: NodeId) -> MemberLevels:
-        peers = self._context.peers
+        peers = self._cluster.peers
         try:
             pong = await peers.request(peer, peers.heartbeats.ping(peer), timeout_s=ANSWER_S)
         except TransportError as error:
@@ -107,4 +137,4 @@ class Upgrade:
         await self._store.raise_to(wanted)
         log.info("level changed", levels=f"prepared {wanted.prepared}, sending {wanted.sending}, active {wanted.active}")
         for peer in self._reports:
-            self._context.peers.doubt(peer)  # sends the next heartbeat now
+            self._cluster.peers.doubt(peer)  # sends the next heartbeat now

@@ -19,7 +19,7 @@ from node.ports.identity import ShowVoucher
 from node.protocol.model.ids import NodeId
 from node.protocol.recovery.founding import Founders
 from node.protocol.unset import UNSET, Unset
-from node.replica.context import Context
+from node.replica.parts import ClusterView, Environment
 
 SIGNATURE_BYTES = 64
 FORGOTTEN = "it has signed a growth of the cluster that its data does not show"
@@ -40,9 +40,11 @@ class Voucher(msgspec.Struct, frozen=True):
 class Vouchers:
     """Signs, shows and checks vouchers. ``rolled_back`` fences this node, and returns whether the mark is durable."""
 
-    def __init__(self, context: Context, rolled_back: Callable[[str], Awaitable[bool]], show: ShowVoucher | None) -> None:
-        self._context = context
-        self._identity = context.peers.identity
+    def __init__(
+        self, env: Environment, cluster: ClusterView, rolled_back: Callable[[str], Awaitable[bool]], show: ShowVoucher | None
+    ) -> None:
+        self._env, self._cluster = env, cluster
+        self._identity = cluster.peers.identity
         self._rolled_back = rolled_back
         self._show = show
         self._signed: dict[NodeId, tuple[Voucher, bytes]] = {}
@@ -52,10 +54,10 @@ class Vouchers:
 
         A joining node gets one too, so that it has its voucher before it becomes active.
         """
-        nodes = self._context.nodes
+        nodes = self._cluster.nodes
         founders = nodes.current.founders
         # An operator may have added a later node to a founder's ``members``, and that file can be rolled back too.
-        remembered = nodes.configured(peer) and (peer in founders or self._context.config.me not in founders)
+        remembered = nodes.configured(peer) and (peer in founders or self._env.config.me not in founders)
         if remembered or nodes.state(peer) in (None, "removed") or not self._identity.founders:
             return UNSET
         record, joining_in = nodes.records[peer], nodes.version if nodes.state(peer) == "joining" else 0
@@ -63,52 +65,51 @@ class Vouchers:
 
     async def check(self, sealed: bytes) -> bytes | None:
         """Handles a voucher from an unauthenticated sender. Returns ``None`` unless this node signed it."""
-        context, me = self._context, self._context.config.me
+        me = self._env.config.me
         if (voucher := self._open(me, sealed)) is None or voucher.node == me:
             return None
         if (
-            voucher.node not in context.nodes.records
-            and not 0 < voucher.joining_in <= context.nodes.version
-            and await self._identity.compare(voucher.node, voucher.founders, context.clock.now())
+            voucher.node not in self._cluster.nodes.records
+            and not 0 < voucher.joining_in <= self._cluster.nodes.version
+            and await self._identity.compare(voucher.node, voucher.founders, self._env.clock.now())
             and await self._rolled_back(FORGOTTEN)
         ):
-            context.nodes.trust(voucher.node, NodeRecord(voucher.url, voucher.public_keys))
+            self._cluster.nodes.trust(voucher.node, NodeRecord(voucher.url, voucher.public_keys))
         return self._seal(Voucher(self._identity.founders, me))
 
     async def run(self) -> None:
         """Shows each voucher to its issuer while that does not answer heartbeats, and retries a save that has failed."""
-        context = self._context
         while self._show is not None:
             while not (self._identity.vouchers or self._identity.problem):
                 self._identity.changed.clear()
                 await self._identity.changed.wait()
-            await asyncio.sleep(context.config.heartbeat_s)
+            await asyncio.sleep(self._env.config.heartbeat_s)
             if self._identity.problem:
                 await self._identity.save()
-            if self._identity.vouchers and context.nodes.state(context.config.me) != "joining":
-                unheard = context.peers.others.difference(context.peers.heartbeats.heard)
+            if self._identity.vouchers and self._cluster.nodes.state(self._env.config.me) != "joining":
+                unheard = self._cluster.peers.others.difference(self._cluster.peers.heartbeats.heard)
                 await asyncio.gather(*map(self._remind, sorted(unheard.intersection(self._identity.vouchers))))
 
     async def _remind(self, peer: NodeId) -> None:
         assert self._show is not None
         with suppress(TransportError, StorageError, TimeoutError):
-            async with asyncio.timeout(self._context.config.suspect_after_s):
+            async with asyncio.timeout(self._env.config.suspect_after_s):
                 sealed = await self._show(peer, self._identity.vouchers[peer])
             if (answer := self._open(peer, sealed)) is not None and answer.node == peer:
-                await self._identity.compare(peer, answer.founders, self._context.clock.now())
-                self._context.peers.doubt(peer)
+                await self._identity.compare(peer, answer.founders, self._env.clock.now())
+                self._cluster.peers.doubt(peer)
 
     def _seal(self, voucher: Voucher) -> bytes:
         if voucher.node not in self._signed or self._signed[voucher.node][0] != voucher:
             content = msgspec.json.encode(voucher)
-            self._signed[voucher.node] = voucher, self._context.signer.sign(self._statement(content)) + content
+            self._signed[voucher.node] = voucher, self._env.signer.sign(self._statement(content)) + content
         return self._signed[voucher.node][1]
 
     def _open(self, issuer: NodeId, sealed: bytes) -> Voucher | None:
         signature, content = sealed[:SIGNATURE_BYTES], sealed[SIGNATURE_BYTES:]
-        if not self._context.signer.verify(issuer, self._statement(content), signature):
+        if not self._env.signer.verify(issuer, self._statement(content), signature):
             return None
         return msgspec.json.decode(content, type=Voucher)
 
     def _statement(self, content: bytes) -> bytes:
-        return b"gitquorum-voucher-v1\n%b\n%b" % (self._context.config.cluster.encode(), content)
+        return b"gitquorum-voucher-v1\n%b\n%b" % (self._env.config.cluster.encode(), content)

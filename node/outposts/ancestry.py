@@ -6,8 +6,8 @@ from collections.abc import Iterable
 from node.common.bounded_dict import BoundedDict
 from node.outposts.carrier import Carrier
 from node.outposts.decisions import Ends, Verdict, compare
+from node.ports.objects import ObjectStore
 from node.protocol.model.ids import Oid, RefName
-from node.replica.context import Context
 
 FACTS_MAX = 8192
 """The size of the ancestry cache. It must hold the results for a page of refs, up to three for each."""
@@ -17,8 +17,8 @@ YIELD_EVERY = 1000
 class Verdicts:
     """Computes the verdicts for one outpost's refs, and caches git's ancestry results."""
 
-    def __init__(self, context: Context, carrier: Carrier) -> None:
-        self._context = context
+    def __init__(self, store: ObjectStore, carrier: Carrier) -> None:
+        self._store = store
         self._carrier = carrier
         self._facts = BoundedDict[tuple[Oid, Oid], bool](FACTS_MAX)
 
@@ -39,7 +39,7 @@ class Verdicts:
                 return None if verdict is Verdict.FOLLOW and ends.holds(values, self.contains) else verdict
             except _NotCached as missing:
                 await self._carrier.write_out(ends.home, ends.outpost)
-                reader = self._context.store.reader
+                reader = self._store.reader
                 self._facts[missing.pair] = await reader.contains(ends.home.name, ends.outpost.name, *missing.pair)
 
     async def select(self, ends: Ends, refs: Iterable[RefName], limit: int, *wanted: Verdict) -> list[RefName]:

@@ -15,8 +15,7 @@ from node.access.records import SYSTEM
 from node.maintenance.repair.read_repair import HEAL_S
 from node.outposts.decisions import Push
 from node.ports.errors import ReadUnavailable
-from node.ports.objects import EMPTY_PACK, Quarantine
-from node.ports.service import Command
+from node.ports.objects import EMPTY_PACK, ObjectStore, Quarantine
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.messages import INLINE_TOTAL_BYTES_MAX
 from node.protocol.model.change import PACKS_PER_REQUEST_MAX, ChangeKind, RefUpdate, Request
@@ -24,10 +23,12 @@ from node.protocol.model.ids import Oid
 from node.protocol.model.lfs import LargeFile, LfsUpdate
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.register import Register
-from node.replica.context import Context
+from node.replica.parts import Environment
 from node.replica.registry import Registry
 from node.replica.transfer.distribute import Distributor
+from node.replica.transfer.file_copies import FileCopies
 from node.replica.transfer.relay import Relays
+from node.service.write.command import Command
 from node.service.write.lfs_pointers import OPTION
 from node.service.write.protection import ProtectionVerdict
 from node.service.write.push import Pushes, PushRequest
@@ -56,9 +57,17 @@ class Carrier:
     """Copies refs, objects and large files between this node's repositories."""
 
     def __init__(
-        self, context: Context, registry: Registry, distributor: Distributor, relays: Relays, writes: Writes, pushes: Pushes
+        self,
+        env: Environment,
+        store: ObjectStore,
+        files: FileCopies,
+        registry: Registry,
+        distributor: Distributor,
+        relays: Relays,
+        writes: Writes,
+        pushes: Pushes,
     ) -> None:
-        self._context = context
+        self._env, self._store, self._files = env, store, files
         self._registry = registry
         self._distributor = distributor
         self._relays = relays
@@ -100,7 +109,7 @@ class Carrier:
             yield packed([push.receipt.content])[0] if push.receipt else EMPTY_PACK
             return
         await self.write_out(source, target)
-        pack = self._context.store.reader.pack_between(source.name, target.name, tips, known)
+        pack = self._store.reader.pack_between(source.name, target.name, tips, known)
         async with aclosing(pack), aclosing(with_blob(pack, push.receipt.content) if push.receipt else pack) as pieces:
             async for piece in pieces:
                 yield piece
@@ -137,18 +146,17 @@ class Carrier:
             await self.change(ChangeKind.UPLOAD, target, lfs=LfsUpdate(adds=batch))
 
     async def _stage(self, file: LargeFile, target: Register) -> None:
-        context = self._context
-        if target.voters.others(context.config.me) or await context.store.files.lacking([file], durably=True):
-            async with aclosing(context.files.read(file, 0)) as pieces:
-                await self._relays.on_quorum(target, file, context.entropy.txn_id(), pieces)
+        if target.voters.others(self._env.config.me) or await self._store.files.lacking([file], durably=True):
+            async with aclosing(self._files.read(file, 0)) as pieces:
+                await self._relays.on_quorum(target, file, self._env.entropy.txn_id(), pieces)
 
     async def create(self, name: RepositoryName) -> None:
         _require(await self._writes.make(name, SYSTEM, always))
 
     async def change(self, kind: ChangeKind, target: Register, **parts: Any) -> None:
         """Commits a change without refs, in the node's own name."""
-        context, name = self._context, RepositoryName.parse(target.repository)
-        request = Request(context.entropy.txn_id(), SYSTEM, context.config.me, context.clock.wall_ms(), **parts)
+        name = RepositoryName.parse(target.repository)
+        request = Request(self._env.entropy.txn_id(), SYSTEM, self._env.config.me, self._env.clock.wall_ms(), **parts)
         alone = INLINE_TOTAL_BYTES_MAX + 1 if request.packs else 0
         _require(await self._writes.submit(kind, name, request, always, inline_bytes=alone, after=target.deleted_at_version))
 

@@ -12,11 +12,13 @@ from typing import NamedTuple
 from node.access.records import REGISTER, Record, RecordRefused, decode, name_of, tag_of
 from node.access.rules import Credential
 from node.access.succession import Held, expired, held, successor
+from node.config import Config
 from node.outposts.ref_history import PAGE_MAX, Admission, history_page
+from node.peers.peers import Peers
+from node.ports.journal import Journal
 from node.protocol.model.change import RefUpdate, Request
 from node.protocol.model.ids import ZERO_OID, Oid, RefName, RepoId
 from node.protocol.model.register import Register
-from node.replica.context import Context
 from node.replica.registry import Registry
 from node.service.access.authorizer import Access
 
@@ -30,8 +32,10 @@ class _RecordChange(NamedTuple):
 class Credentials:
     """Traces the credentials that made the pushes to one repository's outposts."""
 
-    def __init__(self, context: Context, registry: Registry, access: Access, home: RepoId) -> None:
-        self._context = context
+    def __init__(
+        self, config: Config, journal: Journal, peers: Peers, registry: Registry, access: Access, home: RepoId
+    ) -> None:
+        self._config, self._journal, self._peers = config, journal, peers
         self._registry = registry
         self._access = access
         self._home = home
@@ -63,7 +67,7 @@ class Credentials:
         register = (await self._registry.get(REGISTER.key)).applied_register
         since = admission.access_version or await self._version_at(register, admission.at_ms)
         while since < (last := register.position.version):
-            entries = await history_page(self._context, register, since, min(PAGE_MAX, last - since))
+            entries = await history_page(self._config, self._journal, self._peers, register, since, min(PAGE_MAX, last - since))
             since += len(entries)
             for request in (request for entry in entries for request in entry.change.requests):
                 if (update := next((each for each in request.updates if each.ref == tag), None)) is None:
@@ -81,7 +85,7 @@ class Credentials:
         low, high = 0, register.position.version
         while low < high:
             middle = (low + high + 1) // 2
-            (entry, *_) = await history_page(self._context, register, middle - 1, 1)
+            (entry, *_) = await history_page(self._config, self._journal, self._peers, register, middle - 1, 1)
             low, high = (middle, high) if entry.change.requests[0].at_ms <= at_ms else (low, middle - 1)
         return low
 

@@ -8,18 +8,20 @@ import asyncio
 from contextlib import aclosing
 
 from node.access.records import SYSTEM
+from node.config import Config
 from node.outposts.carrier import Carrier
 from node.outposts.ref_history import requests_of
+from node.peers.peers import Peers
+from node.ports.journal import Journal
 from node.protocol.model.lfs import ListedFile
 from node.protocol.model.register import Register
-from node.replica.context import Context
 
 
 class FileSync:
     """Copies one outpost's large files. It compares the lists of files only after one of them has changed."""
 
-    def __init__(self, context: Context, carrier: Carrier) -> None:
-        self._context = context
+    def __init__(self, config: Config, journal: Journal, peers: Peers, carrier: Carrier) -> None:
+        self._config, self._journal, self._peers = config, journal, peers
         self._carrier = carrier
         self._followed = self._sent = 0, 0
 
@@ -39,7 +41,9 @@ class FileSync:
         return bool(files)
 
     async def _is_from_client(self, outpost: Register, listed: ListedFile) -> bool:
-        async with aclosing(requests_of(self._context, outpost, listed.version, listed.version - 1)) as requests:
+        async with aclosing(
+            requests_of(self._config, self._journal, self._peers, outpost, listed.version, listed.version - 1)
+        ) as requests:
             return any([each.actor != SYSTEM and each.lfs and listed.file in each.lfs.adds async for each in requests])
 
 

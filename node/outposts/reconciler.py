@@ -27,7 +27,6 @@ from node.outposts.large_files import FileSync
 from node.outposts.ref_history import Move, Moves, last_pushes
 from node.outposts.salvage import Salvage, home_was_recovered
 from node.ports.errors import NodeError, PackRefused, ReadUnavailable, RepositoryAbsent
-from node.ports.service import Consistency
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.model.change import ChangeKind, Label, RefUpdate
 from node.protocol.model.ids import ZERO_OID, Oid, RefName, RepoId
@@ -35,10 +34,10 @@ from node.protocol.model.names import CONFLICTS_PREFIX, RepositoryName
 from node.protocol.model.outpost_refs import conflict_of, is_receipt, is_unsent, receipt_ref, subject_of
 from node.protocol.model.register import Register
 from node.protocol.outpost_reports import HOME_UNREACHABLE, OutpostReport
-from node.replica.context import Context
+from node.replica.parts import ClusterView, Environment, Storage
 from node.replica.registry import Registry
 from node.service.access.authorizer import Access
-from node.service.read.reads import Reads
+from node.service.read.reads import Consistency, Reads
 from node.service.repositories.transitions import Transitions
 from node.service.write.protection import Protector
 
@@ -56,7 +55,6 @@ log = structlog.get_logger()
 class ReconcilerServices:
     """What all reconcilers of a node share."""
 
-    context: Context
     registry: Registry
     access: Access
     reads: Reads
@@ -80,20 +78,24 @@ class TooLarge(PackRefused):
 class Reconciler:
     """Reconciles one outpost with its home. Methods raise ``NodeError``."""
 
-    def __init__(self, parts: ReconcilerServices, outpost: RepoId) -> None:
+    def __init__(
+        self, env: Environment, storage: Storage, cluster: ClusterView, parts: ReconcilerServices, outpost: RepoId
+    ) -> None:
         self._parts = parts
-        self._context = context = parts.context
+        self._env, self._storage, self._cluster = env, storage, cluster
         self._carrier = parts.carrier
         self._name = RepositoryName.parse(outpost)
-        self._home = RepositoryName.parse(context.catalog.lists.home_id(outpost))
-        self._job = context.entropy.txn_id()
+        self._home = RepositoryName.parse(cluster.catalog.lists.home_id(outpost))
+        self._job = env.entropy.txn_id()
         self._receipt = Receipt()
         """The last receipt that was read or written."""
         self._unsent, self._unequal = DifferingRefs(1), DifferingRefs(2)
-        self._moves = Moves(context)
-        self._credentials = Credentials(context, parts.registry, parts.access, self._home.key)
-        self._files = FileSync(context, parts.carrier)
-        self._verdicts = Verdicts(context, parts.carrier)
+        self._moves = Moves(env.config, storage.journal, cluster.peers)
+        self._credentials = Credentials(
+            env.config, storage.journal, cluster.peers, parts.registry, parts.access, self._home.key
+        )
+        self._files = FileSync(env.config, storage.journal, cluster.peers, parts.carrier)
+        self._verdicts = Verdicts(storage.store, parts.carrier)
         self._page = PAGE
         self._failed: set[tuple[str, ...]] = set()
         """Authors whose last push failed. Their refs are sent after the others."""
@@ -116,19 +118,26 @@ class Reconciler:
         return await self._round(send=True)
 
     async def _round(self, *, send: bool) -> bool:
-        settings = self._context.catalog.lists.outpost(self._name.key)
+        settings = self._cluster.catalog.lists.outpost(self._name.key)
         if settings is None:
             return False
-        if (home_id := self._context.catalog.lists.home_id(self._name.key)) != self._home.key:  # home was recovered
-            self._home, self._job = RepositoryName.parse(home_id), self._context.entropy.txn_id()
-            self._credentials = Credentials(self._context, self._parts.registry, self._parts.access, self._home.key)
+        if (home_id := self._cluster.catalog.lists.home_id(self._name.key)) != self._home.key:  # home was recovered
+            self._home, self._job = RepositoryName.parse(home_id), self._env.entropy.txn_id()
+            self._credentials = Credentials(
+                self._env.config,
+                self._storage.journal,
+                self._cluster.peers,
+                self._parts.registry,
+                self._parts.access,
+                self._home.key,
+            )
         outpost = await self._open(settings)
         moves = await self._survey(outpost)
         self._require_home()
         home = await self._parts.reads.read(self._home, Consistency.LINEARIZABLE)
         ends = await self._ends(settings, outpost, home)
         if home_was_recovered(outpost, home):  # keep the pushes that a recovered home has lost (H12)
-            await Salvage(self._context, self._carrier, settings.region, outpost, home).keep_forgotten()
+            await Salvage(self._storage.store, self._carrier, settings.region, outpost, home).keep_forgotten()
             await self._claim(ends)
             return True
         if not ends.recorded:
@@ -168,17 +177,17 @@ class Reconciler:
             await self._carrier.create(self._name)
             outpost = await reads.read(self._name, Consistency.LINEARIZABLE)
         if settings.state == "removing" and not outpost.labeled:
-            label = Label(self._context.catalog.version, Event("erased", self._name.key, self._name.key).text)
+            label = Label(self._cluster.catalog.version, Event("erased", self._name.key, self._name.key).text)
             await self._carrier.change(ChangeKind.LABEL, outpost, label=label)
             outpost = await reads.read(self._name, Consistency.LINEARIZABLE)
         return outpost
 
     async def _survey(self, outpost: Register) -> Mapping[RefName, Move]:
         """Finds and reports the unsent moves. It needs no other region, so the report stays current during a cut."""
-        refs, own, key = outpost.refs, self._context.outposts.own, self._name.key
+        refs, own, key = outpost.refs, self._cluster.outposts.own, self._name.key
         moves = await self._moves.of(outpost, await self._unsent.update(lambda ref: is_unsent(refs, ref), refs))
         self._refused = {ref: error for ref, error in self._refused.items() if ref in moves}
-        settings = self._context.catalog.lists.outpost(key)
+        settings = self._cluster.catalog.lists.outpost(key)
         conflicts = refs.folders.get(RefName(CONFLICTS_PREFIX + settings.region), 0) if settings else 0
         oldest_ms = min((move.first_ms for move in moves.values()), default=0)
         own[key] = replace(own.get(key, OutpostReport(key)), unsent=len(moves), oldest_ms=oldest_ms, conflicts=conflicts)
@@ -186,8 +195,8 @@ class Reconciler:
 
     def _require_home(self) -> None:
         """Fails fast if home has no reachable majority, because waiting would hold up other outposts."""
-        voters = self._context.catalog.wanted(self._home.key)
-        if 2 * len(self._context.peers.heartbeats.unanswering.intersection(voters)) >= len(voters):
+        voters = self._cluster.catalog.wanted(self._home.key)
+        if 2 * len(self._cluster.peers.heartbeats.unanswering.intersection(voters)) >= len(voters):
             raise CutOff(HOME_UNREACHABLE)
 
     async def _local(self, name: RepositoryName, outcome: Outcome | None = None) -> Register:
@@ -263,7 +272,7 @@ class Reconciler:
         if ends.policy != "last-writer-wins":
             return {}
         conflicts = [ref for ref in refs if compare(ends.values(ref), self._verdicts.contains) is Verdict.CONFLICT]
-        pushes = await last_pushes(self._context, ends.home, conflicts)
+        pushes = await last_pushes(self._env.config, self._storage.journal, self._cluster.peers, ends.home, conflicts)
         times = {ref: at_ms for ref, (at_ms, _) in pushes.items()}
         for oid in {oid for _, oid in pushes.values() if oid}:
             for receipt in (await self._receipts(ends.home, {oid})).values():
@@ -311,7 +320,7 @@ class Reconciler:
         self, push: Push, source: Register, target: Register, actor: str = SYSTEM, authors: Authors | None = None
     ) -> Outcome:
         """Makes a push. Raises unless it commits, or is rejected for a ref that has moved or that its authors may not move."""
-        job, self._job = self._job, self._context.entropy.txn_id()  # a new ID forces a new claim after an unknown outcome (H5)
+        job, self._job = self._job, self._env.entropy.txn_id()  # a new ID forces a new claim after an unknown outcome (H5)
         try:
             outcome = await self._carrier.push(push, source, target, actor, authors.check if authors else None)
         except NodeError as error:  # nothing was written
@@ -320,7 +329,7 @@ class Reconciler:
                 refs = _subjects(push)
                 self._page = max(1, min(self._page, len(refs)) // 2)
                 if len(refs) == 1 and _OVERSIZED in str(error):
-                    limit_bytes = self._context.config.pack_bytes_max
+                    limit_bytes = self._env.config.pack_bytes_max
                     raise TooLarge(refs.pop(), limit_bytes, _needed_bytes(source, target, limit_bytes)) from error
             raise
         if outcome.settled:

@@ -6,13 +6,15 @@ from contextlib import aclosing, suppress
 from typing import NamedTuple
 
 from node.access.records import SYSTEM
+from node.config import Config
+from node.peers.peers import Peers
 from node.ports.errors import HistorySkipped, ReadUnavailable, TransportError
+from node.ports.journal import Journal
 from node.protocol.messages import History, HistoryEntry
 from node.protocol.model.change import Request
 from node.protocol.model.ids import ZERO_OID, Oid, RefName
 from node.protocol.model.outpost_refs import common_ref, is_receipt
 from node.protocol.model.register import Register
-from node.replica.context import Context
 
 PAGE_MIN, PAGE_MAX = 4, 128
 """Page sizes start small, because most searches end within the last few changes."""
@@ -44,8 +46,8 @@ class Move(NamedTuple):
 class Moves:
     """Finds the moves of one outpost's refs. It caches its last result, so each change is read once."""
 
-    def __init__(self, context: Context) -> None:
-        self._context = context
+    def __init__(self, config: Config, journal: Journal, peers: Peers) -> None:
+        self._config, self._journal, self._peers = config, journal, peers
         self._known: dict[RefName, Move] = {}
         self._version = 0
 
@@ -68,7 +70,7 @@ class Moves:
     ) -> None:
         if not wanted:
             return
-        async with aclosing(requests_of(self._context, outpost, last, since)) as requests:
+        async with aclosing(requests_of(self._config, self._journal, self._peers, outpost, last, since)) as requests:
             async for request in requests:
                 for update in request.updates if request.actor != SYSTEM else ():
                     if (common := wanted.get(update.ref)) is not None:
@@ -94,12 +96,16 @@ def _joined(later: Move | None, earlier: Move) -> Move:
     )
 
 
-async def last_pushes(context: Context, home: Register, refs: Collection[RefName]) -> Mapping[RefName, tuple[int, Oid | None]]:
+async def last_pushes(
+    config: Config, journal: Journal, peers: Peers, home: Register, refs: Collection[RefName]
+) -> Mapping[RefName, tuple[int, Oid | None]]:
     """When each ref last moved at home, and the receipt of that push if it came from an outpost."""
     found: dict[RefName, tuple[int, Oid | None]] = dict.fromkeys(refs, (0, None))
     wanted = set(refs)
     if wanted:
-        async with aclosing(requests_of(context, home, home.position.version, home.deleted_at_version)) as requests:
+        async with aclosing(
+            requests_of(config, journal, peers, home, home.position.version, home.deleted_at_version)
+        ) as requests:
             async for request in requests:
                 if moved := wanted.intersection(update.ref for update in request.updates if update.old != update.new):
                     receipt = next((update.new for update in request.updates if is_receipt(update.ref)), None)
@@ -109,13 +115,15 @@ async def last_pushes(context: Context, home: Register, refs: Collection[RefName
     return found
 
 
-async def requests_of(context: Context, register: Register, last: int, since: int) -> AsyncGenerator[Request, None]:
+async def requests_of(
+    config: Config, journal: Journal, peers: Peers, register: Register, last: int, since: int
+) -> AsyncGenerator[Request, None]:
     """Yields the requests of the versions after ``since`` up to ``last``, newest first."""
     size = PAGE_MIN
     while last > since:
         first, entries = max(since, last - size), list[HistoryEntry]()
         while first + len(entries) < last:
-            entries += await history_page(context, register, first + len(entries), last - first - len(entries))
+            entries += await history_page(config, journal, peers, register, first + len(entries), last - first - len(entries))
         for entry in reversed(entries):
             for request in reversed(entry.change.requests):
                 yield request
@@ -123,15 +131,17 @@ async def requests_of(context: Context, register: Register, last: int, since: in
         await asyncio.sleep(0)
 
 
-async def history_page(context: Context, register: Register, since: int, limit: int) -> tuple[HistoryEntry, ...]:
+async def history_page(
+    config: Config, journal: Journal, peers: Peers, register: Register, since: int, limit: int
+) -> tuple[HistoryEntry, ...]:
     """Returns at least one change. If this node skipped it by taking a snapshot, it queries a voter."""
     with suppress(HistorySkipped):
-        if entries := await context.journal.history(register.repository, since, limit):
+        if entries := await journal.history(register.repository, since, limit):
             return entries
     question = History(register.repository, since, limit, with_packs=False)
-    for voter in set(register.voters.others(context.config.me)) - context.peers.silent:
+    for voter in set(register.voters.others(config.me)) - peers.silent:
         with suppress(TransportError):
-            entries = (await context.peers.request(voter, question, timeout_s=QUERY_TIMEOUT_S)).entries
+            entries = (await peers.request(voter, question, timeout_s=QUERY_TIMEOUT_S)).entries
             if entries and entries[0].change.base.version == since:
                 return entries[:limit]
     raise ReadUnavailable(f"no reachable node has the history of {register.repository} after version {since}")

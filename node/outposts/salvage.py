@@ -10,6 +10,7 @@ from node.common.offload import offloaded
 from node.outposts.carrier import Carrier
 from node.outposts.decisions import Push
 from node.ports.errors import PackRefused, ReadUnavailable
+from node.ports.objects import ObjectStore
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.model.change import RefUpdate
 from node.protocol.model.ids import ZERO_OID, RefName
@@ -17,7 +18,6 @@ from node.protocol.model.names import CONFLICTS_PREFIX
 from node.protocol.model.outpost_refs import conflict_refs, is_unsent, receipt_ref, visible
 from node.protocol.model.refs import Draft
 from node.protocol.model.register import Register
-from node.replica.context import Context
 
 PAGE = 1000
 
@@ -37,8 +37,8 @@ async def unsent_refs(outpost: Register) -> list[RefName]:
 class Salvage:
     """Writes conflict refs at home. This node needs a copy of both ends. Methods are idempotent, and raise ``NodeError``."""
 
-    def __init__(self, context: Context, carrier: Carrier, region: str, outpost: Register, home: Register) -> None:
-        self._context = context
+    def __init__(self, store: ObjectStore, carrier: Carrier, region: str, outpost: Register, home: Register) -> None:
+        self._store = store
         self._carrier = carrier
         self._region = region
         self._outpost = outpost
@@ -69,7 +69,7 @@ class Salvage:
         if ref not in home.refs or ref.startswith("refs/tags/"):
             return False
         await self._carrier.write_out(home, outpost)
-        return await self._context.store.reader.contains(home.name, outpost.name, home.refs[ref].oid, outpost.refs[ref].oid)
+        return await self._store.reader.contains(home.name, outpost.name, home.refs[ref].oid, outpost.refs[ref].oid)
 
     def _conflicts(self, refs: Iterable[RefName]) -> list[RefUpdate]:
         draft, updates = Draft(self._home.refs, self._home.head), list[RefUpdate]()

@@ -18,6 +18,7 @@ from node.ports.errors import NodeError, ReadUnavailable
 from node.protocol.messages import SUMMARY_PAGE
 from node.protocol.model.ids import RefName, RepoId
 from node.protocol.outpost_reports import HOME_UNREACHABLE, PROBLEM_LENGTH_MAX, VOTERS_UNREACHABLE, OutpostReport
+from node.replica.parts import ClusterView, Environment, Storage
 
 TICK_S = 0.1
 RETRY_S, RETRY_S_MAX = 1.0, 8.0
@@ -32,11 +33,11 @@ log = structlog.get_logger()
 class Scheduler:
     """Schedules the reconciliation of outposts on one node."""
 
-    def __init__(self, parts: ReconcilerServices) -> None:
+    def __init__(self, env: Environment, storage: Storage, cluster: ClusterView, parts: ReconcilerServices) -> None:
         self.listed: dict[RepoId, Outpost] = {}
         """All outposts of the cluster."""
         self._parts = parts
-        self._context = context = parts.context
+        self._env, self._storage, self._cluster = env, storage, cluster
         self._here: set[RepoId] = set()
         """The outposts that this node may vote on."""
         self._relisted = asyncio.Event()
@@ -47,22 +48,23 @@ class Scheduler:
         self._reconcilers = BoundedDict[RepoId, Reconciler](KEPT_MAX)
         self._read = 0, 0
         """The journal's incarnation, and the sequence up to which it was read."""
-        context.catalog.listeners.append(self._on_lists)
-        context.nodes.subscribe(self._relisted.set)
 
-    def _on_lists(self, tags: Collection[RefName]) -> None:
-        entries = self._context.catalog.lists.entries
+    def on_nodes_changed(self) -> None:
+        self._relisted.set()
+
+    def on_lists_changed(self, tags: Collection[RefName]) -> None:
+        entries = self._cluster.catalog.lists.entries
         for key in filter(None, map(key_of, tags)):
             if key in entries and (listing := entries[key].listing) and (listing.outposts or key in self.listed):
                 self.listed.pop(key, None)
                 self.listed |= {each.id: each for each in listing.outposts}
-                if outpost := self._context.catalog.lists.outpost(key):
+                if outpost := self._cluster.catalog.lists.outpost(key):
                     self.listed[key] = outpost
                 self._relisted.set()
 
     async def run(self) -> None:
         """Runs until cancelled."""
-        context, tasks, silent = self._context, Tasks(), None
+        tasks, silent = Tasks(), None
         try:
             while True:
                 if self._relisted.is_set():
@@ -70,8 +72,8 @@ class Scheduler:
                 if not self._here:
                     await self._relisted.wait()
                     continue
-                context.outposts.check_cut_off()
-                if silent != (silent := (context.peers.silent, context.peers.heartbeats.unanswering)):
+                self._cluster.outposts.check_cut_off()
+                if silent != (silent := (self._cluster.peers.silent, self._cluster.peers.heartbeats.unanswering)):
                     self._due |= dict.fromkeys(self._here)
                     self._pauses = dict.fromkeys(self._pauses, (0.0, RETRY_S))
                 await self._follow_journal()
@@ -86,20 +88,20 @@ class Scheduler:
     def _relist(self) -> None:
         """Recomputes the outposts that this node may vote on. The home region takes over for a region without active nodes."""
         self._relisted.clear()
-        catalog, region = self._context.catalog, self._context.nodes.region
+        catalog, region = self._cluster.catalog, self._cluster.nodes.region
         ids = [key for key in self.listed if region in (self.listed[key].region, catalog.home_of(key))]
         self._here = set(ids)
         self._due = dict.fromkeys(ids)
-        for key in {*self._context.outposts.own, *self._reconcilers, *self._pauses}.difference(ids):
+        for key in {*self._cluster.outposts.own, *self._reconcilers, *self._pauses}.difference(ids):
             self._forget(key)
 
     def _forget(self, outpost: RepoId) -> None:
-        self._context.outposts.own.pop(outpost, None)
+        self._cluster.outposts.own.pop(outpost, None)
         self._reconcilers.pop(outpost, None)
         self._pauses.pop(outpost, None)
 
     async def _follow_journal(self) -> None:
-        journal, lists = self._context.journal, self._context.catalog.lists
+        journal, lists = self._storage.journal, self._cluster.catalog.lists
         incarnation = journal.identity.incarnation
         if self._read[0] != incarnation:
             self._read = incarnation, journal.sequence
@@ -121,7 +123,7 @@ class Scheduler:
         """Reconciles each due outpost once. A busy one thus waits for the next tick, and its pushes are batched."""
         done: set[RepoId] = set()
         while self._parts.registry.open:
-            now = self._context.clock.now()
+            now = self._env.clock.now()
             ready = (key for key in self._due if key not in done and self._pauses.get(key, (0, 0))[0] <= now)
             if (outpost := next((key for key in ready if key not in self._running), None)) is None:
                 return
@@ -135,7 +137,9 @@ class Scheduler:
             if not await self._leads(outpost):
                 self._forget(outpost)
                 return
-            reconciler = self._reconcilers.pop(outpost, None) or Reconciler(self._parts, outpost)
+            reconciler = self._reconcilers.pop(outpost, None) or Reconciler(
+                self._env, self._storage, self._cluster, self._parts, outpost
+            )
             self._reconcilers[outpost] = reconciler
             unfinished = await reconciler.run()
             self._pauses.pop(outpost, None)
@@ -149,28 +153,26 @@ class Scheduler:
 
     async def _leads(self, outpost: RepoId) -> bool:
         """Whether this is the first live voter. That one also gets forwarded pushes, so the job does not compete with them."""
-        context = self._context
         replica = await self._parts.registry.get(outpost)
         if not replica.votes:
             await self._require_voter(outpost)
-        return replica.votes and context.locator.first(outpost, replica.voters.nodes) == context.config.me
+        return replica.votes and self._cluster.locator.first(outpost, replica.voters.nodes) == self._env.config.me
 
     async def _require_voter(self, outpost: RepoId) -> None:
         """Raises if the outpost's real voters do not answer, on the first node that placement names. Once lost voters are
         drained, placement names other nodes, and the lack of a report from them would mean that all pushes are home."""
-        context = self._context
-        wanted = context.catalog.wanted(outpost)
-        reports = wanted and context.locator.first(outpost, wanted) == context.config.me
-        if reports and not await context.locator.find_all((outpost,)):
+        wanted = self._cluster.catalog.wanted(outpost)
+        reports = wanted and self._cluster.locator.first(outpost, wanted) == self._env.config.me
+        if reports and not await self._cluster.locator.find_all((outpost,)):
             raise ReadUnavailable(VOTERS_UNREACHABLE)
 
     def _failed(self, outpost: RepoId, error: Exception) -> None:
-        context, problem = self._context, _problem(error)
+        problem = _problem(error)
         if outpost not in self._pauses:
             log.warning("outpost not reconciled", outpost=outpost, reason=problem, exc_info=not isinstance(error, NodeError))
         again = not isinstance(error, CutOff)
         pause_s = min(2 * self._pauses[outpost][1], RETRY_S_MAX) if again and outpost in self._pauses else RETRY_S
-        self._pauses[outpost] = context.clock.now() + context.entropy.uniform(pause_s), pause_s
+        self._pauses[outpost] = self._env.clock.now() + self._env.entropy.uniform(pause_s), pause_s
         self._report(outpost, error)
         if again:
             self._again(outpost)
@@ -181,10 +183,10 @@ class Scheduler:
 
     def _report(self, outpost: RepoId, error: Exception | None) -> None:
         """Updates the outpost's report. The duration of a cut does not count towards a failure after it."""
-        own, problem = self._context.outposts.own, _problem(error) if error else ""
+        own, problem = self._cluster.outposts.own, _problem(error) if error else ""
         before = own.pop(outpost, OutpostReport(outpost))
         continues = before.problem and (before.problem == HOME_UNREACHABLE) == (problem == HOME_UNREACHABLE)
-        since_ms = before.failing_since_ms if continues else self._context.peers.heartbeats.wall_ms()
+        since_ms = before.failing_since_ms if continues else self._cluster.peers.heartbeats.wall_ms()
         report = replace(
             before,
             problem=problem[:PROBLEM_LENGTH_MAX],

@@ -1,7 +1,8 @@
-"""Implements ``ports.Outposts``: adds, changes and removes outposts in the list of repositories. Their voters do the rest."""
+"""Adds, changes and removes outposts in the list of repositories. Their voters do the rest."""
 
 import heapq
 from collections.abc import Sequence
+from dataclasses import dataclass
 from functools import partial
 
 from msgspec.structs import replace
@@ -12,52 +13,66 @@ from node.access.snapshot import Snapshot
 from node.catalog import outpost_edits as outposts
 from node.catalog.repositories import Listing, Lists, Outpost, Writes, requested_name
 from node.catalog.repository_edits import Tags
-from node.outposts.carrier import Carrier
-from node.outposts.reconciler import ReconcilerServices
 from node.outposts.scheduler import Scheduler
 from node.ports.errors import RepositoryAbsent
-from node.ports.outposts import OutpostState
+from node.ports.system import Entropy
 from node.protocol.model.ids import RepoId
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.outpost_refs import Policy
-from node.replica.context import Context
-from node.replica.registry import Registry
+from node.protocol.outpost_reports import OutpostReport
+from node.replica.parts import ClusterView
 from node.service.access.authorizer import Access
-from node.service.read.reads import Reads
+from node.service.admin.lists import ListWriter
 from node.service.repositories.transitions import Transitions
-from node.service.write.protection import Protector
+
+
+@dataclass(frozen=True, slots=True)
+class OutpostState:
+    """One outpost, as this node sees it."""
+
+    repository: str
+    """The name of its home."""
+    outpost: Outpost
+    report: OutpostReport | None
+    """Its latest report, or ``None`` if none of its voters answers this node."""
+    oldest_s: float
+    """The age of the oldest push that has not reached home."""
+    in_use: bool
+    """Whether this node sends its clients there now."""
+    failing_s: float = 0.0
+    """For how long every attempt to reconcile it has failed."""
 
 
 class OutpostService:
-    """Manages outposts on behalf of one node."""
+    """Manages outposts. An error means that nothing changed, except ``ReadUnavailable``, which means an unknown outcome."""
 
     def __init__(
         self,
-        context: Context,
-        registry: Registry,
+        entropy: Entropy,
+        cluster: ClusterView,
         access: Access,
-        reads: Reads,
-        carrier: Carrier,
-        protector: Protector,
+        writer: ListWriter,
         transitions: Transitions,
+        scheduler: Scheduler,
     ) -> None:
-        self._context = context
-        self._catalog = context.catalog
+        self._entropy, self._cluster = entropy, cluster
+        self._catalog = cluster.catalog
         self._access = access
         self._transitions = transitions
-        self._scheduler = Scheduler(ReconcilerServices(context, registry, access, reads, carrier, protector, transitions))
-        self.run = self._scheduler.run
+        self._writer = writer
+        self._scheduler = scheduler
 
     async def configure(
         self, name: RepositoryName, region: str, *, by: Credential, writes: Writes | None, policy: Policy | None
     ) -> None:
+        """Adds an outpost, or changes the given settings of one. The nodes fill it in the background."""
         catalog, admit = self._catalog, partial(self._access.require, by, Right.ADMIN, name)
 
         def edit(access: Snapshot) -> Tags:
             before = _live(access.lists, name).outpost_in(region)
             if before is not None and before.state == "removing":
                 raise RecordRefused(f"the outpost in {region} is being removed; add it again afterwards")
-            outpost = before or Outpost(region, outposts.id_for(name.key, region, self._context.entropy.txn_id()))
+            outpost = before or Outpost(region, outposts.id_for(name.key, region, self._entropy.txn_id()))
             outpost = replace(outpost, writes=writes or outpost.writes, policy=policy or outpost.policy)
             if before is not None:
                 return outposts.changed(access.lists, name.key, outpost)
@@ -66,18 +81,20 @@ class OutpostService:
             return outposts.added(access.lists, name.key, outpost, Listing(catalog.place(outpost.id, region).nodes))
 
         actor = (await admit()).name
-        self._context.nodes.check_region(region)
+        self._cluster.nodes.check_region(region)
         if name.owner_id == SYSTEM:
             raise RecordRefused(f"repositories below {SYSTEM}/ have no outposts")
         if region == catalog.home_of(name.key):
             raise RecordRefused(f"the home region of {requested_name(name)} is {region}; an outpost belongs in another one")
-        await catalog.enable(actor)
+        await self._writer.enable(actor)
         await catalog.confirm(name)
-        if not (await self._context.locator.find(name.key, fresh=True)).exists:
+        if not (await self._cluster.locator.find(name.key, fresh=True)).exists:
             raise RepositoryAbsent(f"repository {requested_name(name)} does not exist")
         await self._transitions.change(actor, edit, admit)
 
     async def remove(self, name: RepositoryName, region: str, *, by: Credential, accept_loss: bool) -> None:
+        """Begins the removal, which the outpost finishes (H11). With ``accept_loss`` it is removed at once, and ``name`` may be
+        the outpost's own ID, which also works if its home is in the trash."""
         admit = partial(self._access.require, by, *((Right.OPERATOR, CLUSTER) if accept_loss else (Right.ADMIN, name)))
 
         def edit(access: Snapshot) -> Tags:
@@ -93,20 +110,23 @@ class OutpostService:
         await self._transitions.change((await admit()).name, edit, admit)
 
     def of(self, repository: RepoId) -> Sequence[OutpostState]:
+        """Returns a repository's outposts from this node's list and its peers' heartbeats, without querying another node."""
         listing = self._catalog.get(repository)
         return [self._state(each) for each in listing.outposts] if listing else ()
 
     def page(self, after: str, limit: int) -> Sequence[OutpostState]:
+        """Returns a page of the outposts of all repositories, ordered by outpost ID."""
         listed = self._scheduler.listed
         return [self._state(listed[key]) for key in heapq.nsmallest(limit, (key for key in listed if key > after))]
 
     def _state(self, outpost: Outpost) -> OutpostState:
-        context, lists = self._context, self._catalog.lists
-        report = context.outposts.report(outpost.id)
-        now_ms, times = context.peers.heartbeats.wall_ms(), (report.oldest_ms, report.failing_since_ms) if report else (0, 0)
+        lists = self._catalog.lists
+        report = self._cluster.outposts.report(outpost.id)
+        now_ms = self._cluster.peers.heartbeats.wall_ms()
+        times = (report.oldest_ms, report.failing_since_ms) if report else (0, 0)
         oldest_s, failing_s = (max(0, now_ms - at_ms) / 1000 if at_ms else 0.0 for at_ms in times)
         home = lists.home_id(outpost.id)
-        in_use = outpost.region == context.nodes.region and context.outposts.in_use(home, outpost)
+        in_use = outpost.region == self._cluster.nodes.region and self._cluster.outposts.in_use(home, outpost)
         return OutpostState(lists.name_of(home), outpost, report, oldest_s, in_use, failing_s)
 
 

@@ -39,19 +39,11 @@ class Source(Protocol):
     async def refresh(self) -> None: ...
 
 
-class Writer(Protocol):
-    """Writes the lists. ``service/admin/lists.py`` implements it."""
-
-    async def update(self, actor: str, edit: Edit) -> None: ...
-
-    async def enable(self, actor: str) -> None: ...
-
-
 class Catalog:
     """This node's in-memory view of the lists."""
 
     source: Source
-    writer: Writer
+    """The root subscribes it, since reading the lists takes a replica, and a replica needs the lists."""
 
     def __init__(self, nodes: Nodes) -> None:
         self.lists = Lists()
@@ -99,6 +91,10 @@ class Catalog:
             voters = (node for each in listing.outposts for node in self.wanted(each.id))
             return tuple(node for node in dict.fromkeys((*found, *voters)) if node not in self.wanted(repository))
         return found
+
+    def keeps_read_replica(self, repository: RepoId) -> bool:
+        """Whether this node should have a copy without a vote."""
+        return self._nodes.me in self.read_replicas(repository)
 
     def get(self, repository: RepoId) -> Listing | None:
         return self.lists.get(repository)
@@ -153,18 +149,6 @@ class Catalog:
     async def refresh(self) -> None:
         """Loads the lists, including every write that was acknowledged before this call. Raises ``ReadUnavailable``."""
         await self.source.refresh()
-
-    async def update(self, actor: str, edit: Edit) -> None:
-        """Writes cluster records, unless one of the returned keys has changed since ``edit`` saw it: then it starts again.
-
-        Raises:
-            NodeError: the write has failed, or its outcome is unknown.
-        """
-        await self.writer.update(actor, edit)
-
-    async def enable(self, actor: str) -> None:
-        """Returns when the lists are complete. Raises ``UpgradeRefused`` below level 2, and ``NodeError``."""
-        await self.writer.enable(actor)
 
     async def confirm(self, name: RepositoryName, label: int = 0) -> int:
         """Checks a request against a list at least as new as the repository's ``label``, and returns its version (N5).

@@ -54,15 +54,18 @@ class Fence:
     """The fence of one node."""
 
     def __init__(self) -> None:
-        self.decider: Decider | None = None
-        self.backlog: Backlog | None = None
-        self.components: list[Fenced] = []
-        """The components, in the order in which they are notified."""
+        self._decider: Decider | None = None
+        self._backlog: Backlog | None = None
+        self._components: tuple[Fenced, ...] = ()
+
+    def subscribe(self, decider: Decider, backlog: Backlog, *components: Fenced) -> None:
+        """Connects the parts that are built on top of the fence. The ``components`` are notified in this order."""
+        self._decider, self._backlog, self._components = decider, backlog, components
 
     @property
     def refusal(self) -> str:
         """The reason why this node answers nothing for any repository, or empty."""
-        return self.decider.refusal if self.decider else "this node is starting"
+        return self._decider.refusal if self._decider else "this node is starting"
 
     def check(self) -> None:
         """Raises ``NotAMember``."""
@@ -72,28 +75,28 @@ class Fence:
     @property
     def restoring(self) -> int:
         """How many repositories are not restored yet. Until all are, the journal does not list every needed file."""
-        return len(self.backlog.left) if self.backlog else 0
+        return len(self._backlog.left) if self._backlog else 0
 
     def unrestored(self, repository: RepoId) -> bool:
-        return self.backlog is not None and repository in self.backlog.left
+        return self._backlog is not None and repository in self._backlog.left
 
     def hasten(self, repository: RepoId) -> None:
         """Restore it next, if it is unrestored."""
-        if self.backlog is not None:
-            self.backlog.hasten(repository)
+        if self._backlog is not None:
+            self._backlog.hasten(repository)
 
     async def restored(self, repository: RepoId) -> None:
         """Returns when this node may answer for the repository. Raises ``NotAMember``."""
-        if self.backlog is not None and (attempt := self.backlog.hasten(repository)):
+        if self._backlog is not None and (attempt := self._backlog.hasten(repository)):
             await asyncio.wait([attempt], timeout=RESTORE_WAIT_S)
         if self.unrestored(repository):
             raise NotAMember(UNRESTORED)
 
     async def engage(self, reason: str) -> None:
         """Fence all components. Returns when they have ended."""
-        for component in self.components:
+        for component in self._components:
             await component.leave(reason)
 
     def lift(self) -> None:
-        for component in self.components:
+        for component in self._components:
             component.enter()

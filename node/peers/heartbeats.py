@@ -20,7 +20,6 @@ from node.peers.epochs import SeenEpochs
 from node.peers.nodes import Nodes
 from node.ports.errors import PeerUnreachable, TransportError
 from node.ports.journal import Journal
-from node.ports.service import PeerState
 from node.ports.system import Clock
 from node.ports.transport import Direct
 from node.protocol.messages import Ping, Pong
@@ -41,6 +40,19 @@ OVERDUE_S = 0.2
 """If a time limit is noticed this much too late, this process was suspended."""
 
 log = structlog.get_logger()
+
+
+@dataclass(frozen=True, slots=True)
+class PeerState:
+    """The state of a peer, as this node sees it."""
+
+    node: NodeId
+    url: str
+    state: str
+    """alive or suspected."""
+    reason: str = ""
+    last_seen_s: float | None = None
+    """Seconds since it last answered."""
 
 
 class _Suspended(Exception):

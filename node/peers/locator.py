@@ -27,7 +27,7 @@ class Locator:
     """One node's view of where repositories are."""
 
     answer: Callable[[Locate], Awaitable[Locations]]
-    """This node's own answer. ``service/read/directory.py`` provides it."""
+    """This node's own answer. The root subscribes ``Directory.locations``, whose replicas need the locator themselves."""
 
     def __init__(self, config: Config, peers: Peers, nodes: Nodes, catalog: Catalog) -> None:
         self.known = BoundedDict[RepoId, VoterSet](KNOWN_MAX)

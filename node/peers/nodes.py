@@ -18,7 +18,7 @@ from node.catalog.nodes import NodeList, NodeRecord, NodeStanding, decode_nodes,
 from node.config import Config
 from node.placement.voter_choice import Candidate, place
 from node.protocol.messages import Ping, Pong
-from node.protocol.model.ids import NodeId
+from node.protocol.model.ids import NodeId, RepoId
 from node.protocol.model.quorum import VoterSet
 
 ACCESS_VOTERS = 5
@@ -34,6 +34,7 @@ class Nodes:
         self, config: Config, stored: NodeList | None = None, save: Callable[[NodeList], Awaitable[None]] | None = None
     ) -> None:
         """``save`` keeps a list for the next start, which passes it as ``stored``."""
+        self.me = config.me
         self._config = config
         self._save = save
         self.outlasts_data = True
@@ -74,6 +75,13 @@ class Nodes:
         """The regions with an active node, the home region first."""
         self.copies = self._copies(self.home)
         """How many voters a repository of the home region should have."""
+
+    def quorum_rule(self, repository: RepoId) -> str:
+        """Returns the quorum rule. Access rights need only a majority, so that one dead node cannot block revoking a token."""
+        return "majority" if repository == REGISTER.key else self._config.quorum
+
+    def quorum(self, repository: RepoId, voters: VoterSet) -> int:
+        return voters.quorum(self.quorum_rule(repository))
 
     def region_of(self, node: NodeId) -> str:
         return self.current.region_of(node)

@@ -1,19 +1,15 @@
-"""Tracks the state of outposts, and decides when this node's clients use the one in its region.
+"""Tracks the state of outposts, and decides when this node's clients should use one.
 
 No safety rule depends on that choice: both ends may take pushes at any time.
 """
 
 import heapq
-from dataclasses import replace
 
-from node.catalog.repositories import Outpost, Resolved
+from node.catalog.repositories import Outpost
 from node.config import Config
 from node.peers.catalog import Catalog
-from node.peers.nodes import Nodes
 from node.peers.peers import Peers
-from node.ports.routing import current
 from node.protocol.model.ids import NodeId, RepoId
-from node.protocol.model.names import RepositoryName
 from node.protocol.outpost_reports import REPORTS_MAX, VOTERS_UNREACHABLE, OutpostReport
 
 SLACK_MS = 1000
@@ -23,14 +19,13 @@ SLACK_MS = 1000
 class OutpostView:
     """One node's view of the outposts."""
 
-    def __init__(self, config: Config, peers: Peers, nodes: Nodes, catalog: Catalog) -> None:
+    def __init__(self, config: Config, peers: Peers, catalog: Catalog) -> None:
         self.own: dict[RepoId, OutpostReport] = {}
         """The reports for the outposts that this node reconciles."""
         self.heard: dict[NodeId, tuple[OutpostReport, ...]] = {}
         """The reports in each peer's last heartbeat."""
         self._config = config
         self._peers = peers
-        self._nodes = nodes
         self._catalog = catalog
         self._away_at_ms: dict[NodeId, int] = {}
         """When each peer last counted as cut off. All peers count as cut off until the first check."""
@@ -58,21 +53,6 @@ class OutpostView:
         self._first_ms = self._first_ms or now_ms
         self._away_at_ms |= dict.fromkeys(away, now_ms)
         return away
-
-    def nearest(self, name: RepositoryName) -> RepositoryName:
-        """Implements ``AccessControl.nearest``."""
-        if not (isinstance(name, Resolved) and name.has_outposts):
-            return name
-        listing, request = self._catalog.get(name.key), current()
-        outpost = listing.outpost_in(self._nodes.region) if listing else None
-        if outpost is None:
-            return name
-        forwarded = request is not None and request.via is not None
-        if not (request.repository == outpost.id if request and forwarded else self.in_use(name.key, outpost)):
-            return name
-        if request is not None:
-            request.outpost = outpost.region
-        return replace(name, id=outpost.id, outpost=outpost)
 
     def in_use(self, home: RepoId, outpost: Outpost) -> bool:
         """Whether clients use it: with ``cut-off``, while home's majority is unreachable and until their pushes arrive."""

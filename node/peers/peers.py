@@ -21,7 +21,7 @@ from node.common.tasks import Supervisor
 from node.config import Config
 from node.peers.breaker import SLOW_S, Breakers
 from node.peers.epochs import SeenEpochs
-from node.peers.heartbeats import Heartbeats
+from node.peers.heartbeats import Heartbeats, PeerState
 from node.peers.identity import ClusterIdentity
 from node.peers.nodes import Nodes
 from node.peers.outbox import Outbox
@@ -29,7 +29,6 @@ from node.peers.retry_budget import RetryBudget
 from node.peers.router import Router
 from node.ports.errors import PeerUnreachable, StorageError, TransportError
 from node.ports.journal import Journal
-from node.ports.service import PeerState
 from node.ports.system import Clock
 from node.ports.transport import Answers, Direct, Transport
 from node.protocol.messages import (
@@ -134,9 +133,8 @@ class Peers:
             nodes=nodes,
         )
         self.outbox = Outbox(clock, self.router, epochs, self._breakers, budget, self.heartbeats)
-        nodes.subscribe(self._follow_nodes)
 
-    def _follow_nodes(self) -> None:
+    def on_nodes_changed(self) -> None:
         before, self.others = self.others, frozenset(self.nodes.others)
         self.router.set_peers(self.nodes.others)
         self.router.far = self._far()

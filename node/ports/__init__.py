@@ -1,4 +1,4 @@
-"""Every external interface of a node as a ``typing.Protocol``: clock, randomness, keys, transport, journal, objects, service.
+"""Every external interface of a node as a ``typing.Protocol``: clock, randomness, keys, transport, journal and objects.
 
 Adapters implement them (``node.storage``, ``broker``), tests use fakes, and ``node.runtime`` knows nothing else. Adapters
 translate foreign exceptions into those of ``errors.py``.

@@ -1,12 +1,9 @@
-"""Defines the webhook interface for the API, and the adapters that a node needs to send events."""
+"""The adapters that a node needs to send webhook events."""
 
 from collections.abc import Callable, Collection, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from typing import Protocol
 
-from node.access.hooks import Format, Hook
-from node.access.rules import Credential, Who
-from node.protocol.consensus.outcome import Outcome
 from node.protocol.messages import HookMark
 
 
@@ -24,51 +21,6 @@ class Reception:
     @property
     def ok(self) -> bool:
         return 200 <= self.status < 300
-
-
-@dataclass(frozen=True, slots=True)
-class NewHook:
-    """The result of adding a hook. Show ``secret`` only if the outcome is committed, and only once."""
-
-    secret: str = field(repr=False)
-    hook: Hook
-    outcome: Outcome
-
-
-@dataclass(frozen=True, slots=True)
-class HookState:
-    """A hook's delivery status, as far as one node knows."""
-
-    name: str
-    hook: Hook
-    waiting: int = 0
-    """The number of repositories with an undelivered event."""
-    waited_s: float = 0.0
-    problem: str = ""
-
-
-class Hooks(Protocol):
-    """The hooks of a cluster. Each method may raise ``AccessRefused`` and ``NameRefused``."""
-
-    async def add(self, by: Credential, name: str, url: str, repos: Sequence[str], format_: Format | None = None) -> NewHook:
-        """Adds a hook. Raises the errors of ``Service.edit_access``, and ``HookExists``."""
-        ...
-
-    async def states(self, by: Credential) -> Sequence[HookState]:
-        """Returns the states of the caller's own hooks, or of all hooks for a cluster admin."""
-        ...
-
-    def states_of(self, who: Who) -> Sequence[HookState]:
-        """Like ``states``, but from the local records. It contacts no peer, and does not raise."""
-        ...
-
-    async def test(self, by: Credential, name: str) -> Reception:
-        """Send one ``hook.test`` from this node. Raises ``HookAbsent`` and ``Busy``."""
-        ...
-
-    async def remove(self, by: Credential, name: str) -> Outcome:
-        """Removes a hook. Raises the errors of ``Service.edit_access``, and ``HookAbsent``."""
-        ...
 
 
 class Receivers(Protocol):

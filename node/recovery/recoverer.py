@@ -29,8 +29,6 @@ from node.common.offload import offloaded
 from node.outposts.carrier import Carrier
 from node.outposts.salvage import Salvage, unsent_refs
 from node.ports.errors import PackRefused, ReadUnavailable, RepositoryAbsent
-from node.ports.recovery import RecoveryRefused, RecoveryReport, Stored
-from node.ports.service import Consistency
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.model.change import ChangeKind, Label, Request
 from node.protocol.model.ids import RepoId
@@ -39,13 +37,15 @@ from node.protocol.model.names import RepositoryName
 from node.protocol.model.outpost_refs import visible
 from node.protocol.model.quorum import VoterSet
 from node.protocol.model.register import Register
+from node.recovery.reports import RecoveryRefused, RecoveryReport, Stored
 from node.recovery.successor import Successors
 from node.recovery.survey import Survey, recover_command
-from node.replica.context import Context
+from node.replica.parts import ClusterView, Environment, Storage
 from node.replica.registry import Registry
+from node.replica.transfer.moves import Transfers
 from node.service.access.authorizer import Access
 from node.service.admin.lists import ListWriter
-from node.service.read.reads import Reads
+from node.service.read.reads import Consistency, Reads
 from node.service.write.writes import Writes, always
 
 REFS_SHOWN = 20
@@ -70,11 +70,14 @@ class _Job:
 
 
 class RecoveryService:
-    """Implements ``ports.Recovery``."""
+    """Plans and runs the recovery of repositories that have lost a majority of their voters."""
 
     def __init__(
         self,
-        context: Context,
+        env: Environment,
+        storage: Storage,
+        cluster: ClusterView,
+        transfers: Transfers,
         registry: Registry,
         access: Access,
         reads: Reads,
@@ -82,25 +85,30 @@ class RecoveryService:
         writer: ListWriter,
         carrier: Carrier,
     ) -> None:
-        self._context = context
-        self._catalog = context.catalog
+        self._env, self._store, self._cluster, self._transfers = env, storage.store, cluster, transfers
+        self._catalog = cluster.catalog
         self._registry = registry
         self._access = access
         self._reads = reads
         self._writes = writes
         self._writer = writer
         self._carrier = carrier
-        self._successors = Successors(context, registry, writes, writer)
-        self._survey = Survey(context, registry)
+        self._successors = Successors(env, cluster, registry, writes, writer)
+        self._survey = Survey(env.config, storage, cluster, registry)
         self.stranded, self.stored = self._survey.stranded, self._survey.stored
 
     async def recover(self, actor: str, name: RepositoryName, *, accept_loss: bool, by_id: bool = False) -> RecoveryReport:
+        """Takes the next steps from this node's copy; repeat it until it is done. Without ``accept_loss`` it only plans.
+
+        Raises:
+            RecoveryRefused, RepositoryAbsent, ReadUnavailable.
+        """
         repository, listing = await self._find(name, by_id)
         stored = await self._survey.examine(repository, silent_too=True)
         if listing.state == "abandoned":
             return replace(_empty_report(stored), state="done")
         if stored.has_majority:
-            if listing.state not in ("live", "trash") or repository not in self._context.transfers.unfilled:
+            if listing.state not in ("live", "trash") or repository not in self._transfers.unfilled:
                 answering, hint = ", ".join(stored.answering), "" if by_id else self._namesakes(repository)
                 raise RecoveryRefused(f"a majority of its voters answers ({answering}), so it needs no recovery{hint}")
             stored = await self._frozen(actor, stored, listing, accept_loss)
@@ -141,9 +149,8 @@ class RecoveryService:
 
     def _check_drained(self, stored: Stored) -> None:
         """Refuses while a silent voter has not been drained: it may have the last copy and only be restarting."""
-        context = self._context
-        silent = context.peers.heartbeats.unanswering.intersection(stored.voters)
-        if active := ", ".join(sorted(node for node in silent if context.nodes.state(node) == "active")):
+        silent = self._cluster.peers.heartbeats.unanswering.intersection(stored.voters)
+        if active := ", ".join(sorted(node for node in silent if self._cluster.nodes.state(node) == "active")):
             raise RecoveryRefused(f"no copy is reachable: start {active}, or run 'gitquorum node drain' for each first")
 
     async def _frozen(self, actor: str, stored: Stored, listing: Listing, accept_loss: bool) -> Stored:
@@ -151,7 +158,7 @@ class RecoveryService:
 
         A label makes every node judge later pushes by rights that include the archived flag (N5).
         """
-        context, name = self._context, RepositoryName.parse(stored.id)
+        name = RepositoryName.parse(stored.id)
         if not self._is_frozen(self._access.snapshot, listing):
             way = f"move it to the trash first; see: gitquorum repo trash, and gitquorum repo delete {listing.name}"
             if not self._access.open:
@@ -159,7 +166,7 @@ class RecoveryService:
             raise RecoveryRefused(f"it has lost history, but still takes pushes, which its copy would miss; {way}")
         if accept_loss and not self._survey.successors(stored.id):
             label = Label(self._catalog.version, Event("erased", listing.name, listing.name).text)  # webhooks ignore this one
-            request = Request(context.entropy.txn_id(), actor, context.config.me, context.clock.wall_ms(), label=label)
+            request = Request(self._env.entropy.txn_id(), actor, self._env.config.me, self._env.clock.wall_ms(), label=label)
             outcome = await self._writes.submit(ChangeKind.LABEL, name, request, always)
             if outcome.kind is not OutcomeKind.COMMITTED:
                 raise ReadUnavailable(f"its pushes could not be stopped: {outcome.reason}; try again")
@@ -183,17 +190,17 @@ class RecoveryService:
 
     async def _job(self, actor: str, accept_loss: bool, stored: Stored, listing: Listing, successor: Stored | None) -> _Job:
         """Refuses unless this node has the best copy. ``successor`` stands in for a repository of which no copy is left."""
-        context, holder, report = self._context, successor or stored, _empty_report(stored)
+        holder, report = successor or stored, _empty_report(stored)
         if holder.source is None or (successor and successor.has_majority):
             return _Job(actor, accept_loss, stored, listing, Register(stored.id, VoterSet(stored.voters)), frozenset(), report)
-        own = next((each for each in holder.copies if each.node == context.config.me), None)
+        own = next((each for each in holder.copies if each.node == self._env.config.me), None)
         if own and own.set_aside:
             raise RecoveryRefused(f"the copy on {own.node} is set aside: {own.set_aside}; use --from {holder.source}")
         if own is None or own.version < holder.version:
             raise RecoveryRefused(f"{holder.source} has a newer copy, at version {holder.version}: use --from {holder.source}")
         replica = await self._registry.get(holder.id)
         source, doubt = replica.register, replica.voter.record.in_doubt
-        missing = await context.store.files.lacking([each.file for each in source.files.values() if not each.file.upload])
+        missing = await self._store.files.lacking([each.file for each in source.files.values() if not each.file.upload])
         in_doubt = tuple(update.ref for request in (doubt.requests if doubt else ()) for update in request.updates)
         report = replace(report, refs_in_doubt=in_doubt[:REFS_SHOWN], missing_files=len(missing))
         return _Job(actor, accept_loss, stored, listing, source, frozenset(missing), report)
@@ -208,7 +215,7 @@ class RecoveryService:
         stored, old_id = job.stored, job.stored.id
         if dead := self._survey.undrained(stored):
             raise RecoveryRefused(f"its copies would go to {', '.join(dead)} again: run 'gitquorum node drain' for each first")
-        new_id = made or edits.successor_id(old_id, f"{self._context.config.me} {job.source.position.digest}")
+        new_id = made or edits.successor_id(old_id, f"{self._env.config.me} {job.source.position.digest}")
         name = f"{stored.name.partition('/')[0]}/{new_id.partition('/')[2]}" if stored.home_id else stored.name
         refs = len(await offloaded(job.source.refs, lambda: visible(job.source.refs)))
         report = replace(job.report, new_id=new_id, refs=refs, kept_in=name)
@@ -232,7 +239,7 @@ class RecoveryService:
 
     async def _salvage(self, job: _Job) -> RecoveryReport | None:
         """Keeps an outpost's refs at home. Returns ``None`` if they need a repository of their own instead."""
-        context, stored, outpost = self._context, job.stored, job.source
+        stored, outpost = job.stored, job.source
         assert stored.home_id is not None, "every outpost has a home"
         if not outpost.exists:
             return None
@@ -241,7 +248,7 @@ class RecoveryService:
         if unsent and self._survey.successors(stored.id):
             return None
         replica = await self._registry.get(stored.home_id)
-        if not (replica.has_copy or replica.votes or context.keeps_read_replica(stored.home_id)):
+        if not (replica.has_copy or replica.votes or self._catalog.keeps_read_replica(stored.home_id)):
             return None if unsent else await self._give_up(job)
         if not job.accept_loss:
             return report
@@ -249,7 +256,7 @@ class RecoveryService:
             return replace(report, state="copying")
         home = await self._reads.read(RepositoryName.parse(stored.home_id), Consistency.LINEARIZABLE)
         outpost = replace(outpost, files=outpost.files.changed({file.sha256: None for file in job.missing}))
-        salvage = Salvage(context, self._carrier, stored.region, outpost, home)
+        salvage = Salvage(self._store, self._carrier, stored.region, outpost, home)
         with suppress(PackRefused):
             kept = await salvage.keep_unsent() + await salvage.keep_forgotten()
             return await self._give_up(replace(job, report=replace(report, refs=kept, kept_in=stored.name if kept else "")))

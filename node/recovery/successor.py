@@ -13,7 +13,6 @@ from node.access.snapshot import Snapshot
 from node.catalog.repositories import Listing
 from node.catalog.repository_edits import Tags, listed
 from node.ports.errors import ReadUnavailable
-from node.ports.recovery import RecoveryRefused
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.model.change import PACKS_PER_REQUEST_MAX, ChangeKind, RefUpdate, Request
 from node.protocol.model.ids import ZERO_OID, RepoId
@@ -21,7 +20,8 @@ from node.protocol.model.lfs import FILES_PER_REQUEST_MAX, LargeFile, LfsUpdate
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.outpost_refs import visible
 from node.protocol.model.register import Register
-from node.replica.context import Context
+from node.recovery.reports import RecoveryRefused
+from node.replica.parts import ClusterView, Environment
 from node.replica.registry import Registry
 from node.service.admin.lists import ListWriter
 from node.service.repositories.fork import portions
@@ -31,9 +31,9 @@ from node.service.write.writes import Writes, always
 class Successors:
     """Makes the new repositories of this node's recoveries. Methods raise ``NodeError``."""
 
-    def __init__(self, context: Context, registry: Registry, writes: Writes, writer: ListWriter) -> None:
-        self._context = context
-        self._catalog = context.catalog
+    def __init__(self, env: Environment, cluster: ClusterView, registry: Registry, writes: Writes, writer: ListWriter) -> None:
+        self._env, self._locator = env, cluster.locator
+        self._catalog = cluster.catalog
         self._registry = registry
         self._writes = writes
         self._writer = writer
@@ -42,7 +42,7 @@ class Successors:
         """Copies ``source``, without the large files that are ``missing``. An outpost's copy is placed like its home."""
         catalog = self._catalog
         like = catalog.lists.home_id(old_id)
-        me, region = self._context.config.me, catalog.home_of(like)
+        me, region = self._env.config.me, catalog.home_of(like)
         hidden = Listing((me,), new_id, "abandoned", catalog.placement_id(like), region, follows=old_id)
 
         def reveal(access: Snapshot) -> Tags:
@@ -60,15 +60,14 @@ class Successors:
 
     async def is_replicated(self, new_id: RepoId) -> bool:
         """Whether it has as many voters as placement wants."""
-        return len((await self._context.locator.find(new_id)).voters.nodes) >= len(self._catalog.wanted(new_id))
+        return len((await self._locator.find(new_id)).voters.nodes) >= len(self._catalog.wanted(new_id))
 
     async def _fill(self, actor: str, old: Register, new_id: RepoId, missing: Collection[LargeFile]) -> None:
         """Copies all but the hidden refs. An outpost learns from the absence of its receipt that its home was recovered."""
-        context = self._context
 
         async def submit(kind: ChangeKind, **parts: Any) -> None:
-            txn, at_ms = context.entropy.txn_id(), context.clock.wall_ms()
-            request = Request(txn, actor, context.config.me, at_ms, parent=old.repository, **parts)
+            txn, at_ms = self._env.entropy.txn_id(), self._env.clock.wall_ms()
+            request = Request(txn, actor, self._env.config.me, at_ms, parent=old.repository, **parts)
             outcome = await self._writes.submit(kind, RepositoryName.parse(new_id), request, always, atomic=True)
             if outcome.kind is not OutcomeKind.COMMITTED:
                 raise ReadUnavailable(f"the copy is unfinished: {outcome.reason}; try again")
@@ -86,7 +85,7 @@ class Successors:
         packs = tuple(pack for pack in old.needs(0).packs if pack.name not in new.packs)
         await (await self._registry.get(old.repository)).write_out()
         if problem := await replica.packs.stage(await replica.packs.link(packs, old.repository), ()):
-            raise RecoveryRefused(f"the copy on {context.config.me} is incomplete: {problem}")
+            raise RecoveryRefused(f"the copy on {self._env.config.me} is incomplete: {problem}")
         while len(packs) > PACKS_PER_REQUEST_MAX:
             await submit(ChangeKind.UPDATE, packs=packs[:PACKS_PER_REQUEST_MAX])
             packs = packs[PACKS_PER_REQUEST_MAX:]

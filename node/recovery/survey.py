@@ -13,32 +13,37 @@ from dataclasses import replace
 from node.access.records import REGISTER
 from node.catalog.recovery_edits import successor_prefix
 from node.catalog.references import reference_in
+from node.config import Config
 from node.membership.rejoin_source import RejoinSource
 from node.peers.fencing import UNRESTORED
 from node.ports.errors import NodeError, RepositoryAbsent
-from node.ports.recovery import EXAMINED_MAX, Stored, StoredCopy, StoredPage
 from node.protocol.location_queries import Locate, Locations
 from node.protocol.messages import Query, Status
 from node.protocol.model.ids import NodeId, RepoId
 from node.protocol.model.quorum import VoterSet
-from node.replica.context import Context
+from node.recovery.reports import Stored, StoredCopy, StoredPage
+from node.replica.parts import ClusterView, Storage
 from node.replica.registry import Registry
 
 ANSWER_S = 3.0
 AT_ONCE = 16
 """How many repositories are examined at the same time."""
 REFRESH_S = 2.0
+EXAMINED_MAX = 512
+"""How many repositories one page of ``Survey.stranded`` examines."""
 
 
 class Survey:
-    """Answers ``stranded`` and ``stored`` of ``ports.Recovery``."""
+    """Finds the repositories without a majority, and the copies that are left of them."""
 
-    def __init__(self, context: Context, registry: Registry) -> None:
-        self._context = context
-        self._catalog = context.catalog
+    def __init__(self, config: Config, storage: Storage, cluster: ClusterView, registry: Registry) -> None:
+        self._config, self._storage, self._cluster = config, storage, cluster
+        self._catalog = cluster.catalog
         self._registry = registry
 
     async def stranded(self, after: str = "", *, voter: NodeId | None = None) -> StoredPage:
+        """The repositories after this ID that have no majority now, and those that ``voter`` votes on. It needs no majority
+        for anything, and changes nothing."""
         catalog = self._catalog
         await self._load(refresh=not after)
         if not catalog.complete:
@@ -53,6 +58,7 @@ class Survey:
         return StoredPage(listed, ids[-1] if len(ids) == EXAMINED_MAX else None)
 
     async def stored(self, repository: RepoId) -> Stored:
+        """One repository, whether or not it has a majority. Raises ``RepositoryAbsent``."""
         await self._load(refresh=True)
         if self._catalog.complete and repository != REGISTER.key and self._catalog.get(repository) is None:
             raise RepositoryAbsent(f"no repository has the ID {repository}")
@@ -71,7 +77,7 @@ class Survey:
 
     async def _screen(self, repositories: Sequence[RepoId], voter: NodeId | None) -> list[RepoId]:
         """Leaves out those for which a majority of the voters answers with the same voters, unless ``voter`` is one."""
-        found = await self._context.locator.find_all(repositories)
+        found = await self._cluster.locator.find_all(repositories)
         asked = defaultdict[NodeId, list[RepoId]](list)
         for repository, location in found.items():
             for node in location.voters.nodes:
@@ -86,12 +92,12 @@ class Survey:
         return [each for each in repositories if each not in found or not passes(each)]
 
     async def _locate(self, node: NodeId, repositories: Sequence[RepoId]) -> Locations:
-        context, question = self._context, Locate(tuple(repositories))
+        question = Locate(tuple(repositories))
         with suppress(NodeError):
-            if node == context.config.me:
-                return await context.locator.answer(question)
-            if node in context.peers.others - context.peers.silent:
-                answer = await context.peers.request(node, question, timeout_s=ANSWER_S)
+            if node == self._config.me:
+                return await self._cluster.locator.answer(question)
+            if node in self._cluster.peers.others - self._cluster.peers.silent:
+                answer = await self._cluster.peers.request(node, question, timeout_s=ANSWER_S)
                 return answer if isinstance(answer, Locations) else Locations(())
         return Locations(())
 
@@ -102,7 +108,7 @@ class Survey:
         lists, statuses = self._catalog.lists, await self._statuses(repository, silent_too)
         listing = lists.get(repository)
         known = [status.in_force for status in statuses.values() if isinstance(status.in_force, VoterSet)]
-        known += filter(None, [self._context.locator.known.get(repository)])
+        known += filter(None, [self._cluster.locator.known.get(repository)])
         voters = max(known, key=lambda each: each.number, default=listing.voters if listing else self._catalog.founders)
         answers = {node: statuses[node] for node in voters.nodes if node in statuses}
         answering = tuple(node for node, status in answers.items() if status.committed.version or not status.set_aside)
@@ -126,19 +132,19 @@ class Survey:
         )
 
     async def _statuses(self, repository: RepoId, silent_too: bool) -> dict[NodeId, Status]:
-        context, statuses = self._context, dict[NodeId, Status]()
+        statuses = dict[NodeId, Status]()
 
         async def query(node: NodeId) -> None:
             with suppress(NodeError):
-                if node != context.config.me:
-                    statuses[node] = await context.peers.request(node, Query(repository), timeout_s=ANSWER_S)
-                elif context.fence.unrestored(repository):
-                    statuses[node] = RejoinSource(context, self._registry).abstain(repository)
+                if node != self._config.me:
+                    statuses[node] = await self._cluster.peers.request(node, Query(repository), timeout_s=ANSWER_S)
+                elif self._storage.fence.unrestored(repository):
+                    statuses[node] = RejoinSource(self._storage, self._cluster, self._registry).abstain(repository)
                 else:
                     statuses[node] = (await self._registry.get(repository)).status()
 
-        skipped = frozenset() if silent_too else context.peers.heartbeats.unanswering
-        await asyncio.gather(*(query(node) for node in (context.config.me, *context.nodes.others) if node not in skipped))
+        skipped = frozenset() if silent_too else self._cluster.peers.heartbeats.unanswering
+        await asyncio.gather(*(query(node) for node in (self._config.me, *self._cluster.nodes.others) if node not in skipped))
         return statuses
 
     def successors(self, repository: RepoId) -> list[RepoId]:
@@ -166,7 +172,7 @@ class Survey:
     def undrained(self, stored: Stored) -> list[NodeId]:
         """The silent nodes on which placement would put its new copies."""
         wanted = self._catalog.wanted(stored.home_id or stored.id)
-        return sorted(self._context.peers.heartbeats.unanswering.intersection(wanted))
+        return sorted(self._cluster.peers.heartbeats.unanswering.intersection(wanted))
 
     # ------------------------------------------------------------ advice
 

@@ -31,8 +31,9 @@ from node.protocol.model.change import ADMINISTRATIVE, REPLACING, Change, Change
 from node.protocol.model.ids import RepoId
 from node.protocol.model.register import Register
 from node.protocol.model.table import SMALL_MAX
-from node.replica.context import Context
+from node.replica.alarms import Alarms
 from node.replica.materialise import ObjectsMissing, write_register
+from node.replica.parts import Storage
 from node.replica.transfer.packs import Packs
 
 log = structlog.get_logger()
@@ -75,7 +76,7 @@ class Owner(Protocol):
 class Applier:
     """Writes one repository's committed changes to disk. It sets the replica aside if a change keeps failing."""
 
-    def __init__(self, context: Context, replica: Owner, loaded: Loaded, packs: Packs, tasks: Tasks) -> None:
+    def __init__(self, storage: Storage, alarms: Alarms, replica: Owner, loaded: Loaded, packs: Packs, tasks: Tasks) -> None:
         self.register = self.disk_register = loaded.register
         """The value that reads see, and the value of the repository on disk."""
         self.applied = self._disk_version = loaded.synced
@@ -84,7 +85,7 @@ class Applier:
         """Whether part of the loaded value may not be on stable storage. A replica that is set aside is repaired instead."""
         self.deleted_at_version = 0
         """Version of the last known deletion: packs of changes up to it are gone everywhere, and not needed."""
-        self._context = context
+        self._storage, self._alarms = storage, alarms
         self._repository = replica.repository
         self._packs = packs
         self._tasks = tasks
@@ -140,7 +141,7 @@ class Applier:
         self._waiting.append((change, after))
         version = after.position.version
         accepted_here = self._pending_commits and self._pending_commits[-1][0] == version
-        small = change.kind is not ChangeKind.DELETE and len(self._context.store.inline(change.packs)) == len(change.packs)
+        small = change.kind is not ChangeKind.DELETE and len(self._storage.store.inline(change.packs)) == len(change.packs)
         room = len(self._waiting) < RUN_MAX and change.update_count <= SMALL_MAX
         if not (accepted_here and small and room) or self._gap or self._refusals:
             self._want(version)
@@ -202,7 +203,7 @@ class Applier:
 
     async def _write_small_packs(self) -> bool:
         """Write out the waiting changes' small packs from memory. Return False if more is needed, or if the write fails."""
-        store = self._context.store
+        store = self._storage.store
         async with self._disk:
             changes = [change for change, after in self._waiting if after.position.version > self._objects]
             packs = [pack for change in changes for pack in change.packs]
@@ -283,7 +284,7 @@ class Applier:
         """
         if any(version <= self._wanted and not commit.done() for version, commit in self._pending_commits):
             try:
-                await self._context.journal.flush()
+                await self._storage.journal.flush()
             except StorageError as error:  # unless the journal has failed, the commit stays in its queue (J2)
                 raise NotReady(f"its commit is not in the journal: {error}") from error
         while self._pending_commits and self._pending_commits[0][1].done() and not unwritten(self._pending_commits[0][1]):
@@ -317,14 +318,14 @@ class Applier:
         version, ours = self._disk_version + 1, not isinstance(error, NodeError | OSError | ObjectsMissing)
         said = repr(error) if ours else str(error)
         log.error("change not applied", repository=self._repository, version=version, tries=tries, error=said, exc_info=ours)
-        if self._context.journal.failed and self._pending_commits:
+        if self._storage.journal.failed and self._pending_commits:
             return True  # the next start replays
         if isinstance(error, DiskFull | OutOfResources | NotReady | ObjectsMissing):
             pass  # space, memory, a peer or the journal is missing; nothing is wrong with the replica
         elif isinstance(error, PermissionDenied):
             self._report_denied(error)
         elif tries < APPLY_TRIES:
-            self._context.damage_signs.add(self.disk_register, f"version {version} cannot be applied: {said}")
+            self._storage.damage_signs.add(self.disk_register, f"version {version} cannot be applied: {said}")
         else:
             self._set_aside = True
             self._replica.set_aside(SetAside(Cause.NOT_APPLIED, f"version {version} cannot be applied: {said}"))
@@ -335,8 +336,8 @@ class Applier:
     def _report_denied(self, error: PermissionDenied) -> None:
         """Raises an alarm until the next sync. A repair can reset the mode of the node's own files; others need an operator."""
         self._denied = str(error)
-        self._context.alarms.record(self._repository, self._denied)
-        self._context.damage_signs.add(self.disk_register, f"a change cannot be applied: {error}")
+        self._alarms.record(self._repository, self._denied)
+        self._storage.damage_signs.add(self.disk_register, f"a change cannot be applied: {error}")
 
     async def _stage_again(self) -> None:
         """Stage the next change's packs again after a failure. They may be gone from the stage, but another node has them.
@@ -370,23 +371,22 @@ class Applier:
         Raises:
             NotReady: no reachable node has the missing objects; the caller tries again.
         """
-        context, loaded = self._context, self._loaded
+        loaded = self._loaded
         while self._waiting and self._waiting[0][1].position.version <= loaded.position.version:
             self._skipped.append(self._waiting.popleft()[0])
         if not (self._deletion_pending() or (loaded.exists and self._gone(loaded))):
             try:
-                await write_register(context.journal, context.store, loaded, self._disk_version)
+                await write_register(self._storage.journal, self._storage.store, loaded, self._disk_version)
             except ObjectsMissing as error:
                 if problem := await self._packs.stage(error.packs, ()):
                     raise NotReady(problem) from error
-                await write_register(context.journal, context.store, loaded, self._disk_version)
+                await write_register(self._storage.journal, self._storage.store, loaded, self._disk_version)
             self.disk_register, self._disk_version = loaded, loaded.position.version
         self._gap = self._loaded is not loaded  # another snapshot may have arrived meanwhile
         while self._skipped:
-            await context.store.discard(self._skipped.pop())
+            await self._storage.store.discard(self._skipped.pop())
 
     async def _write_run(self, run: list[tuple[Change, Register]]) -> None:
-        context = self._context
         changes, after = [change for change, _ in run], run[-1][1]
         always = (ChangeKind.CREATE, ChangeKind.DELETE)
         wanted = [change for change in changes if change.kind in always or not self._gone(after)]
@@ -394,7 +394,7 @@ class Applier:
             wanted = [change for change in wanted if change.kind not in ADMINISTRATIVE]
         if wanted:
             packs = [pack for change in wanted for pack in (await self._packs.small(change)).values()]
-            await context.store.apply(wanted, after, packs)
+            await self._storage.store.apply(wanted, after, packs)
         for _ in changes:
             self._waiting.popleft()
         self.disk_register, self._disk_version = after, after.position.version
@@ -416,7 +416,7 @@ class Applier:
             await asyncio.sleep(pause_s)
             if self._waiting:
                 await self.write_out(self._waiting[-1][1].position.version, SYNC_DELAY_S)
-            if self._context.journal.failed:
+            if self._storage.journal.failed:
                 return  # nothing can be recorded any more; the next start replays
             if self._disk_version == self._synced and not self._rewrite_first:
                 return  # the next change that is written out schedules another sync
@@ -424,12 +424,12 @@ class Applier:
                 if self._rewrite_first and not await self._rewrite():
                     continue
                 version, register = self._disk_version, self.disk_register
-                if register.name and (said := await self._context.store.sync(register.name)):
-                    self._context.damage_signs.add(register, said)
-                await self._context.journal.mark_synced(self._repository, version)
+                if register.name and (said := await self._storage.store.sync(register.name)):
+                    self._storage.damage_signs.add(register, said)
+                await self._storage.journal.mark_synced(self._repository, version)
             except DiskFailed as error:
                 log.error("sync failed", repository=self._repository, error=str(error))
-                self._context.journal.fail(f"{self.disk_register.name} could not be made durable: {error}")
+                self._storage.journal.fail(f"{self.disk_register.name} could not be made durable: {error}")
                 return
             except ObjectsMissing as error:
                 log.error("sync failed", repository=self._repository, error=str(error))
@@ -444,7 +444,7 @@ class Applier:
                 continue
             pause_s, self._rewrite_first, self._synced = SYNC_DELAY_S, False, version
             if self._denied and not self._refusals:
-                self._context.alarms.withdraw(self._repository, self._denied)
+                self._alarms.withdraw(self._repository, self._denied)
                 self._denied = ""
             if self._disk_version == version and not self._waiting:
                 return
@@ -457,7 +457,7 @@ class Applier:
         try:
             async with self._disk:
                 since = max(self._synced, self.disk_register.deleted_at_version)
-                await write_register(self._context.journal, self._context.store, self.disk_register, since)
+                await write_register(self._storage.journal, self._storage.store, self.disk_register, since)
         finally:
             self._writing = False
             self._want(0)

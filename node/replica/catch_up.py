@@ -17,6 +17,8 @@ import structlog
 from node.common.tasks import Tasks
 from node.peers.peers import Peers
 from node.ports.errors import Busy, NodeError, PackRefused, StorageError, TransportError
+from node.ports.objects import ObjectStore
+from node.ports.system import Signer
 from node.protocol.consensus.set_aside import SetAside
 from node.protocol.messages import History, HistoryPage, Query
 from node.protocol.model.change import Change
@@ -24,8 +26,8 @@ from node.protocol.model.ids import NodeId, Position, RepoId
 from node.protocol.model.register import Register
 from node.protocol.recovery.catch_up import HistoryRefused, Step, deciders, steps
 from node.replica.applier import Applier
-from node.replica.context import Context
 from node.replica.journal_writer import JournalWriter
+from node.replica.parts import ClusterView, Environment
 from node.replica.snapshots import NoSnapshot, staged_snapshot
 from node.replica.transfer.packs import Packs
 
@@ -100,9 +102,17 @@ class CatchingUp:
     """Runs one repository's catch-up. At most one is in progress, and further calls are merged into it."""
 
     def __init__(
-        self, context: Context, replica: Learner, writer: JournalWriter, packs: Packs, applier: Applier, tasks: Tasks
+        self,
+        env: Environment,
+        store: ObjectStore,
+        cluster: ClusterView,
+        replica: Learner,
+        writer: JournalWriter,
+        packs: Packs,
+        applier: Applier,
+        tasks: Tasks,
     ) -> None:
-        self._context = context
+        self._env, self._store, self._cluster = env, store, cluster
         self._replica = replica
         self._writer = writer
         self._packs = packs
@@ -140,12 +150,12 @@ class CatchingUp:
             failures = 0
             while self._here < self._target and self._replica.aside is None:
                 here = self._here
-                await self._once(anywhere=failures > 1 and self._context.nodes.listed)
+                await self._once(anywhere=failures > 1 and self._cluster.nodes.listed)
                 await self._applier.write_out(self._here - APPLY_BEHIND_MAX, APPLY_WAIT_S, patient=True)
                 failures = 0 if self._here > here else failures + 1
                 if failures:
                     await asyncio.sleep(min(0.2 * failures, CATCH_UP_PAUSE_S_MAX))
-                    while not self._context.peers.may_repeat():  # noqa: ASYNC110  (tokens come with time)
+                    while not self._cluster.peers.may_repeat():  # noqa: ASYNC110  (tokens come with time)
                         await asyncio.sleep(BUDGET_PAUSE_S)
         finally:
             self._running = False
@@ -154,8 +164,8 @@ class CatchingUp:
 
     async def _once(self, *, anywhere: bool) -> None:
         """Makes one attempt. ``anywhere`` queries all members, since the repository may have left all known holders."""
-        replica, suspected = self._replica, self._context.peers.suspected
-        members = self._context.peers.others
+        replica, suspected = self._replica, self._cluster.peers.suspected
+        members = self._cluster.peers.others
         peers = (*replica.peers, *(sorted(members) if anywhere else ()))
         known = dict.fromkeys((*self._holders, *(peer for peer in peers if peer not in suspected)))
         holders = tuple(sorted((peer for peer in known if peer in members), key=lambda peer: peer in suspected))
@@ -166,10 +176,12 @@ class CatchingUp:
                 log.info("history is not the way", repository=replica.register.repository, reason=str(why))
                 here = replica.register
                 await self._writer.skip_to(
-                    await staged_snapshot(self._context, self._packs, here, holders, self._known_committed)
+                    await staged_snapshot(
+                        self._env.signer, self._store, self._cluster.peers, self._packs, here, holders, self._known_committed
+                    )
                 )
         except HistoryRefused as error:
-            outvoted = error.divergent and self._context.nodes.listed and await self._majority_agrees()
+            outvoted = error.divergent and self._cluster.nodes.listed and await self._majority_agrees()
             if outvoted:
                 self._target = self._here
             replica.alarm(str(error), set_aside=error.divergent and not outvoted)
@@ -178,13 +190,15 @@ class CatchingUp:
 
     async def _majority_agrees(self) -> bool:
         """Whether a majority has this node's history. A disk that returns after an accepted loss must not get it set aside."""
-        here, peers = self._replica.register, self._context.peers
+        here, peers = self._replica.register, self._cluster.peers
         asked = peers.others.intersection(here.voters.nodes)
         digests = await asyncio.gather(*(digest_at(peers, node, here.repository, here.position.version) for node in asked))
-        return digests.count(here.position.digest) + (self._context.config.me in here.voters.nodes) >= here.voters.majority
+        return digests.count(here.position.digest) + (self._env.config.me in here.voters.nodes) >= here.voters.majority
 
     async def _learn(self, holders: tuple[NodeId, ...]) -> None:
-        history = staged_history(self._context, self._packs, self._replica.register, holders, self._known_committed)
+        history = staged_history(
+            self._env.signer, self._cluster.peers, self._packs, self._replica.register, holders, self._known_committed
+        )
         async with aclosing(history) as parts:
             async for part in parts:
                 self._applier.deleted_at_version = max(self._applier.deleted_at_version, part.deleted_at_version)
@@ -205,7 +219,8 @@ async def digest_at(peers: Peers, node: NodeId, repository: RepoId, version: int
 
 
 async def staged_history(
-    context: Context,
+    signer: Signer,
+    peers: Peers,
     packs: Packs,
     here: Register,
     holders: tuple[NodeId, ...],
@@ -225,7 +240,7 @@ async def staged_history(
     refused: HistoryRefused | None = None
     question = History(here.repository, here.position.version, HISTORY_PAGE, to_catch_up=not lossy)
     failed = CatchUpFailed
-    async with aclosing(_pages(context, question, holders, failures)) as pages:
+    async with aclosing(_pages(peers, question, holders, failures)) as pages:
         async for holder, page in pages:
             failed = SnapshotNeeded
             try:
@@ -233,7 +248,7 @@ async def staged_history(
                     steps(here.position, page, lambda *_: None)  # only checks that the histories match
                     failures.append(f"{holder} is {page.committed.version - question.since} versions ahead")
                     break
-                proved = _proved(context, here, page, known_committed)
+                proved = _proved(signer, here, page, known_committed)
                 await packs.hold((step.change for step in proved if step.needs_objects), page.packs)
                 async with aclosing(_staged(packs, proved, page.deleted_at_version, (holder, *holders), lossy)) as parts:
                     async for part in parts:
@@ -252,7 +267,7 @@ async def staged_history(
 
 
 async def _pages(
-    context: Context, question: History, holders: Sequence[NodeId], failures: list[str]
+    peers: Peers, question: History, holders: Sequence[NodeId], failures: list[str]
 ) -> AsyncGenerator[tuple[NodeId, HistoryPage], None]:
     """Yields the holders' pages as they arrive. If a holder has nothing or is slow to answer, the next is queried too: the
     first may just have frozen, and another node's prepare must not wait for that."""
@@ -262,7 +277,7 @@ async def _pages(
         while left or asked:
             if left:
                 holder = left.pop(0)
-                asked[asyncio.create_task(context.peers.request(holder, question, timeout_s=PAGE_TIMEOUT_S))] = holder
+                asked[asyncio.create_task(peers.request(holder, question, timeout_s=PAGE_TIMEOUT_S))] = holder
             done, _ = await asyncio.wait(asked, timeout=NEXT_HOLDER_S if left else None, return_when=asyncio.FIRST_COMPLETED)
             for task in done:
                 holder = asked.pop(task)
@@ -281,8 +296,8 @@ async def _pages(
         await asyncio.gather(*asked, return_exceptions=True)
 
 
-def _proved(context: Context, here: Register, page: HistoryPage, known_committed: Collection[Position]) -> list[Step]:
-    voters, verify = deciders(here, page.entries), context.signer.verify_history
+def _proved(signer: Signer, here: Register, page: HistoryPage, known_committed: Collection[Position]) -> list[Step]:
+    voters, verify = deciders(here, page.entries), signer.verify_history
     proved = steps(here.position, page, lambda change, proof: proof.flaw(voters[change.base], verify), known_committed)
     if not proved:
         raise CatchUpFailed("the page holds no certified change")

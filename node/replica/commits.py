@@ -17,7 +17,7 @@ from node.protocol.model.change import REPLACING, Change, ChangeKind
 from node.protocol.model.ids import NodeId, Position, RepoId
 from node.protocol.model.quorum import VoterSet
 from node.replica.applier import Applier
-from node.replica.context import Context
+from node.replica.parts import ClusterView, Environment, NodeActivity, Storage
 from node.replica.waiting_clients import WaitingClients
 
 
@@ -32,8 +32,18 @@ class Host(Protocol):
 class Commits:
     """Notifies the rest of the node of one repository's commits."""
 
-    def __init__(self, context: Context, host: Host, applier: Applier, answers: WaitingClients, tasks: Tasks) -> None:
-        self._context = context
+    def __init__(
+        self,
+        env: Environment,
+        storage: Storage,
+        cluster: ClusterView,
+        activity: NodeActivity,
+        host: Host,
+        applier: Applier,
+        answers: WaitingClients,
+        tasks: Tasks,
+    ) -> None:
+        self._env, self._storage, self._cluster, self._activity = env, storage, cluster, activity
         self._host = host
         self._applier = applier
         self._answers = answers
@@ -42,31 +52,31 @@ class Commits:
         """The position of the last commit that had its certificate. A repeat of it can be checked without reading history."""
 
     def apply(self, effect: Apply) -> None:
-        context, me, change, certificate = self._context, self._context.config.me, effect.change, effect.certificate
-        context.transactions.committed(change.requests)
+        me, change, certificate = self._env.config.me, effect.change, effect.certificate
+        self._activity.transactions.committed(change.requests)
         if change.kind in REPLACING and not effect.snapshot:
-            context.report.replaced(change, self._applier.register)
+            self._activity.report.replaced(change, self._applier.register)
         mine = certificate is not None and certificate.ballot.node == me
-        context.moves.changed(effect.register, None if effect.snapshot else change.kind, mine=mine)
+        self._storage.dirty.changed(effect.register, None if effect.snapshot else change.kind, mine=mine)
         if certificate is not None:
             self.certified = certificate.position
             if certificate.ballot.node == me:
-                context.faults.hit(FaultPoint.BEFORE_COMMIT_SENT)
+                self._env.faults.hit(FaultPoint.BEFORE_COMMIT_SENT)
                 if change.repository == REGISTER.key:
-                    self._send_to_followers(context.peers.others, certificate, effect.register.voters)
-                elif read_replicas := context.catalog.read_replicas(change.repository):
+                    self._send_to_followers(self._cluster.peers.others, certificate, effect.register.voters)
+                elif read_replicas := self._cluster.catalog.read_replicas(change.repository):
                     self._send_to_followers(
-                        context.peers.others.intersection(read_replicas), certificate, effect.register.voters
+                        self._cluster.peers.others.intersection(read_replicas), certificate, effect.register.voters
                     )
         if effect.snapshot or change.kind is not ChangeKind.UPDATE:
             self._update_large_files(effect)
             if effect.snapshot or change.kind in (ChangeKind.CREATE, ChangeKind.DELETE, ChangeKind.HANDOVER):
-                context.transfers.changed.set()
+                self._activity.transfers.changed.set()
             if change.kind is ChangeKind.HANDOVER:
-                context.transfers.touch(change.repository)
+                self._activity.transfers.touch(change.repository)
         if effect.snapshot:
             self._applier.skip_to(effect.register)
-            context.skipped.set()
+            self._storage.skipped.set()
         else:
             self._applier.add(change, effect.register)
         for request in change.requests:
@@ -78,7 +88,7 @@ class Commits:
         """Check a commit at or below this node's version. Store a missing certificate, or alarm if the digest differs (V3)."""
         version = certificate.position.version
         try:
-            entries = await self._context.journal.history(self._host.repository, version - 1, 1)
+            entries = await self._storage.journal.history(self._host.repository, version - 1, 1)
         except HistorySkipped:
             return  # backfill checks this version when it fetches it (K10)
         if not entries:
@@ -88,36 +98,36 @@ class Commits:
                 f"version {version} is {entries[0].change.position} here and {certificate.position} elsewhere", set_aside=True
             )
         elif entries[0].certificate is None:
-            await self._context.journal.add_certificate(certificate)
+            await self._storage.journal.add_certificate(certificate)
 
     async def check_handover(self, certificate: Certificate) -> None:
         """Store the certificate of a handover that this node has inferred from the new voters' first claim (P12)."""
         with suppress(NodeError):
-            for entry in await self._context.journal.history(self._host.repository, certificate.position.version - 1, 1):
+            for entry in await self._storage.journal.history(self._host.repository, certificate.position.version - 1, 1):
                 handover = entry.change.handover if entry.certificate is None else None
-                if handover and not certificate.flaw(handover.old, self._context.signer.verify_history):
+                if handover and not certificate.flaw(handover.old, self._env.signer.verify_history):
                     await self.check_history(certificate)
 
     def _send_to_followers(self, followers: frozenset[NodeId], certificate: Certificate, voters: VoterSet) -> None:
         """Send the commit to non-voters, so they need not wait for the next heartbeat. Every node follows the access rights."""
-        peers = self._context.peers
+        peers = self._cluster.peers
         for node in sorted(followers.difference(voters.nodes, peers.silent)):
             peers.outbox.send_commit(node, Commit(self._host.repository, certificate.voters, certificate.position, certificate))
 
     def _update_large_files(self, effect: Apply) -> None:
         before, after = self._applier.register.files, effect.register.files
         if effect.change.kind is ChangeKind.UPLOAD and not effect.snapshot:
-            self._context.files.committed(effect.change)
+            self._activity.files.committed(effect.change)
         elif before.sum != after.sum:
             self._tasks.spawn(self._wake_reconciler())
 
     async def _wake_reconciler(self) -> None:
         """Wake the large file reconciler. It reads the journal, so first flush the commit, which may still be queued (J1)."""
         with suppress(NodeError):
-            await self._context.journal.flush()
-        self._context.files.activity.set()
+            await self._storage.journal.flush()
+        self._activity.files.activity.set()
 
     async def _settle_records(self, change: Change, certificate: Certificate | None) -> None:
-        entry = HistoryEntry(change, certificate, self._context.clock.wall_ms())
+        entry = HistoryEntry(change, certificate, self._env.clock.wall_ms())
         by = f"decided by {certificate.ballot.node} at ballot {certificate.ballot}" if certificate else "found in history"
-        await self._context.transactions.settle(change, OutcomeKind.COMMITTED, by, entry)
+        await self._activity.transactions.settle(change, OutcomeKind.COMMITTED, by, entry)

@@ -8,7 +8,10 @@ is the receiving side.
 import asyncio
 from dataclasses import replace
 
+from node.config import Config
+from node.peers.peers import Peers
 from node.ports.errors import NoAnswer, TransportError
+from node.ports.objects import ObjectStore
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.events import Submitted
 from node.protocol.messages import INLINE_TOTAL_BYTES_MAX, Delegate, Delegated, Query
@@ -17,17 +20,19 @@ from node.protocol.model.quorum import VoterSet
 from node.protocol.model.register import Register
 from node.protocol.reads.barrier import moved
 from node.protocol.repack import size_of
-from node.replica.context import Context
+from node.replica.parts import ClusterView
 
 PROBE_S = 1.0
 STAGE_S = 60.0
 """How long the voter may take to fetch the objects. Large ones are already on a quorum."""
 
 
-async def delegate(context: Context, register: Register, submitted: Submitted, refusal: Outcome) -> Outcome:
+async def delegate(
+    config: Config, store: ObjectStore, cluster: ClusterView, register: Register, submitted: Submitted, refusal: Outcome
+) -> Outcome:
     """Pass the request to a voter. ``refusal`` is the local coordinator's outcome, whose transaction ID was never proposed."""
     repository, request = register.repository, submitted.request
-    small = context.store.inline(request.packs) if sum(map(size_of, request.packs)) <= INLINE_TOTAL_BYTES_MAX else ()
+    small = store.inline(request.packs) if sum(map(size_of, request.packs)) <= INLINE_TOTAL_BYTES_MAX else ()
     message = Delegate(
         repository,
         register.position,
@@ -42,9 +47,9 @@ async def delegate(context: Context, register: Register, submitted: Submitted, r
         submitted.listed,
     )
     voters, problems = register.voters, dict[NodeId, str]()
-    while peer := _next(context, register, voters, problems):
+    while peer := _next(cluster, register, voters, problems):
         try:  # a voter that has just died must not turn a safe retry into an unknown outcome
-            status = await context.peers.request(peer, Query(repository), timeout_s=PROBE_S)
+            status = await cluster.peers.request(peer, Query(repository), timeout_s=PROBE_S)
         except TransportError as error:
             problems[peer] = str(error)
             continue
@@ -53,7 +58,7 @@ async def delegate(context: Context, register: Register, submitted: Submitted, r
             problems[peer] = "is not a voter"
             continue
         try:
-            reply = await _send(context, peer, message)
+            reply = await _send(config, cluster.peers, peer, message)
         except TransportError as error:
             return replace(refusal, kind=OutcomeKind.UNKNOWN, sent=True, reason=f"it was passed to {peer}: {error}")
         if reply.outcome is not None:
@@ -63,14 +68,14 @@ async def delegate(context: Context, register: Register, submitted: Submitted, r
     return replace(refusal, reason=f"no voter took the request ({said}); nothing was voted on")
 
 
-async def _send(context: Context, peer: NodeId, message: Delegate) -> Delegated:
+async def _send(config: Config, peers: Peers, peer: NodeId, message: Delegate) -> Delegated:
     """Send the request. Once a push's usual time has passed, keep waiting only while the voter answers heartbeats."""
-    timing = context.config.timing.of(message.request)
+    timing = config.timing.of(message.request)
     usual_s = 2 * timing.prepare_s + timing.abort_s
-    asking = asyncio.create_task(context.peers.request(peer, message, timeout_s=STAGE_S + usual_s))
+    asking = asyncio.create_task(peers.request(peer, message, timeout_s=STAGE_S + usual_s))
     try:
         while not (await asyncio.wait([asking], timeout=usual_s))[0]:
-            if peer in context.peers.heartbeats.unanswering:
+            if peer in peers.heartbeats.unanswering:
                 raise NoAnswer("it stopped answering heartbeats")
         return asking.result()
     finally:
@@ -78,8 +83,8 @@ async def _send(context: Context, peer: NodeId, message: Delegate) -> Delegated:
         await asyncio.gather(asking, return_exceptions=True)
 
 
-def _next(context: Context, register: Register, voters: VoterSet, tried: dict[NodeId, str]) -> NodeId | None:
+def _next(cluster: ClusterView, register: Register, voters: VoterSet, tried: dict[NodeId, str]) -> NodeId | None:
     """Choose the next node to try: a known voter if possible, or else any other, since all voters may have left the cluster."""
-    live = context.peers.others - context.peers.silent - tried.keys()
-    ranked = context.locator.ranked(register.repository, live.intersection(voters.nodes) or live)
+    live = cluster.peers.others - cluster.peers.silent - tried.keys()
+    ranked = cluster.locator.ranked(register.repository, live.intersection(voters.nodes) or live)
     return ranked[0] if ranked else None

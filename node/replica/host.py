@@ -69,10 +69,10 @@ from node.protocol.replica import Replica, machines
 from node.replica.applier import Applier
 from node.replica.catch_up import CatchingUp
 from node.replica.commits import Commits
-from node.replica.context import Context
 from node.replica.delegation import delegate
 from node.replica.journal_writer import JournalWriter
 from node.replica.messaging import Messaging
+from node.replica.parts import ClusterView, Environment, NodeActivity, Storage
 from node.replica.readiness import check_readiness
 from node.replica.transactions.times import Stopwatch
 from node.replica.transfer.packs import Packs
@@ -92,25 +92,33 @@ STOPPING = "this node is stopping"
 class ReplicaHost:
     """Runs one repository's ``protocol.Replica`` on this node."""
 
-    def __init__(self, repository: RepoId, context: Context, loaded: Loaded) -> None:
+    def __init__(
+        self,
+        repository: RepoId,
+        env: Environment,
+        storage: Storage,
+        cluster: ClusterView,
+        activity: NodeActivity,
+        loaded: Loaded,
+    ) -> None:
         self.repository = repository
         self.readers = 0
         """The number of reads in progress that wait for this object."""
         self.confirmation = Confirmation()
         """The confirmation on which bounded reads rely."""
-        self._context = context
-        config = context.config
+        self._env, self._storage, self._cluster, self._activity = env, storage, cluster, activity
+        config = env.config
         self.voter, self.coordinator = machines(
             config.me,
             loaded.record,
             loaded.register,
             config.timing,
-            now=context.clock.now(),
-            quorum_rule=context.quorum_rule(repository),
-            spread=context.entropy.uniform(1.0),
+            now=env.clock.now(),
+            quorum_rule=cluster.nodes.quorum_rule(repository),
+            spread=env.entropy.uniform(1.0),
             aside=loaded.aside,
-            incarnation=context.journal.identity.incarnation,
-            incarnations=context.journal.epochs.incarnations,
+            incarnation=storage.journal.identity.incarnation,
+            incarnations=storage.journal.epochs.incarnations,
             departed=loaded.record.promised.set_number,
         )
         self._departure = loaded.departure
@@ -124,15 +132,15 @@ class ReplicaHost:
         """Writes of alarms to the journal. Closing this object waits for them instead of cancelling them."""
         self._closed: SetAside | None = None
         self._settling = False
-        self.packs = Packs(context, repository, lambda: self.peers)
-        self._messaging = Messaging(context, repository, self.packs, self._tasks)
-        self._applier = Applier(context, self, loaded, self.packs, self._tasks)
-        self._answers = WaitingClients(context, self._applier, self._tasks)
-        self._writer = JournalWriter(context, self, self._messaging, self._applier, self._tasks)
-        self._commits = Commits(context, self, self._applier, self._answers, self._tasks)
-        self._staging = Staging(context, self.packs, self.feed, self._tasks)
-        self._catching_up = CatchingUp(context, self, self._writer, self.packs, self._applier, self._tasks)
-        self.suspect(context.peers.suspected)
+        self.packs = Packs(env.config, storage, cluster, activity.transfers, repository, lambda: self.peers)
+        self._messaging = Messaging(env, storage, cluster.peers, activity.report, repository, self.packs, self._tasks)
+        self._applier = Applier(storage, activity.alarms, self, loaded, self.packs, self._tasks)
+        self._answers = WaitingClients(env.config, activity.transactions, self._applier, self._tasks)
+        self._writer = JournalWriter(env, storage, activity.transactions, self, self._messaging, self._applier, self._tasks)
+        self._commits = Commits(env, storage, cluster, activity, self, self._applier, self._answers, self._tasks)
+        self._staging = Staging(storage.store, activity.files, self.packs, self.feed, self._tasks)
+        self._catching_up = CatchingUp(env, storage.store, cluster, self, self._writer, self.packs, self._applier, self._tasks)
+        self.suspect(cluster.peers.suspected)
         self.feed(Tick())
 
     # ------------------------------------------------------------ interface for the node
@@ -161,7 +169,7 @@ class ReplicaHost:
 
     def departed_after(self, version: int) -> bool:
         """Whether this node has deleted its copy of that version. A peer that still offers it has missed a handover (P7)."""
-        departure, copying = self._departure, self.repository in self._context.transfers.incoming
+        departure, copying = self._departure, self.repository in self._activity.transfers.incoming
         return departure is not None and version <= departure.committed.version and not (self.has_copy or copying)
 
     @property
@@ -196,7 +204,7 @@ class ReplicaHost:
     def request(self, sender: NodeId, number: str, message: TransportRequest, obstacle: str = "") -> None:
         """Handle a peer's verified claim, prepare, abort or commit. The reply is sent once its effects are durable."""
         if self._closed:
-            self._context.peers.outbox.refuse(sender, number, message, str(self.aside))
+            self._cluster.peers.outbox.refuse(sender, number, message, str(self.aside))
             return
         if isinstance(message, Commit) and (flaw := self._flaw(message)):
             self.alarm(f"a commit of {sender} carries an invalid certificate: {flaw}", set_aside=False)
@@ -212,7 +220,7 @@ class ReplicaHost:
         """Returns the certificate's flaw. Another set's is checked against history, and only triggers catch-up (P12)."""
         voters = self._machine.register.voters
         if commit.voters == voters.digest:
-            return commit.certificate.flaw(voters, self._context.signer.verify_history)
+            return commit.certificate.flaw(voters, self._env.signer.verify_history)
         self._tasks.spawn(self._commits.check_handover(commit.certificate))
         return None
 
@@ -222,10 +230,10 @@ class ReplicaHost:
             log.warning("reply refused", peer=sender, repository=self.repository, kind=type(message).__name__)
             return
         if not isinstance(message, Promise):
-            self._context.transactions.on_reply(sender, message)
+            self._activity.transactions.on_reply(sender, message)
         elif message.seen:
-            self._context.peers.epochs.learn(each for each in message.seen if each[0] != self._context.config.me)
-        self.feed(Received(sender, message, self._context.peers.epochs.incarnations))
+            self._cluster.peers.epochs.learn(each for each in message.seen if each[0] != self._env.config.me)
+        self.feed(Received(sender, message, self._cluster.peers.epochs.incarnations))
 
     async def submit(self, submitted: Submitted, watch: Stopwatch | None = None) -> Outcome:
         """Submit a client's request. Returns its outcome, at the latest at its deadline plus the time for an abort.
@@ -238,7 +246,7 @@ class ReplicaHost:
         txn = submitted.request.txn
         answer = self._answers.expect(submitted)
         try:
-            self._context.transactions.begin(self.repository, submitted.kind, submitted.request, watch)
+            self._activity.transactions.begin(self.repository, submitted.kind, submitted.request, watch)
             self.feed(submitted)
         except BaseException:
             self._answers.forget(txn)
@@ -266,12 +274,12 @@ class ReplicaHost:
     def _keep_aside(self, aside: SetAside) -> None:
         """Writes the reason to the journal even if already set aside, because a repair clears only the reason that it knew."""
         self._report_alarm(str(aside), set_aside=True)
-        self._alarms.spawn(self._context.journal.set_aside(self.repository, aside))
+        self._alarms.spawn(self._storage.journal.set_aside(self.repository, aside))
         self._applier.set_aside()
 
     def _report_alarm(self, reason: str, *, set_aside: bool) -> None:
         log.error("alarm", repository=self.repository, reason=reason, set_aside=set_aside)
-        self._context.alarms.record(self.repository, reason)
+        self._activity.alarms.record(self.repository, reason)
 
     def paused(self) -> AbstractAsyncContextManager[Register | None]:
         """Pauses writing within the context, and yields the value on disk. See ``Applier.paused``."""
@@ -301,7 +309,7 @@ class ReplicaHost:
 
     def follow(self, later: Moved) -> None:
         """Learns the handovers that have led to this voter set (P1)."""
-        self.catch_up(later.committed.version, later.voters.others(self._context.config.me), later.committed)
+        self.catch_up(later.committed.version, later.voters.others(self._env.config.me), later.committed)
 
     @property
     def applied(self) -> int:
@@ -361,7 +369,7 @@ class ReplicaHost:
             return {}
         if await self._applier.write_out_objects(WRITE_OUT_S) < register.position.version:
             raise ReadUnavailable(f"this node cannot write the files of {register.name} now; try again, or ask another node")
-        return await self._context.store.reader.read_blobs(register.name, oids)
+        return await self._storage.store.reader.read_blobs(register.name, oids)
 
     async def close(self, reason: str = STOPPING) -> None:
         """End every task and timer. Waiting peers are refused; waiting clients get ``unknown``."""
@@ -381,7 +389,7 @@ class ReplicaHost:
 
     @property
     def peers(self) -> tuple[NodeId, ...]:
-        return self.register.voters.others(self._context.config.me)
+        return self.register.voters.others(self._env.config.me)
 
     def feed(self, event: Event) -> None:
         """Give one event to the machine, and perform its effects in order."""
@@ -389,7 +397,7 @@ class ReplicaHost:
             return
         if isinstance(event, Requested | Submitted) and not self._machine.can_handle(event):
             raise NodeError(f"this replica is set aside: {self.aside}")
-        for effect in self._machine.handle(event, self._context.clock.now()):
+        for effect in self._machine.handle(event, self._env.clock.now()):
             self._perform(effect)
         self._messaging.sent()
         while self._next:
@@ -429,10 +437,10 @@ class ReplicaHost:
             case CheckHistory(certificate) if certificate.position != self._commits.certified:
                 self._tasks.spawn(self._commits.check_history(certificate))
             case Discard(change):
-                self._tasks.spawn(self._context.store.discard(change))
+                self._tasks.spawn(self._storage.store.discard(change))
             case Aborted(change, reason):
-                self._tasks.spawn(self._context.transactions.settle(change, OutcomeKind.ABORTED, reason))
-            case Answer(submitted, outcome) if not outcome.sent and outcome.moved and self._context.nodes.listed:
+                self._tasks.spawn(self._activity.transactions.settle(change, OutcomeKind.ABORTED, reason))
+            case Answer(submitted, outcome) if not outcome.sent and outcome.moved and self._cluster.nodes.listed:
                 self._tasks.spawn(self._delegate(submitted, outcome))
             case Answer(submitted, outcome):
                 self._answers.answer_when_visible(submitted, outcome)
@@ -441,7 +449,11 @@ class ReplicaHost:
             case Wake(at):
                 self._wake(at)
             case CheckReadiness():
-                self._tasks.spawn(check_readiness(self._context, self, effect, self.feed))
+                self._tasks.spawn(
+                    check_readiness(
+                        self._env.config, self._storage, self._cluster.peers, self._activity, self, effect, self.feed
+                    )
+                )
             case Alarm(reason):
                 self.alarm(reason, set_aside=False)
             case KeepAside(aside):
@@ -455,8 +467,8 @@ class ReplicaHost:
         """Passes a request to the current voters (P15), except for most maintenance, which they do themselves."""
         submitted = self._answers.submitted(txn)
         if submitted is not None and submitted.kind not in MAINTENANCE - {ChangeKind.LABEL, ChangeKind.MARK}:
-            self._context.transactions.delegated(txn)
-            outcome = await delegate(self._context, self.register, submitted, outcome)
+            self._activity.transactions.delegated(txn)
+            outcome = await delegate(self._env.config, self._storage.store, self._cluster, self.register, submitted, outcome)
         if outcome.position is not None and (self.has_copy or self.repository == REGISTER.key):
             self.catch_up(outcome.position.version, tuple(vote.node for vote in outcome.votes), outcome.position)
             self._answers.answer_when_visible(txn, outcome)
@@ -469,7 +481,7 @@ class ReplicaHost:
             if self._timer is not None:
                 self._timer.cancel()
             self._timer_at = at
-            self._timer = asyncio.get_running_loop().call_later(max(0.0, at - self._context.clock.now()), self._on_timer)
+            self._timer = asyncio.get_running_loop().call_later(max(0.0, at - self._env.clock.now()), self._on_timer)
 
     def _on_timer(self) -> None:
         self._timer, self._timer_at = None, math.inf
@@ -477,9 +489,8 @@ class ReplicaHost:
 
     def _decide(self, decision: Decide) -> None:
         """Builds the certificate for a decision (C4)."""
-        context = self._context
-        context.transactions.decided(self.repository, decision.ballot)
-        context.faults.hit(FaultPoint.BEFORE_DECISION)
+        self._activity.transactions.decided(self.repository, decision.ballot)
+        self._env.faults.hit(FaultPoint.BEFORE_DECISION)
         self._next.append(Decided(decision.change, self._messaging.certificate(decision, self.register.voters.digest)))
 
     def _settle(self) -> None:
@@ -490,11 +501,11 @@ class ReplicaHost:
     async def _settle_doubt(self) -> None:
         """Queries a majority and catches up. If no node knows more, the coordinator claims and settles (R1)."""
         try:
-            answers = await self._context.majority.answers(self.register.voters, self.status())
+            answers = await self._cluster.majority.answers(self.register.voters, self.status())
             holder, highest = max(answers.items(), key=lambda answer: answer[1].committed.version)
             if highest.committed.version > self.register.position.version:
                 self.catch_up(highest.committed.version, (holder,), highest.committed)
-                await self.wait_applied(highest.committed.version, self._context.config.prepare_timeout_s)
+                await self.wait_applied(highest.committed.version, self._env.config.prepare_timeout_s)
             if self.in_doubt:
                 log.info("settling a doubt", repository=self.repository, accepted=str(self.voter.record.accepted_ballot))
                 self.feed(SettleNow())

@@ -26,8 +26,9 @@ from node.protocol.model.register import Register
 from node.protocol.recovery.catch_up import Step
 from node.protocol.recovery.snapshot import Snapshot
 from node.replica.applier import Applier, Writing, unwritten
-from node.replica.context import Context
 from node.replica.messaging import Messaging
+from node.replica.parts import Environment, Storage
+from node.replica.transactions.recorder import Transactions
 
 log = structlog.get_logger()
 
@@ -54,15 +55,24 @@ class Host(Protocol):
 class JournalWriter:
     """Performs one repository's journal writes. Nothing is accepted or committed before its objects are on this node."""
 
-    def __init__(self, context: Context, host: Host, messaging: Messaging, applier: Applier, tasks: Tasks) -> None:
-        self._context = context
+    def __init__(
+        self,
+        env: Environment,
+        storage: Storage,
+        transactions: Transactions,
+        host: Host,
+        messaging: Messaging,
+        applier: Applier,
+        tasks: Tasks,
+    ) -> None:
+        self._env, self._storage, self._transactions = env, storage, transactions
         self._host = host
         self._messaging = messaging
         self._applier = applier
         self._tasks = tasks
         self.pending = 0
         """The number of writes that the journal has not finished."""
-        self.accepted_at = context.clock.now()
+        self.accepted_at = env.clock.now()
         """When the change in doubt was first accepted here, or loaded."""
 
     def write(self, op: Op, certificate: Certificate | None) -> None:
@@ -71,20 +81,19 @@ class JournalWriter:
         if isinstance(op, AcceptOp):
             change = op.change
             if op.ballot.node == self._host.voter.me:
-                self._context.transactions.proposed(op)
+                self._transactions.proposed(op)
         if change is not None and change.kind is ChangeKind.UPLOAD:
             self._tasks.spawn(self._accept_files(op, change))
         elif change is None or not change.packs:
             self._write_with(op, certificate, ())
-        elif (packs := self._context.store.at_hand(change)) is not None:
+        elif (packs := self._storage.store.at_hand(change)) is not None:
             self._write_with(op, certificate, packs)
         else:
             self._tasks.spawn(self._accept_large(op, change))
 
     def write_later(self, op: CommitOp, certificate: Certificate | None) -> None:
         """Queue a commit (J1); its packs were stored with the acceptance. The replica stays busy until it is written (J3)."""
-        context = self._context
-        writing = context.journal.write(op, at_ms=context.clock.wall_ms(), certificate=certificate, later=True)
+        writing = self._storage.journal.write(op, at_ms=self._env.clock.wall_ms(), certificate=certificate, later=True)
         writing.add_done_callback(partial(self._written_later, op.change.position))
         self.pending += 1
         self._applier.unwritten(op.change.position.version, writing)
@@ -93,7 +102,7 @@ class JournalWriter:
         """Commit proven changes whose objects are staged, in order (R2). The journal performs writes in call order, and writes
         that are queued together share one fsync. If a commit arrived meanwhile, the journal refuses the write that no longer
         fits, and those that follow it."""
-        store = self._context.store
+        store = self._storage.store
         writes = []
         for step in proved:
             if step.change.position.version <= self._host.register.position.version:
@@ -107,20 +116,20 @@ class JournalWriter:
 
     async def skip_to(self, snapshot: Snapshot) -> None:
         """Commit a verified snapshot whose objects are staged (K9)."""
-        store, needs = self._context.store, snapshot.register.needs(self._host.register.position.version)
+        store, needs = self._storage.store, snapshot.register.needs(self._host.register.position.version)
         if missing := await store.missing(needs):  # a small pack may have been evicted while large ones were downloaded
             await store.discard(needs)
             raise DiskRefused(f"objects are missing: {missing[0].name}")
         op = SnapshotOp(self._host.repository, snapshot.entry.change, snapshot.register)
         writing = self._write_with(op, snapshot.entry.certificate, store.inline(needs.packs))
         await asyncio.wait([writing])
-        if self._context.journal.failed:
+        if self._storage.journal.failed:
             return  # keep the objects, since the next start may find the snapshot in the journal (O4)
         if writing.exception() or writing.result()[0] is not WriteVerdict.DONE:
             await store.discard(needs)
 
     async def _accept_large(self, op: Op, change: Change) -> None:
-        store = self._context.store
+        store = self._storage.store
         try:
             if missing := await store.missing(change):
                 raise DiskRefused(f"objects are missing: {missing[0].name}")
@@ -131,7 +140,7 @@ class JournalWriter:
 
     async def _accept_files(self, op: Op, change: Change) -> None:
         """Accept an upload, protecting its files from deletion from the time of the check until the journal lists them (L1)."""
-        files = self._context.store.files
+        files = self._storage.store.files
         with ExitStack() as stack:
             stack.enter_context(files.kept(change.files))
             try:
@@ -144,9 +153,8 @@ class JournalWriter:
                 self._write_with(op, None, ()).add_done_callback(lambda _: kept.close())
 
     def _write_with(self, op: Op, certificate: Certificate | None, packs: tuple[InlinePack, ...]) -> Writing:
-        context = self._context
-        writing = context.journal.write(op, at_ms=context.clock.wall_ms(), certificate=certificate, packs=packs)
-        writing.add_done_callback(partial(self._written, op, certificate, context.clock.now()))
+        writing = self._storage.journal.write(op, at_ms=self._env.clock.wall_ms(), certificate=certificate, packs=packs)
+        writing.add_done_callback(partial(self._written, op, certificate, self._env.clock.now()))
         self.pending += 1
         return writing
 
@@ -161,12 +169,12 @@ class JournalWriter:
         self._host.feed(Written(op, verdict, record, certificate))
 
     def _accepted(self, op: AcceptOp, began_at: float) -> None:
-        self._context.faults.hit(FaultPoint.AFTER_ACCEPT)
-        before, now = self._host.voter.record.in_doubt, self._context.clock.now()
+        self._env.faults.hit(FaultPoint.AFTER_ACCEPT)
+        before, now = self._host.voter.record.in_doubt, self._env.clock.now()
         if before is None or op.change is None or before.position != op.change.position:
             self.accepted_at = now
         if op.ballot.node == self._host.voter.me:
-            self._context.transactions.accepted(op, now - began_at)
+            self._transactions.accepted(op, now - began_at)
         else:
             self._messaging.accepted(op.ballot, now - began_at)
 
@@ -190,5 +198,5 @@ class JournalWriter:
         self.pending -= 1
         if problem := unwritten(writing):
             log.error("journal refused a write", repository=self._host.repository, op="CommitOp", error=problem)
-            if not (self._host.closed or self._context.journal.failed):
+            if not (self._host.closed or self._storage.journal.failed):
                 self._host.set_aside(SetAside(Cause.NOT_APPLIED, f"version {position.version} cannot be written: {problem}"))

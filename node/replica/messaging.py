@@ -12,6 +12,7 @@ from dataclasses import dataclass, replace
 import structlog
 
 from node.common.tasks import Tasks
+from node.peers.peers import Peers
 from node.ports.errors import NodeError
 from node.protocol.effects import Decide
 from node.protocol.levels import LOWEST
@@ -30,7 +31,8 @@ from node.protocol.messages import (
 from node.protocol.model.certificate import Certificate, SignedVote, Statement, StatementKind
 from node.protocol.model.change import Change
 from node.protocol.model.ids import Ballot, Digest, NodeId, RepoId
-from node.replica.context import Context
+from node.replica.parts import Environment, Storage
+from node.replica.transactions.report import Report
 from node.replica.transfer.packs import Packs
 
 log = structlog.get_logger()
@@ -50,8 +52,10 @@ class _PeerRequest:
 class Messaging:
     """Sends one replica's requests and replies."""
 
-    def __init__(self, context: Context, repository: RepoId, packs: Packs, tasks: Tasks) -> None:
-        self._context = context
+    def __init__(
+        self, env: Environment, storage: Storage, peers: Peers, report: Report, repository: RepoId, packs: Packs, tasks: Tasks
+    ) -> None:
+        self._env, self._storage, self._peers, self._report = env, storage, peers, report
         self._repository = repository
         self._packs = packs
         self._tasks = tasks
@@ -70,30 +74,28 @@ class Messaging:
 
     def send(self, to: NodeId, message: TransportRequest) -> None:
         """Send a request. The machine resends it if no reply arrives, except for a commit, which has no reply."""
-        context = self._context
         if isinstance(message, Commit):
-            context.peers.outbox.send_commit(to, message)
+            self._peers.outbox.send_commit(to, message)
             return
         if not self._repeats(to, message):
-            context.report.prepares_sent[to] += isinstance(message, Prepare)
-        elif not context.peers.may_repeat():
+            self._report.prepares_sent[to] += isinstance(message, Prepare)
+        elif not self._peers.may_repeat():
             log.debug("not sent again, the retry budget is spent", peer=to, repository=self._repository)
             return
-        context.peers.outbox.send(to, self._complete(message) if isinstance(message, Prepare) else message, message.deadline_s)
+        self._peers.outbox.send(to, self._complete(message) if isinstance(message, Prepare) else message, message.deadline_s)
 
     def genuine(self, sender: NodeId, reply: TransportReply) -> bool:
         """Whether a reply may be counted. A yes vote needs a valid signature from its sender."""
         if not isinstance(reply, Vote) or reply.kind is not VoteKind.YES:
             return True
-        return self._context.signer.verify(sender, reply.statement.encode(), reply.signature)
+        return self._env.signer.verify(sender, reply.statement.encode(), reply.signature)
 
     def _complete(self, prepare: Prepare) -> Prepare:
         """Add the small packs to a prepare, and this node as a holder of all objects. Every peer gets the same object, so that
         it is encoded only once."""
         if self._prepare[0] is not prepare:
-            context = self._context
-            forks, holders = prepare.change.requests[0].parent, (context.config.me, *prepare.holders)
-            packs = () if forks else context.store.inline(prepare.change.packs)  # a fork has many packs, all linked already
+            forks, holders = prepare.change.requests[0].parent, (self._env.config.me, *prepare.holders)
+            packs = () if forks else self._storage.store.inline(prepare.change.packs)  # a fork's packs are linked already
             self._prepare = (prepare, replace(prepare, packs=packs, holders=holders))
         assert self._prepare[1] is not None
         return self._prepare[1]
@@ -127,10 +129,11 @@ class Messaging:
 
     def with_epochs(self, promise: Promise, peers: tuple[NodeId, ...]) -> Promise:
         """Add the voters' epochs to a promise: only this node may know that another voter's disk was rolled back (R4)."""
-        context = self._context
-        if context.journal.levels.current.active == LOWEST:
+        if self._storage.journal.levels.current.active == LOWEST:
             return promise
-        return replace(promise, seen=((context.config.me, context.journal.epochs.epoch), *context.peers.epochs.among(peers)))
+        return replace(
+            promise, seen=((self._env.config.me, self._storage.journal.epochs.epoch), *self._peers.epochs.among(peers))
+        )
 
     def accepted(self, ballot: Ballot, disk_s: float) -> None:
         """Record how long the journal took to accept a peer's proposal."""
@@ -140,9 +143,8 @@ class Messaging:
 
     def _complete_vote(self, vote: Vote, request: _PeerRequest) -> Vote:
         """Add this node's timings to a vote, and sign it if it is a yes."""
-        context = self._context
-        signature = context.signer.sign(vote.statement.encode()) if vote.kind is VoteKind.YES else b""
-        held_s = context.clock.now() - context.peers.outbox.arrived_at(request.sender, request.number)
+        signature = self._env.signer.sign(vote.statement.encode()) if vote.kind is VoteKind.YES else b""
+        held_s = self._env.clock.now() - self._peers.outbox.arrived_at(request.sender, request.number)
         disk_s = request.disk_s if request.disk_s < held_s else held_s  # a repeated prepare came during the write
         return replace(vote, signature=signature, held_ms=round(held_s * 1000, 3), disk_ms=round(disk_s * 1000, 3))
 
@@ -154,7 +156,7 @@ class Messaging:
         """Send a promise with the accepted change's small packs, and with whether this node has all its objects (V1)."""
         try:
             packs = await self._packs.small(change)
-            missing = [pack for pack in await self._context.store.missing(change) if pack.sha256 not in packs]
+            missing = [pack for pack in await self._storage.store.missing(change) if pack.sha256 not in packs]
         except NodeError as error:
             log.error("objects of an accepted change unreadable", repository=self._repository, error=str(error))
             self._post(request, message)  # the promise holds; another node may have the objects
@@ -164,16 +166,16 @@ class Messaging:
 
     def _post(self, request: int, message: TransportReply) -> None:
         if (waiting := self._requests.pop(request, None)) is not None:
-            self._context.peers.outbox.reply(waiting.sender, waiting.number, message)
+            self._peers.outbox.reply(waiting.sender, waiting.number, message)
             if isinstance(waiting.message, Prepare) and not isinstance(message, Promise):
-                self._context.report.voted(waiting.sender, waiting.message, message)
+                self._report.voted(waiting.sender, waiting.message, message)
 
     # ------------------------------------------------------------ decisions
 
     def certificate(self, decision: Decide, voters: Digest) -> Certificate:
         """Build a certificate from the peers' votes, this node's own vote, and its signature of the decision (C4)."""
         position, ballot, quorum = decision.change.position, decision.ballot, decision.quorum
-        signer, incarnation = self._context.signer, self._context.journal.identity.incarnation
+        signer, incarnation = self._env.signer, self._storage.journal.identity.incarnation
 
         def signed(kind: StatementKind) -> SignedVote:
             statement = Statement(kind, self._repository, voters, quorum, position, ballot, incarnation)

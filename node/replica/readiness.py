@@ -5,7 +5,10 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import Protocol
 
+from node.config import Config
+from node.peers.peers import Peers
 from node.ports.errors import NodeError
+from node.ports.objects import ObjectStore
 from node.protocol.consensus.set_aside import SetAside
 from node.protocol.effects import CheckReadiness
 from node.protocol.events import Ready
@@ -13,7 +16,7 @@ from node.protocol.messages import CheckCopy, Lost
 from node.protocol.model.ids import NodeId
 from node.protocol.model.lfs import LargeFile
 from node.protocol.model.register import Register
-from node.replica.context import Context
+from node.replica.parts import NodeActivity, Storage
 
 WAIT_S = 2.0
 
@@ -30,7 +33,7 @@ class Copy(Protocol):
     async def wait_applied(self, version: int, timeout_s: float) -> bool: ...
 
 
-async def shortfall(context: Context, copy: Copy, version: int, lost: Lost) -> str:
+async def shortfall(storage: Storage, copy: Copy, version: int, lost: Lost) -> str:
     """Return "" if history, objects and large files up to ``version`` are durable on this node, or else what is missing.
 
     The objects of an applied change are in the journal, on the stage or in the repository. Raises ``StorageError``.
@@ -38,38 +41,46 @@ async def shortfall(context: Context, copy: Copy, version: int, lost: Lost) -> s
     if not await copy.wait_applied(version, WAIT_S) or copy.aside:
         return str(copy.aside or f"it does not have version {version} yet")
     register = copy.register
-    await context.journal.flush()  # the commit may still be queued (J1)
-    if (skipped := await context.journal.skipped(register.repository)).stop > lost.versions[1]:
+    await storage.journal.flush()  # the commit may still be queued (J1)
+    if (skipped := await storage.journal.skipped(register.repository)).stop > lost.versions[1]:
         return f"it lacks {len(skipped):,} versions of the history"
-    if lacking := await lacking_files(context, register, lost):
+    if lacking := await lacking_files(storage.store, register, lost):
         return f"it lacks {len(lacking):,} of the large files"
     return ""
 
 
-async def lost_here(context: Context, register: Register) -> Lost:
+async def lost_here(storage: Storage, activity: NodeActivity, register: Register) -> Lost:
     """Return the data that this node lacks and could not fetch, so that it does not prevent new copies of the rest."""
     repository = register.repository
-    skipped = await context.journal.skipped(repository) if repository in context.transfers.unfilled else range(0)
-    files = await context.store.files.lacking([file for file in context.files.lost if file.sha256 in register.files])
+    skipped = await storage.journal.skipped(repository) if repository in activity.transfers.unfilled else range(0)
+    files = await storage.store.files.lacking([file for file in activity.files.lost if file.sha256 in register.files])
     return Lost((skipped.start, skipped.stop), tuple(file.sha256 for file in files))
 
 
-async def lacking_files(context: Context, register: Register, lost: Lost) -> list[LargeFile]:
+async def lacking_files(store: ObjectStore, register: Register, lost: Lost) -> list[LargeFile]:
     excused = frozenset(lost.files)
     files = [each.file for name, each in register.files.items() if not each.file.upload and name not in excused]
-    return list(await context.store.files.lacking(files, durably=True)) if files else []
+    return list(await store.files.lacking(files, durably=True)) if files else []
 
 
-async def check_readiness(context: Context, copy: Copy, effect: CheckReadiness, feed: Callable[[Ready], None]) -> None:
+async def check_readiness(
+    config: Config,
+    storage: Storage,
+    peers: Peers,
+    activity: NodeActivity,
+    copy: Copy,
+    effect: CheckReadiness,
+    feed: Callable[[Ready], None],
+) -> None:
     """Query the new voters, and feed ``Ready`` for each one that has everything up to the base (P3)."""
-    question = CheckCopy(copy.register.repository, effect.base, lost=await lost_here(context, copy.register))
+    question = CheckCopy(copy.register.repository, effect.base, lost=await lost_here(storage, activity, copy.register))
 
     async def query(node: NodeId) -> None:
         with suppress(NodeError):
-            if node == context.config.me:
-                missing = await shortfall(context, copy, effect.base.version, question.lost)
+            if node == config.me:
+                missing = await shortfall(storage, copy, effect.base.version, question.lost)
             else:
-                missing = (await context.peers.request(node, question, timeout_s=2 * WAIT_S)).missing
+                missing = (await peers.request(node, question, timeout_s=2 * WAIT_S)).missing
             if not missing:
                 feed(Ready(node, effect.base))
 

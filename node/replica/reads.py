@@ -24,8 +24,8 @@ from node.protocol.messages import Status
 from node.protocol.model.ids import NodeId
 from node.protocol.model.register import Register
 from node.protocol.reads.barrier import Barrier, barrier
-from node.replica.context import Context
 from node.replica.host import ReplicaHost
+from node.replica.parts import ClusterView, Environment
 
 PAUSE_S = 0.05
 PAUSE_S_MAX = 0.5
@@ -42,14 +42,14 @@ CATCH_UP_S = 60.0
 class Reader:
     """Answers reads for one node."""
 
-    def __init__(self, context: Context) -> None:
-        self._context = context
-        self._majority = context.majority
-        self._peers = context.peers
-        self._nodes = context.nodes
-        self._clock = context.clock
-        self._timeout_s = context.config.read_timeout_s
-        self._doubt_s = context.config.prepare_timeout_s
+    def __init__(self, env: Environment, cluster: ClusterView) -> None:
+        self._catalog = cluster.catalog
+        self._majority = cluster.majority
+        self._peers = cluster.peers
+        self._nodes = cluster.nodes
+        self._clock = env.clock
+        self._timeout_s = env.config.read_timeout_s
+        self._doubt_s = env.config.prepare_timeout_s
         """How long a change in doubt is left to its coordinator."""
 
     async def linearizable(self, replica: ReplicaHost, at_least: int = 0) -> Register:
@@ -177,7 +177,7 @@ class _Linearizable(_Read):
             if replica.applied >= max(wall.applied, self._at_least) and wall.holds(asked, replica.applied_register.voters):
                 return replica.applied_register
             self._prefetch(wall, answers)
-            if not replica.votes and reader._context.keeps_read_replica(replica.repository):
+            if not replica.votes and reader._catalog.keeps_read_replica(replica.repository):
                 behind = replica.applied < wall.applied - wall.doubtful
                 self._timeout_s = max(reader._timeout_s, CATCH_UP_S * behind)
             if wall.doubtful and self._waited_s > reader._doubt_s:

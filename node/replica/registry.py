@@ -17,8 +17,8 @@ from node.protocol.messages import Moved
 from node.protocol.model.ids import NodeId, RepoId
 from node.protocol.model.names import check_name_level
 from node.protocol.model.register import Register
-from node.replica.context import Context
 from node.replica.host import ReplicaHost
+from node.replica.parts import ClusterView, Environment, NodeActivity, Storage
 from node.replica.replay import replay
 
 REPLICAS_MAX = 1024
@@ -30,11 +30,10 @@ log = structlog.get_logger()
 class Registry:
     """The replicas in memory, by their register's key."""
 
-    def __init__(self, context: Context) -> None:
-        context.fence.components.append(self)
-        self._context = context
-        self._journal = context.journal
-        self._members = context.config.voters
+    def __init__(self, env: Environment, storage: Storage, cluster: ClusterView, activity: NodeActivity) -> None:
+        self._env, self._storage, self._cluster, self._activity = env, storage, cluster, activity
+        self._journal = storage.journal
+        self._members = env.config.voters
         self._replicas: OrderedDict[RepoId, ReplicaHost] = OrderedDict()
         self._loading: dict[RepoId, asyncio.Task[ReplicaHost]] = {}
         self._closing: set[asyncio.Task[None]] = set()
@@ -66,8 +65,8 @@ class Registry:
         """Return the replica if it is in memory and this node is serving, and mark it as recently used."""
         known = self._replicas.get(repository) if self.open else None
         if known is not None:
-            if repository in self._provisional and self._context.catalog.complete and not known.has_copy:
-                listing = self._context.catalog.get(repository)
+            if repository in self._provisional and self._cluster.catalog.complete and not known.has_copy:
+                listing = self._cluster.catalog.get(repository)
                 if listing is None or listing.voters != known.voters:
                     return None
             self._replicas.move_to_end(repository)
@@ -76,22 +75,22 @@ class Registry:
     @property
     def open(self) -> bool:
         """Whether this node serves repositories now."""
-        return not self._context.fence.refusal
+        return not self._storage.fence.refusal
 
     @property
     def doubt_s(self) -> float:
         """The age of the oldest change in doubt. A replica that has one stays in memory."""
-        now = self._context.clock.now()
+        now = self._env.clock.now()
         return now - min((replica.accepted_at for replica in self._replicas.values() if replica.in_doubt), default=now)
 
     def check(self) -> None:
         """Raise ``NotAMember`` if this node is not serving repositories."""
-        self._context.fence.check()
+        self._storage.fence.check()
 
     async def replay_once(self) -> None:
         """Replay the journal to disk. This runs only once per process; after that, each replica applies its own commits."""
         if not self._replayed:
-            await replay(self._context.config, self._journal, self._context.store)
+            await replay(self._env.config, self._journal, self._storage.store)
             self._replayed = True
 
     def enter(self) -> None:
@@ -104,7 +103,7 @@ class Registry:
             with suppress(StorageError):
                 aside = (await self._journal.load(repository, self._members)).aside
                 if aside and aside.cause is not Cause.DAMAGED:
-                    self._context.alarms.record(repository, str(aside))
+                    self._activity.alarms.record(repository, str(aside))
 
     async def _load_doubts(self) -> None:
         """Load repositories with changes in doubt or missing objects: once in memory, they settle and download them."""
@@ -147,7 +146,7 @@ class Registry:
     async def drop(self, repository: RepoId, moved: Moved) -> bool:
         """Delete this node's copy, unless it knows a later voter set than ``moved`` (P7, P13). Raises as ``get`` does."""
         old = self._replicas.get(repository)
-        if old is None or old.voters != moved.voters or self._context.config.me in moved.voters.nodes:
+        if old is None or old.voters != moved.voters or self._env.config.me in moved.voters.nodes:
             return False
         del self._replicas[repository]
         return not (await asyncio.shield(self._load_by(repository, self._drop(old, moved)))).has_copy
@@ -157,14 +156,14 @@ class Registry:
         await old.close("the repository has moved to other nodes")
         self.check()
         if await self._journal.depart(old.repository, moved):
-            self._context.alarms.record(old.repository, "")
+            self._activity.alarms.record(old.repository, "")
             if old.register.files:
-                self._context.files.activity.set()
+                self._activity.files.activity.set()
         return await self._load(old.repository)
 
     def suspect(self, nodes: frozenset[NodeId]) -> None:
         """Pass the new set of suspected nodes to every replica."""
-        self._context.transfers.changed.set()
+        self._activity.transfers.changed.set()
         for replica in list(self._replicas.values()):
             try:
                 replica.suspect(nodes)
@@ -212,13 +211,13 @@ class Registry:
         drops = None
         while drops != self._drops:  # if the node began rejoining meanwhile, the rows that were read may be out of date
             drops = self._drops
-            await self._context.fence.restored(repository)
+            await self._storage.fence.restored(repository)
             loaded = await self._journal.load(repository, self._members)
             self._provisional.discard(repository)
             if not loaded.register.position.version:
                 loaded = await self._without_copy(loaded)
             self.check()
-        replica = ReplicaHost(repository, self._context, loaded)
+        replica = ReplicaHost(repository, self._env, self._storage, self._cluster, self._activity, loaded)
         self._replicas[repository] = replica
         if len(self._replicas) > REPLICAS_MAX:
             self._forget_idle(spare=replica)
@@ -226,7 +225,7 @@ class Registry:
 
     async def _without_copy(self, loaded: Loaded) -> Loaded:
         """Take the first voters from the list (N2). After a departure, delete the folder here, so a crash only delays that."""
-        repository, catalog, store = loaded.register.repository, self._context.catalog, self._context.store
+        repository, catalog, store = loaded.register.repository, self._cluster.catalog, self._storage.store
         if loaded.departure:
             for name in await store.cleanup.namesakes(repository):
                 await store.clear(replace(loaded.register, name=name))

@@ -11,7 +11,10 @@ from functools import partial
 
 import structlog
 
+from node.peers.peers import Peers
 from node.ports.errors import NodeError, PackRefused, TransportError
+from node.ports.objects import ObjectStore
+from node.ports.system import Signer
 from node.protocol.messages import SnapshotPage, SnapshotWanted
 from node.protocol.model.certificate import Certificate
 from node.protocol.model.ids import NodeId, Position
@@ -19,7 +22,6 @@ from node.protocol.model.quorum import VoterSet
 from node.protocol.model.register import Register
 from node.protocol.recovery.catch_up import HistoryRefused
 from node.protocol.recovery.snapshot import Snapshot, proved
-from node.replica.context import Context
 from node.replica.transfer.packs import Packs
 
 PAGE_TIMEOUT_S = 5.0
@@ -33,7 +35,9 @@ class NoSnapshot(NodeError):
 
 
 async def staged_snapshot(
-    context: Context,
+    signer: Signer,
+    store: ObjectStore,
+    peers: Peers,
     packs: Packs,
     here: Register,
     holders: tuple[NodeId, ...],
@@ -49,9 +53,9 @@ async def staged_snapshot(
     failures: list[str] = []
     for holder in holders:
         try:
-            pages = await snapshot_pages(context, here, holder)
-            snapshot = await _proved(context, here, pages, known_committed)
-            await _stage(context, packs, here, snapshot, pages, (holder, *holders), lossy)
+            pages = await snapshot_pages(peers, here, holder)
+            snapshot = await _proved(signer, here, pages, known_committed)
+            await _stage(store, packs, here, snapshot, pages, (holder, *holders), lossy)
         except (NoSnapshot, HistoryRefused, TransportError, PackRefused) as error:
             failures.append(f"{holder}: {error}")
         else:
@@ -61,12 +65,12 @@ async def staged_snapshot(
     raise NoSnapshot("; ".join(failures) or "no reachable peer")
 
 
-async def snapshot_pages(context: Context, here: Register, holder: NodeId) -> list[SnapshotPage]:
+async def snapshot_pages(peers: Peers, here: Register, holder: NodeId) -> list[SnapshotPage]:
     """Fetch a snapshot's pages from ``holder``, without verifying them. Raises ``NoSnapshot`` or ``TransportError``."""
     pages: list[SnapshotPage] = []
     question = SnapshotWanted(here.repository, here.position.version)
     while len(pages) < PAGES_MAX:
-        pages.append(page := await context.peers.request(holder, question, timeout_s=PAGE_TIMEOUT_S))
+        pages.append(page := await peers.request(holder, question, timeout_s=PAGE_TIMEOUT_S))
         if not page.version:
             raise NoSnapshot("it has no snapshot to offer")
         if not page.more:
@@ -75,9 +79,9 @@ async def snapshot_pages(context: Context, here: Register, holder: NodeId) -> li
     raise NoSnapshot(f"its snapshot has more than {PAGES_MAX} pages")
 
 
-async def _proved(context: Context, here: Register, pages: Sequence[SnapshotPage], known: Collection[Position]) -> Snapshot:
+async def _proved(signer: Signer, here: Register, pages: Sequence[SnapshotPage], known: Collection[Position]) -> Snapshot:
     def flaw(voters: VoterSet, certificate: Certificate) -> str | None:
-        return certificate.flaw(voters, context.signer.verify_history)
+        return certificate.flaw(voters, signer.verify_history)
 
     work = partial(proved, here.repository, pages, flaw, frozenset(known))
     snapshot = await asyncio.to_thread(work) if len(pages) > 1 and (pages[1].refs or pages[1].files) else work()
@@ -89,7 +93,7 @@ async def _proved(context: Context, here: Register, pages: Sequence[SnapshotPage
 
 
 async def _stage(
-    context: Context,
+    store: ObjectStore,
     packs: Packs,
     here: Register,
     snapshot: Snapshot,
@@ -104,9 +108,9 @@ async def _stage(
             raise NoSnapshot(problem)
     except BaseException:
         with suppress(NodeError):
-            await context.store.discard(needs)
+            await store.discard(needs)
         raise
     if problem:
         log.error("rejoined without objects", repository=here.repository, version=needs.position.version, error=problem)
-        for pack in await context.store.missing(needs):  # one by one, so that an unavailable pack does not block the rest
+        for pack in await store.missing(needs):  # one by one, so that an unavailable pack does not block the rest
             await packs.stage((pack,), holders)

@@ -8,19 +8,20 @@ import asyncio
 from dataclasses import replace
 
 from node.common.tasks import Tasks
+from node.config import Config
 from node.protocol.consensus.outcome import Base, Outcome, OutcomeKind
 from node.protocol.events import Submitted
 from node.protocol.model.ids import TxnId
 from node.protocol.model.quorum import VoterSet
 from node.replica.applier import Applier
-from node.replica.context import Context
+from node.replica.transactions.recorder import Transactions
 
 
 class WaitingClients:
     """Delivers outcomes to the clients that are waiting on one replica."""
 
-    def __init__(self, context: Context, applier: Applier, tasks: Tasks) -> None:
-        self._context = context
+    def __init__(self, config: Config, transactions: Transactions, applier: Applier, tasks: Tasks) -> None:
+        self._config, self._transactions = config, transactions
         self._tasks = tasks
         self._applier = applier
         self._waiting: dict[TxnId, tuple[Submitted, asyncio.Future[Outcome]]] = {}
@@ -52,7 +53,7 @@ class WaitingClients:
             self.answer(txn, outcome)
 
     async def _answer_later(self, txn: TxnId, outcome: Outcome, version: int) -> None:
-        await self._applier.wait(version, self._context.config.abort_timeout_s)
+        await self._applier.wait(version, self._config.abort_timeout_s)
         self.answer(txn, outcome)
 
     def answer(self, txn: TxnId, outcome: Outcome) -> None:
@@ -61,12 +62,12 @@ class WaitingClients:
             outcome = self._with_base(txn, outcome)
         if answer is not None and not answer.done():
             answer.set_result(outcome)
-        if self._context.transactions.end(txn, outcome) is None:
-            self._tasks.spawn(self._context.transactions.end_again(txn, outcome))
+        if self._transactions.end(txn, outcome) is None:
+            self._tasks.spawn(self._transactions.end_again(txn, outcome))
 
     async def give_up(self, reason: str, voters: VoterSet) -> None:
         """Answer the current waiters with ``unknown`` once their deadlines have passed. The machine may have lost them."""
-        txns, config = list(self._waiting), self._context.config
+        txns, config = list(self._waiting), self._config
         await asyncio.sleep(config.prepare_timeout_s + config.abort_timeout_s)
         for txn in txns:
             if txn in self._waiting:
@@ -75,14 +76,14 @@ class WaitingClients:
     def close(self, reason: str, voters: VoterSet) -> None:
         for txn, (_, answer) in self._waiting.items():
             outcome = self._with_base(txn, self._unknown(txn, reason, voters))
-            self._context.transactions.end(txn, outcome)
+            self._transactions.end(txn, outcome)
             if not answer.done():
                 answer.set_result(outcome)
 
     def _with_base(self, submitted: TxnId, outcome: Outcome) -> Outcome:
         """Add the last try's ID and base, from which any node can determine the outcome (``settling.py``). A request is never
         proposed after an ``unknown``, so one that was never proposed is in no change, and any base shows that."""
-        if (last_try := self._context.transactions.last_try(submitted)) is None:
+        if (last_try := self._transactions.last_try(submitted)) is None:
             return outcome
         (txn, version), applied = last_try, self._applier.register
         return replace(
@@ -91,4 +92,4 @@ class WaitingClients:
 
     def _unknown(self, txn: TxnId, reason: str, voters: VoterSet) -> Outcome:
         told = f"{reason}; the other nodes will settle the transaction, or this one when it is back"
-        return Outcome(OutcomeKind.UNKNOWN, txn, voters.quorum(self._context.config.quorum), len(voters.nodes), reason=told)
+        return Outcome(OutcomeKind.UNKNOWN, txn, voters.quorum(self._config.quorum), len(voters.nodes), reason=told)

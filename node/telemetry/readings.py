@@ -18,12 +18,12 @@ from node.maintenance.repair.lfs_reconciler import LfsReconciler
 from node.maintenance.repair.scrub import Scrub
 from node.membership.membership import Membership
 from node.peers.clocks import clock_skew_s
-from node.replica.context import Context
+from node.replica.parts import ClusterView, Environment, NodeActivity, Storage
 from node.replica.registry import Registry
 from node.service.access.authorizer import Access
 from node.service.cluster.status import NodeStatus
 from node.service.disk import Disk
-from node.services import ClientService
+from node.services import Service
 from node.telemetry.text import Reading
 from node.telemetry.traces import Traces
 
@@ -34,12 +34,15 @@ Labels = TypeVar("Labels", str, tuple[str, str])
 class Readings:
     """Collects readings from the components of a node."""
 
-    context: Context
+    env: Environment
+    storage: Storage
+    cluster: ClusterView
+    activity: NodeActivity
     status: NodeStatus
     membership: Membership
     registry: Registry
     access: Access
-    service: ClientService
+    service: Service
     disk: Disk
     scrub: Scrub
     usage: Usage
@@ -64,32 +67,34 @@ class Readings:
             yield from part()
 
     def _writes(self) -> Iterator[Reading]:
-        counts = self.context.report
+        counts = self.activity.report
         yield from each("writes_total", counts.outcomes)
         yield Reading("write_seconds", counts.seconds)
         yield from each("phase_seconds", counts.phase_seconds)
-        for limiter, load in self.service.loads.items():
-            yield from of_limiter(limiter, load)
+        yield from of_limiter("writes", self.service.writes.limiter.load)
+        yield from of_limiter("reads", self.service.reads.limiter.load)
+        yield from of_limiter("fetches", self.service.fetches.shared.load)
+        yield from of_limiter("lfs", self.service.files.limiter.load)
 
     def _standing(self) -> Iterator[Reading]:
         ready = self.status.ready("read")
         yield from each("ready", {"read": ready, "write": self.status.ready("write")})
         yield Reading(
-            "member", 1, ("rejoining" if ready and self.context.fence.restoring else self.membership.view().standing,)
+            "member", 1, ("rejoining" if ready and self.storage.fence.restoring else self.membership.view().standing,)
         )
-        levels = self.context.journal.levels.current
+        levels = self.storage.journal.levels.current
         yield from each("level", {"supported": levels.supported, "prepared": levels.prepared, "active": levels.active})
         yield Reading("behind_seconds", self.status.behind_s)
         yield Reading("doubt_seconds", self.registry.doubt_s)
         yield Reading("clock_seconds", time.time())
-        yield Reading("clock_skew_seconds", clock_skew_s(self.context.peers, self.context.clock))
+        yield Reading("clock_skew_seconds", clock_skew_s(self.cluster.peers, self.env.clock))
         if not self.access.open:
             yield Reading("access_age_seconds", self.access.age_s)
         if self.certificate is not None:
             yield Reading("certificate_end_timestamp_seconds", self.certificate.ends_at.timestamp())
 
     def _peers(self) -> Iterator[Reading]:
-        counts, peers = self.context.report, self.context.peers
+        counts, peers = self.activity.report, self.cluster.peers
         yield from each("peer_up", dict.fromkeys(peers.heartbeats.heard, 1))
         yield Reading("heartbeats_total", peers.heartbeats.sent)
         yield from each("asked_total", counts.prepares_sent)
@@ -99,19 +104,21 @@ class Readings:
         yield Reading("fallback_messages_total", peers.router.fallback_messages)
 
     def _trouble(self) -> Iterator[Reading]:
-        yield Reading("alarms", len(self.context.alarms) + len(self.access.snapshot.unreadable) + bool(self.status.ssh.problem))
+        yield Reading(
+            "alarms", len(self.activity.alarms) + len(self.access.snapshot.unreadable) + bool(self.status.ssh.problem)
+        )
         yield Reading("fault_timestamp_seconds", logs.TALLY.fault_at)
         yield Reading("dropped_total", logs.TALLY.dropped, ("log lines",))
         yield Reading("dropped_total", self.traces.dropped, ("traces",))
 
     def _disk(self) -> Iterator[Reading]:
-        config, scrub = self.context.config, self.scrub.state()
+        config, scrub = self.env.config, self.scrub.state()
         yield Reading("disk_reserve_bytes", config.free_bytes_min)
         yield Reading("disk_failed", bool(self.disk.failed))
         yield Reading("looked_timestamp_seconds", self.scrub.checked_at_ms / 1000)
         yield Reading("look_interval_seconds", config.scrub_interval_s)
         yield from each("damage_total", {"repaired": scrub.repaired, "not": scrub.found - scrub.repaired})
-        counts = self.context.report
+        counts = self.activity.report
         yield Reading("history_saved_bytes_total", counts.history_bytes_saved)
         yield from each("packs_total", {"replaced": counts.packs_replaced, "deleted": counts.packs_deleted})
         yield Reading("packs_saved_bytes_total", counts.bytes_saved)
@@ -123,11 +130,11 @@ class Readings:
         if (sizes := self.usage.sizes()) is not None:
             yield Reading("repositories", sizes.repositories)
             yield Reading("repositories_bytes", sizes.bytes)
-            if self.context.config.metrics_names:  # client-chosen names appear in labels only on request (W3)
+            if self.env.config.metrics_names:  # client-chosen names appear in labels only on request (W3)
                 yield from each("repository_bytes", sizes.largest)
 
     def _moves(self) -> Iterator[Reading]:
-        transfers = self.context.transfers
+        transfers = self.activity.transfers
         yield Reading("under_replicated", transfers.progress.under_replicated)
         yield Reading("read_replicas", transfers.progress.read_replicas)
         yield Reading("moves_pending", sum(transfers.progress.incoming.values()))
@@ -135,7 +142,7 @@ class Readings:
         yield Reading("moved_bytes_total", transfers.received_bytes)
 
     def _outposts(self) -> Iterator[Reading]:
-        reports, now_ms = self.context.outposts.own.values(), self.context.peers.heartbeats.wall_ms()
+        reports, now_ms = self.cluster.outposts.own.values(), self.cluster.peers.heartbeats.wall_ms()
         oldest_ms = min((each.oldest_ms for each in reports if each.unsent), default=now_ms)
         yield Reading("outpost_unsent_seconds", max(0, now_ms - oldest_ms) / 1000)
         yield Reading("outpost_unsent_refs", sum(each.unsent for each in reports))

@@ -12,9 +12,9 @@ import aiohttp
 import structlog
 
 from node.ports.errors import StorageError
-from node.ports.journal import TransactionRecord
+from node.ports.journal import Journal, TransactionRecord
 from node.protocol.consensus.outcome import OutcomeKind
-from node.replica.context import Context
+from node.replica.parts import Environment
 from node.telemetry.spans import Json, Link, export, link_of, spans_of
 
 WAITING_MAX = 256
@@ -36,10 +36,10 @@ class _Trace:
 class Traces:
     """One node's queue and sender. Without ``otlp_url`` nothing calls it."""
 
-    def __init__(self, context: Context) -> None:
+    def __init__(self, env: Environment, journal: Journal) -> None:
         self.dropped = 0
         """Transactions that should have been sent, and were not."""
-        self._context = context
+        self._env, self._journal = env, journal
         self._waiting: dict[str, _Trace] = {}
         self._any = asyncio.Event()
         self._failing = False
@@ -47,7 +47,7 @@ class Traces:
     def add(self, record: TransactionRecord) -> None:
         """Queues a finished transaction, if it failed, was slow, or is sampled."""
         notable = record.outcome in (OutcomeKind.ABORTED, OutcomeKind.UNKNOWN) or sum(record.phases_ms.values()) > SLOW_MS
-        if not notable and self._context.entropy.uniform(1.0) >= self._context.config.trace_share:
+        if not notable and self._env.entropy.uniform(1.0) >= self._env.config.trace_share:
             return
         if len(self._waiting) >= WAITING_MAX:
             self.dropped += 1
@@ -78,14 +78,14 @@ class Traces:
         if record.outcome is not OutcomeKind.COMMITTED:
             return record
         try:
-            kept = await self._context.journal.transaction(record.txn)
+            kept = await self._journal.transaction(record.txn)
         except StorageError:  # a failed disk has its own alarm, and must not end the traces
             return record
         return kept if kept is not None and kept.outcome is record.outcome else record
 
     async def _post(self, session: aiohttp.ClientSession, spans: list[Json]) -> str:
         """Sends the spans. Returns why the receiver did not accept them, or an empty string. Only the status is read."""
-        config = self._context.config
+        config = self._env.config
         assert config.otlp_url
         try:
             body = export(config.cluster, config.me, spans)

@@ -8,7 +8,7 @@ from fastapi import APIRouter, Depends, Request, Response
 from api.problems import problem
 from api.rest.parameters import only
 from node.ports.errors import BucketFailed, FileRefused
-from node.ports.service import Service
+from node.services import Service
 
 
 class BucketRoutes:

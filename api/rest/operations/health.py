@@ -20,7 +20,8 @@ from api.rest.schemas.nodes import Alive, Broker, Health, Peer, Ready
 from api.rest.schemas.problems import ProblemKind
 from node.common.platform.machine import Sampler
 from node.common.platform.system import VERSION
-from node.ports.service import NodeState, Service
+from node.service.cluster.status import NodeState
+from node.services import Service
 
 Role = Annotated[Literal["read", "write"], Query(description="read checks that this node serves; write also needs a quorum.")]
 
@@ -67,7 +68,7 @@ class HealthRoutes:
 
     async def health(self, request: Request) -> Response:
         """This node's view of itself, its peers and its broker."""
-        state, sample = self._service.state(), self._sampler.last
+        state, sample = self._service.status.state(), self._sampler.last
         pulse = Health(status=status_of(state), ready=state.ready, write_ready=state.write_ready, timestamp=datetime.now(UTC))
         if not await sees_all(self._service.access, by(request)):
             return answer(pulse, given_only=True)
@@ -130,7 +131,7 @@ class HealthRoutes:
 
     async def readyz(self, request: Request, role: Role = "read") -> Response:
         """Whether this node serves reads, or (``role=write``) whether a write quorum is reachable as well."""
-        state, access = self._service.state(), self._service.access
+        state, access = self._service.status.state(), self._service.access
         if state.stopping:
             kind, reason = "not-ready", "the node is stopping"
         elif not state.ready or (role == "write" and not state.write_ready):

@@ -15,8 +15,8 @@ from fastapi import APIRouter, Request, Response
 from api.problems import problem
 from api.rest.bodies import read_json
 from node.config import Config
+from node.membership.membership import Membership
 from node.ports.errors import RejoinRefused
-from node.ports.maintenance import Rejoins
 from node.protocol.model.ids import NodeId
 
 
@@ -29,7 +29,7 @@ class _RejoinBody(msgspec.Struct, forbid_unknown_fields=True):
 
 
 class RejoinRoutes:
-    def __init__(self, rejoins: Rejoins, config: Config) -> None:
+    def __init__(self, rejoins: Membership, config: Config) -> None:
         self._rejoins = rejoins
         self._config = config
         self.router = APIRouter(include_in_schema=False)

@@ -12,11 +12,12 @@ from typing import Any
 from fastapi import APIRouter, Depends, Response
 
 from api.rest.parameters import Name, only
-from node.ports.maintenance import IntegrityCheck, RepairReport
+from node.maintenance.repair.repairer import RepairReport
+from node.maintenance.repair.scrub import Scrub
 
 
 class RepairRoutes:
-    def __init__(self, integrity: IntegrityCheck) -> None:
+    def __init__(self, integrity: Scrub) -> None:
         self._integrity = integrity
         self.router = APIRouter(dependencies=[Depends(only("id"))], include_in_schema=False)
         add = self.router.add_api_route

@@ -17,10 +17,11 @@ from api.problems import problem
 from api.rest.parameters import HistoryLimit, Name, Since, only
 from api.streams import ByteStream
 from node.ports.large_files import truncated_on_error
-from node.ports.routing import require_local
-from node.ports.service import Consistency, Service
 from node.protocol.model.ids import Digest, NodeId
 from node.protocol.recovery.snapshot import Snapshot
+from node.service.read.reads import Consistency
+from node.service.routing import require_local
+from node.services import Service
 
 NO_STORE = {"Cache-Control": "no-store"}
 LINES = "application/x-ndjson"
@@ -55,7 +56,9 @@ class SnapshotRoutes:
 
     async def signers(self) -> Response:
         """The members with their public keys, and the highest cluster level of the data that this node may serve."""
-        return _json({**msgspec.to_builtins(self._service.snapshots.signers), "level": self._service.state().levels.sending})
+        return _json(
+            {**msgspec.to_builtins(self._service.snapshots.signers), "level": self._service.status.state().levels.sending}
+        )
 
     async def copies(self, after: str = "", name: str = "", fresh: bool = False) -> Response:
         """A page of the list of repositories, with what this node stores of each."""
@@ -84,7 +87,7 @@ class SnapshotRoutes:
 
     async def changes(self, name: Name, local: Local, since: Since = 0, limit: HistoryLimit = 16) -> Response:
         """Streams complete changes from this node's history, one per line."""
-        entries = await self._service.history(name, since, limit, earlier=True)
+        entries = await self._service.inspector.history(name, since, limit, earlier=True)
         return _stream(_lines(entry.change for entry in entries), LINES)
 
     async def pack(self, name: Name, local: Local, pack: str) -> Response:

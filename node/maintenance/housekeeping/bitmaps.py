@@ -6,9 +6,10 @@ import structlog
 
 from node.common.bounded_dict import BoundedDict
 from node.ports.errors import NodeError
+from node.ports.objects import ObjectStore
 from node.protocol.model.ids import RepoId
 from node.protocol.model.register import Register
-from node.replica.context import Context
+from node.replica.parts import Environment
 
 INDEX_BYTES_EACH = 28
 """The size of one object's entry in a pack index."""
@@ -24,8 +25,8 @@ log = structlog.get_logger()
 class Bitmaps:
     """Builds the reachability bitmaps of this node's repositories."""
 
-    def __init__(self, context: Context) -> None:
-        self._context = context
+    def __init__(self, env: Environment, store: ObjectStore) -> None:
+        self._env, self._store = env, store
         self._again_at = BoundedDict[RepoId, float](FAILED_MAX)
         self._making: dict[RepoId, asyncio.Timeout] = {}
 
@@ -36,11 +37,11 @@ class Bitmaps:
 
     async def due(self, register: Register) -> bool:
         """Whether the bitmap is missing, names a replaced pack, or covers too few objects. Raises ``NodeError``."""
-        context, least = self._context, self._context.config.bitmap_objects * INDEX_BYTES_EACH
+        least = self._env.config.bitmap_objects * INDEX_BYTES_EACH
         total = sum(each.pack.index_size_bytes for each in register.packs.values())
-        if not (repacker := context.store.repacker) or not least or total < least or not register.refs:
+        if not (repacker := self._store.repacker) or not least or total < least or not register.refs:
             return False
-        if context.clock.now() < self._again_at.get(register.repository, 0.0):
+        if self._env.clock.now() < self._again_at.get(register.repository, 0.0):
             return False
         covered = await repacker.in_bitmap(register.name)
         if any(name not in register.packs for name in covered):
@@ -54,18 +55,18 @@ class Bitmaps:
 
     async def make(self, register: Register, within_s: float | None) -> bool:
         """Builds the bitmap; the packs must be synced and stay. Never raises. Returns false if interrupted or timed out."""
-        context, began_at = self._context, self._context.clock.now()
-        assert context.store.repacker is not None
+        began_at = self._env.clock.now()
+        assert self._store.repacker is not None
         try:
             async with asyncio.timeout(within_s) as self._making[register.repository]:
-                await context.store.repacker.make_bitmap(register)
+                await self._store.repacker.make_bitmap(register)
         except TimeoutError:
             return False
         except NodeError as error:
-            self._again_at[register.repository] = context.clock.now() + AGAIN_S
+            self._again_at[register.repository] = self._env.clock.now() + AGAIN_S
             log.warning("bitmap not made", repository=register.repository, reason=str(error))
         else:
-            log.info("bitmap made", repository=register.repository, ms=round((context.clock.now() - began_at) * 1000))
+            log.info("bitmap made", repository=register.repository, ms=round((self._env.clock.now() - began_at) * 1000))
         finally:
             del self._making[register.repository]
         return True

@@ -7,11 +7,13 @@ They depend only on history, so every node finds the same roots. Functions raise
 import asyncio
 
 from node.peers.clocks import ClockQuorum
+from node.peers.peers import Peers
 from node.ports.errors import StorageError
+from node.ports.journal import Journal
 from node.protocol.messages import HistoryEntry
 from node.protocol.model.ids import ZERO_OID, Oid, RefName
 from node.protocol.model.register import Register
-from node.replica.context import Context
+from node.replica.parts import Environment
 
 HISTORY_PAGE = 128
 ROOTS_MAX = 2_000_000
@@ -20,38 +22,38 @@ STORED_PREFIX = "object "
 """The key prefix of a push that stores an object without a ref. Clients' keys contain no spaces."""
 
 
-async def oldest_kept(context: Context, register: Register) -> int:
+async def oldest_kept(env: Environment, journal: Journal, peers: Peers, register: Register) -> int:
     """Returns the version that was current ``sweep_days`` ago, or a later one if the last sweep did not keep that.
 
     Timestamps need not be in order: the search only ever advances to a version that a majority has confirmed as old. Raises
     ``ReadUnavailable`` if no majority reports the time.
     """
-    clocks = ClockQuorum(context.peers, context.clock)
-    since_ms = await clocks.now_ms() - context.config.sweep_days * 86_400_000
-    low, high = await kept_by_mark(context, register), register.position.version
+    clocks = ClockQuorum(peers, env.clock)
+    since_ms = await clocks.now_ms() - env.config.sweep_days * 86_400_000
+    low, high = await kept_by_mark(journal, register), register.position.version
     while low < high:
         middle = (low + high + 1) // 2
-        if await clocks.committed_before((await _page(context, register, middle - 1, 1))[0], since_ms, register.voters):
+        if await clocks.committed_before((await _page(journal, register, middle - 1, 1))[0], since_ms, register.voters):
             low = middle
         else:
             high = middle - 1
     return low
 
 
-async def kept_by_mark(context: Context, register: Register) -> int:
+async def kept_by_mark(journal: Journal, register: Register) -> int:
     """The oldest version that the last mark keeps; without a mark, that of the creation."""
     if not register.marked:
         return register.deleted_at_version + 1
-    return (await _page(context, register, register.marked - 1, 1))[0].change.requests[0].keeps_from
+    return (await _page(journal, register, register.marked - 1, 1))[0].change.requests[0].keeps_from
 
 
-async def roots_of(context: Context, register: Register, first: int, last: int) -> set[Oid]:
+async def roots_of(journal: Journal, register: Register, first: int, last: int) -> set[Oid]:
     """Returns every value that a ref had in versions ``first`` to ``last``. ``register`` is at version ``last`` or later."""
     roots: set[Oid] = set()
     at_last: dict[RefName, Oid] = {}
     """The values at version ``last`` of the refs that have moved since."""
     while first < register.position.version:
-        for entry in await _page(context, register, first, min(HISTORY_PAGE, register.position.version - first)):
+        for entry in await _page(journal, register, first, min(HISTORY_PAGE, register.position.version - first)):
             first += 1
             if first <= last:
                 keys = (request.key or "" for request in entry.change.requests)
@@ -70,9 +72,9 @@ async def roots_of(context: Context, register: Register, first: int, last: int) 
     return roots
 
 
-async def _page(context: Context, register: Register, since: int, limit: int) -> list[HistoryEntry]:
+async def _page(journal: Journal, register: Register, since: int, limit: int) -> list[HistoryEntry]:
     """Returns at least one change, without gaps: the objects of a missing change would be deleted."""
-    entries = list(await context.journal.history(register.repository, since, limit))
+    entries = list(await journal.history(register.repository, since, limit))
     if not entries or [entry.change.base.version for entry in entries] != list(range(since, since + len(entries))):
         raise StorageError(f"this node lacks the history after version {since}")
     return entries

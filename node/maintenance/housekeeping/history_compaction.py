@@ -5,10 +5,13 @@ import asyncio
 import structlog
 
 from node.peers.clocks import ClockQuorum
+from node.peers.peers import Peers
 from node.ports.errors import ReadUnavailable, StorageError
+from node.ports.journal import Journal
 from node.protocol.model.ids import RepoId
-from node.replica.context import Context
+from node.replica.parts import Environment
 from node.replica.registry import Registry
+from node.replica.transactions.report import Report
 
 DAY_S = 86_400.0
 PAUSE_S_MIN, PAUSE_S_MAX = 1.0, 3600.0
@@ -23,10 +26,10 @@ log = structlog.get_logger()
 class HistoryCompaction:
     """Periodically compresses the old history in this node's journal."""
 
-    def __init__(self, context: Context, registry: Registry) -> None:
-        self._context = context
+    def __init__(self, env: Environment, journal: Journal, peers: Peers, report: Report, registry: Registry) -> None:
+        self._clock, self._journal, self._peers, self._report = env.clock, journal, peers, report
         self._registry = registry
-        self._age_s = context.config.history_days * DAY_S
+        self._age_s = env.config.history_days * DAY_S
 
     async def run(self) -> None:
         """Runs until it is cancelled."""
@@ -39,8 +42,8 @@ class HistoryCompaction:
 
     async def _round(self) -> None:
         after = ""
-        while self._registry.open and (page := await self._context.journal.integrity.compressible(after, KEYS_PAGE)):
-            now_ms = await ClockQuorum(self._context.peers, self._context.clock).now_ms()
+        while self._registry.open and (page := await self._journal.integrity.compressible(after, KEYS_PAGE)):
+            now_ms = await ClockQuorum(self._peers, self._clock).now_ms()
             for repository in page:
                 try:
                     await self._compress(repository, now_ms - round(self._age_s * 1000))
@@ -49,12 +52,12 @@ class HistoryCompaction:
             after = page[-1]
 
     async def _compress(self, repository: RepoId, before_ms: int) -> None:
-        clock = self._context.clock
+        clock = self._clock
         while self._registry.open:
             began_at = clock.now()
-            saved_bytes = await self._context.journal.integrity.compress(repository, before_ms)
+            saved_bytes = await self._journal.integrity.compress(repository, before_ms)
             await asyncio.sleep(REST * (clock.now() - began_at))
             if saved_bytes is None:
                 return
-            self._context.report.history_bytes_saved += max(saved_bytes, 0)
+            self._report.history_bytes_saved += max(saved_bytes, 0)
             log.info("old history compressed", repository=repository, bytes=saved_bytes)

@@ -11,10 +11,10 @@ import structlog
 
 from node.maintenance.housekeeping.gc_roots import kept_by_mark
 from node.maintenance.housekeeping.pack_replacement import NotReplaced, PackReplacement
+from node.ports.journal import Journal
 from node.protocol.model.change import ChangeKind, PackRef
 from node.protocol.model.lfs import FILES_PER_REQUEST_MAX, LfsUpdate
 from node.protocol.model.register import Register
-from node.replica.context import Context
 
 PAUSE_S = 2.0
 """The pause between two drops, each of which forces the pushes in progress to be revalidated."""
@@ -24,11 +24,11 @@ TRIES = 20
 log = structlog.get_logger()
 
 
-async def drop_files(context: Context, replacing: PackReplacement, marked: Register, swept: PackRef) -> None:
+async def drop_files(journal: Journal, replacing: PackReplacement, marked: Register, swept: PackRef) -> None:
     """Drops unreferenced files, except those added after the oldest version that the sweep keeps. Raises ``NodeError``."""
     if not marked.files:
         return
-    register, keeps_from = await replacing.newest_on_disk(marked), await kept_by_mark(context, marked)
+    register, keeps_from = await replacing.newest_on_disk(marked), await kept_by_mark(journal, marked)
     unnamed = await asyncio.to_thread(lambda: {name for name, each in marked.files.items() if each.version <= keeps_from})
     searched, staged, count, tries = set[PackRef](), [swept], 0, 0
     while unnamed and register.marked == marked.marked:

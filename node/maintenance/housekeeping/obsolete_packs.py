@@ -14,8 +14,9 @@ from node.ports.errors import DiskFailed, NodeError
 from node.ports.packing import ObsoletePacks
 from node.protocol.model.ids import RepoId
 from node.protocol.model.register import Register
-from node.replica.context import Context
+from node.replica.parts import Environment, Storage
 from node.replica.registry import Registry
+from node.replica.transactions.report import Report
 
 PAGES_S = 5.0
 """The web UI's git processes belong to other processes, which kill them after this time."""
@@ -34,12 +35,14 @@ class RemovalDeferred(NodeError):
 class ObsoletePackRemoval:
     """Hides and then deletes this node's obsolete packs. The caller runs one round per repository at a time."""
 
-    def __init__(self, context: Context, registry: Registry, obsolete_packs: ObsoletePacks) -> None:
-        self._context = context
+    def __init__(
+        self, env: Environment, storage: Storage, report: Report, registry: Registry, obsolete_packs: ObsoletePacks
+    ) -> None:
+        self._clock, self._storage, self._report = env.clock, storage, report
         self._registry = registry
         self._obsolete_packs = obsolete_packs
-        self.bitmaps = Bitmaps(context)
-        self._keep_s = context.config.replaced_packs_keep_s
+        self.bitmaps = Bitmaps(env, storage.store)
+        self._keep_s = env.config.replaced_packs_keep_s
         self._swept_go_at = BoundedDict[RepoId, float](SWEPT_MAX)
         """When each repository's swept packs are due for deletion (K3). An unfinished bitmap is then abandoned."""
 
@@ -56,7 +59,7 @@ class ObsoletePackRemoval:
             raise RemovalDeferred("its latest changes are not written to disk yet")
         if not (before := replica.disk_register).exists:
             return None
-        began_at, files = self._context.clock.now(), await self._obsolete_packs.survey(before.name)
+        began_at, files = self._clock.now(), await self._obsolete_packs.survey(before.name)
         register, needed = replica.disk_register, self._needed(before)
         if needed is None:
             raise RemovalDeferred("its files do not match the journal yet")
@@ -73,8 +76,8 @@ class ObsoletePackRemoval:
             await self._durable(register)
             await self._step(register, hide, delete)
         if urgent():
-            self._swept_go_at[repository] = self._context.clock.now() + self._keep_s + BITMAP_LATER_S
-        spent_s = self._context.clock.now() - began_at
+            self._swept_go_at[repository] = self._clock.now() + self._keep_s + BITMAP_LATER_S
+        spent_s = self._clock.now() - began_at
         waits_s = [self._keep_s - age_s - spent_s for name, age_s in hidden_s.items() if name not in delete]
         if any(name not in register.packs and name not in hidden_s for name in (*files.shown, *files.hidden_s)):
             waits_s.append(self._keep_s)  # hidden a moment ago, or needed by a change that may be aborted
@@ -82,13 +85,13 @@ class ObsoletePackRemoval:
 
     def _time_for_bitmap_s(self, repository: RepoId, hidden_s: Iterable[float]) -> float | None:
         """Returns the time left for a bitmap, or ``None`` if no swept pack waits. Packs hidden before a restart leave less."""
-        left_s = self._swept_go_at.get(repository, 0.0) - self._context.clock.now()
+        left_s = self._swept_go_at.get(repository, 0.0) - self._clock.now()
         return min(left_s, self._keep_s - max(hidden_s, default=0.0) + BITMAP_LATER_S) if left_s > 0 else None
 
     def _needed(self, register: Register) -> set[str] | None:
         """Returns the packs that must stay at this moment, or ``None`` if that is not known."""
         replica = self._registry.at_hand(register.repository)
-        if replica is None or replica.aside or self._context.journal.failed:
+        if replica is None or replica.aside or self._storage.journal.failed:
             return None
         return replica.packs_needed() if replica.register.deleted_at_version == register.deleted_at_version else None
 
@@ -100,8 +103,8 @@ class ObsoletePackRemoval:
             await asyncio.sleep(SYNC_POLL_S)
         else:
             raise RemovalDeferred(f"version {register.position.version} is not synced")
-        if absent := await self._context.store.checker.verify_presence(register.name, register.needs(0).packs):
-            self._context.damage_signs.add(register, absent[0].detail)
+        if absent := await self._storage.store.checker.verify_presence(register.name, register.needs(0).packs):
+            self._storage.damage_signs.add(register, absent[0].detail)
             raise RemovalDeferred(absent[0].detail)
 
     async def _step(self, register: Register, hide: frozenset[str], delete: set[str]) -> None:
@@ -112,8 +115,8 @@ class ObsoletePackRemoval:
             await self._registry.get(register.repository)
             count, freed = await self._obsolete_packs.remove(register, hide, delete, lambda: self._needed(register))
         except DiskFailed as error:  # this fsync may have consumed an error that a push's fsync should have received
-            self._context.journal.fail(f"{register.name} could not be made durable: {error}")
+            self._storage.journal.fail(f"{register.name} could not be made durable: {error}")
             raise
         if count:
-            self._context.report.packs_deleted += count
+            self._report.packs_deleted += count
             log.info("replaced packs deleted", repository=register.repository, count=count, bytes=freed)

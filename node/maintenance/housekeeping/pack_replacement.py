@@ -21,7 +21,7 @@ from node.protocol.model.ids import ORIGIN, Position, RepoId
 from node.protocol.model.lfs import LfsUpdate
 from node.protocol.model.register import Register
 from node.protocol.repack import size_of
-from node.replica.context import Context
+from node.replica.parts import ClusterView, Environment, Storage
 from node.replica.registry import Registry
 from node.replica.transfer.distribute import Distributor
 
@@ -59,15 +59,17 @@ class _Making:
 class PackReplacement:
     """Builds, verifies and proposes the packs of this node's repacks and sweeps. Methods raise ``NodeError``."""
 
-    def __init__(self, context: Context, registry: Registry, distributor: Distributor) -> None:
-        self._context = context
+    def __init__(
+        self, env: Environment, storage: Storage, cluster: ClusterView, registry: Registry, distributor: Distributor
+    ) -> None:
+        self._env, self._storage, self._cluster = env, storage, cluster
         self._registry = registry
         self._distributor = distributor
         self._making: _Making | None = None
 
     @property
     def repacker(self) -> Repacker:
-        if (repacker := self._context.store.repacker) is None:
+        if (repacker := self._storage.store.repacker) is None:
             raise NotReplaced("this node cannot read packs")
         return repacker
 
@@ -75,10 +77,12 @@ class PackReplacement:
         self, kind: ChangeKind, register: Register, packs: Sequence[PackRef], checked: Callable[[], Awaitable[PackRef]]
     ) -> PackRef:
         """Runs ``checked``, which builds and verifies the replacement of ``packs``. The caller runs one at a time (K8)."""
-        context, marked = self._context, register.marked if kind is ChangeKind.SWEEP else 0
-        if context.store.free_bytes() - sum(map(size_of, packs)) < context.config.free_bytes_min:
+        marked = register.marked if kind is ChangeKind.SWEEP else 0
+        if self._storage.store.free_bytes() - sum(map(size_of, packs)) < self._env.config.free_bytes_min:
             raise DiskFull("there is not enough free disk space")
-        if len(set(register.voters.nodes) - context.peers.suspected) < context.quorum(register.repository, register.voters):
+        if len(set(register.voters.nodes) - self._cluster.peers.suspected) < self._cluster.nodes.quorum(
+            register.repository, register.voters
+        ):
             raise NotReplaced("no quorum is reachable")
         await self._on_disk_at(register, register.position.version)
         self._making = making = _Making(register, frozenset(pack.name for pack in packs), marked, asyncio.timeout(None))
@@ -88,7 +92,7 @@ class PackReplacement:
         except TimeoutError:
             raise Interrupted(making.why_ended) from None
         except NodeError as error:
-            context.damage_signs.add(register, str(error))
+            self._storage.damage_signs.add(register, str(error))
             raise
         finally:
             self._making = None
@@ -98,7 +102,7 @@ class PackReplacement:
         making = self._making_in(register.repository)
         if making is None or register.position.version <= making.register.position.version:
             return
-        if self._context.config.me not in register.voters.nodes:
+        if self._env.config.me not in register.voters.nodes:
             making.interrupt("the repository has moved")
         elif register.marked > making.register.marked:
             making.interrupt("a new sweep has begun")
@@ -118,7 +122,7 @@ class PackReplacement:
     ) -> None:
         """Proposes a pack that was built from ``register``. ``checked`` is called once a quorum has verified it."""
         version, marked = register.position.version, register.marked if kind is ChangeKind.SWEEP else 0
-        store, needs = self._context.store, Needs(register.repository, Position(sys.maxsize, pack.sha256), (pack,))
+        store, needs = self._storage.store, Needs(register.repository, Position(sys.maxsize, pack.sha256), (pack,))
         try:
             await store.missing(needs)  # keeps it staged, however long the peers take and whatever is written meanwhile
             current = (await self._registry.get(register.repository)).register  # the voters may have changed meanwhile (P15)
@@ -144,11 +148,11 @@ class PackReplacement:
         lfs: LfsUpdate | None = None,
     ) -> None:
         """Submits a maintenance change in this node's own name."""
-        context, config = self._context, self._context.config
-        txn, at_ms = context.entropy.txn_id(), context.clock.wall_ms()
+        config = self._env.config
+        txn, at_ms = self._env.entropy.txn_id(), self._env.clock.wall_ms()
         request = Request(txn, SYSTEM, config.me, at_ms, (), None, packs, None, replaces, register.marked, keeps_from, lfs=lfs)
         replica = await self._registry.get(register.repository)
-        deadline_at = context.clock.now() + config.prepare_timeout_s
+        deadline_at = self._env.clock.now() + config.prepare_timeout_s
         patient_until, after = deadline_at + config.prepare_timeout_s, register.deleted_at_version
         outcome = await replica.submit(Submitted(kind, request, deadline_at, patient_until=patient_until, after=after))
         if outcome.kind is not OutcomeKind.COMMITTED:
@@ -160,7 +164,7 @@ class PackReplacement:
         if making and message.marked >= making.marked and not making.replaces.isdisjoint(message.replaces):
             making.interrupt(f"{sender} finished first")  # or the check would wait for a pack that is not needed
         if problem := await self._flaw(sender, message, check):
-            await self._context.store.discard(Needs(message.repository, ORIGIN, message.packs))
+            await self._storage.store.discard(Needs(message.repository, ORIGIN, message.packs))
         return problem
 
     async def _flaw(self, sender: str, message: Stage, check: Callable[[Register, Stage], Awaitable[None]]) -> str:
@@ -171,7 +175,7 @@ class PackReplacement:
             await check(register, message)
         except PackRefused as error:
             log.error("joined pack refused", repository=message.repository, peer=sender, reason=str(error))
-            self._context.damage_signs.add(register, str(error))
+            self._storage.damage_signs.add(register, str(error))
             return str(error)
         except NodeError as error:
             return str(error) or type(error).__name__

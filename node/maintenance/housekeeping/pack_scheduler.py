@@ -26,9 +26,10 @@ from node.protocol.model.change import PackRef
 from node.protocol.model.ids import NodeId, RepoId
 from node.protocol.model.register import Register, preferred
 from node.protocol.repack import Thresholds, chosen, size_of
-from node.replica.context import Context
 from node.replica.dirty_set import DirtyEntry
+from node.replica.parts import ClusterView, Environment, Storage
 from node.replica.registry import Registry
+from node.replica.transactions.report import Report
 
 TICK_S = 0.25
 """The scheduling interval while work is planned or repositories change."""
@@ -66,17 +67,27 @@ class Pushes(Protocol):
 class PackScheduler:
     """Schedules this node's repacks, sweeps and removals of obsolete packs."""
 
-    def __init__(self, context: Context, registry: Registry, replacing: PackReplacement, pushes: Pushes, tasks: Tasks) -> None:
+    def __init__(
+        self,
+        env: Environment,
+        storage: Storage,
+        cluster: ClusterView,
+        report: Report,
+        registry: Registry,
+        replacing: PackReplacement,
+        pushes: Pushes,
+        tasks: Tasks,
+    ) -> None:
         self._pushes = pushes
-        self._context = context
+        self._env, self._storage, self._cluster, self._report = env, storage, cluster, report
         self._registry = registry
         self._replacing = replacing
-        self._repack_job = RepackJob(context, replacing)
-        self._collector = GarbageCollector(context, replacing)
+        self._repack_job = RepackJob(env.clock, replacing)
+        self._collector = GarbageCollector(env, storage, cluster.peers, replacing)
         self._tasks = tasks
-        config, obsolete_packs = context.config, context.store.obsolete_packs
+        config, obsolete_packs = env.config, storage.store.obsolete_packs
         self._thresholds = Thresholds(config.join_packs, config.join_bytes, config.join_quiet_packs, config.pack_bytes_max)
-        self._removal = ObsoletePackRemoval(context, registry, obsolete_packs) if obsolete_packs else None
+        self._removal = ObsoletePackRemoval(env, storage, report, registry, obsolete_packs) if obsolete_packs else None
         self._plans = BoundedDict[RepoId, _Plan](PLANS_MAX)
         self._sweeps = BoundedDict[RepoId, _Plan](PLANS_MAX)
         """The planned sweeps of marked repositories."""
@@ -90,7 +101,7 @@ class PackScheduler:
 
     async def run(self) -> None:
         """Runs until it is cancelled. A node whose git is too old does nothing."""
-        moves = self._context.moves
+        moves = self._storage.dirty
         moves.wanted = self._removal is not None
         if self._removal is not None:
             await self._resume(self._removal)
@@ -111,32 +122,31 @@ class PackScheduler:
 
     async def _resume(self, removal: ObsoletePackRemoval) -> None:
         """Resumes sweeps and the deletion of their old packs after a restart, even if no client uses the repository (K3)."""
-        context = self._context
         marked: Sequence[RepoId] = ()
         with suppress(NodeError):  # the scrub reports damage, and also visits these repositories
-            marked = await context.journal.integrity.marked(RESUMED_MAX)
+            marked = await self._storage.journal.integrity.marked(RESUMED_MAX)
         for repository in marked:
             with suppress(NodeError):
-                register = (await context.journal.load(repository, context.config.voters)).register
+                register = (await self._storage.journal.load(repository, self._env.config.voters)).register
                 if register.exists and await removal.has_unlisted(register):
-                    context.moves.changed(register, None, mine=False)  # they may be swept packs, which wait for no bitmap
+                    self._storage.dirty.changed(register, None, mine=False)  # they may be swept packs, which wait for no bitmap
                 else:
-                    context.moves.checked(register)
+                    self._storage.dirty.checked(register)
 
     async def check(self, sender: NodeId, message: Stage) -> str:
         """Calls ``PackReplacement.check``, and postpones this node's own job, because a peer is already doing it."""
         plans, job = (self._sweeps, self._collector) if message.marked else (self._plans, self._repack_job)
         if (plan := plans.get(message.repository)) is not None:
             plan.at = max(
-                plan.at, self._context.clock.now() + self._patience_s(message.repository, sum(map(size_of, message.packs)))
+                plan.at, self._env.clock.now() + self._patience_s(message.repository, sum(map(size_of, message.packs)))
             )
-        with self._context.report.packing(message.repository, sweeps=bool(message.marked)):
+        with self._report.packing(message.repository, sweeps=bool(message.marked)):
             return await self._replacing.check(sender, message, job.check)
 
     # ------------------------------------------------------------ planning
 
     def _plan(self, move: DirtyEntry) -> None:
-        config, register = self._context.config, move.register
+        config, register = self._env.config, move.register
         if move.replaced:
             self._plans.pop(register.repository, None)
         plan = self._plans.get(register.repository)
@@ -151,11 +161,11 @@ class PackScheduler:
         wait_s = (0 if now else config.join_quiet_s) + (
             0 if mine else self._patience_s(register.repository, sum(map(size_of, ever)))
         )
-        self._plans[register.repository] = _Plan(self._context.clock.now() + wait_s, quiet=not now)
+        self._plans[register.repository] = _Plan(self._env.clock.now() + wait_s, quiet=not now)
 
     def _plan_sweep(self, move: DirtyEntry) -> None:
-        context, register = self._context, move.register
-        repository, now = register.repository, context.clock.now()
+        register = move.register
+        repository, now = register.repository, self._env.clock.now()
         if move.swept and register.exists:
             self._sweeps.pop(repository, None)
             self._swept.add(repository)
@@ -165,19 +175,19 @@ class PackScheduler:
             size = sum(size_of(each.pack) for each in register.packs.values())
             self._sweeps[repository] = _Plan(now + (0 if move.marked else self._patience_s(repository, size)), quiet=False)
         elif move.walked and self._collector.may_free_enough(register):
-            alive = set(register.voters.nodes) - context.peers.suspected
-            if preferred(repository, register.voters, alive) == context.config.me:
+            alive = set(register.voters.nodes) - self._cluster.peers.suspected
+            if preferred(repository, register.voters, alive) == self._env.config.me:
                 self._suggested[repository] = _Plan(now, quiet=False)
 
     async def _renew_copies(self) -> None:
         with suppress(TransportError):  # the next connection does it
-            await self._context.peers.transport.renew_copies(empty=False)
+            await self._cluster.peers.transport.renew_copies(empty=False)
 
     def _patience_s(self, repository: RepoId, size: int) -> float:
         """Returns how long this node waits for another node to do a job."""
-        config = self._context.config
+        config = self._env.config
         replica = self._registry.peek(repository)
-        voters = replica.voters.nodes if replica else self._context.catalog.wanted(repository)
+        voters = replica.voters.nodes if replica else self._cluster.catalog.wanted(repository)
         return (config.join_quiet_s / 8 + size / REPACK_BYTES_PER_S) * (1 + sum(node < config.me for node in voters))
 
     async def _plan_removal(self, move: DirtyEntry, removal: ObsoletePackRemoval) -> None:
@@ -190,13 +200,13 @@ class PackScheduler:
                 self._obsolete_in(register.repository, 0.0)
 
     def _obsolete_in(self, repository: RepoId, wait_s: float) -> None:
-        at = self._context.clock.now() + wait_s
+        at = self._env.clock.now() + wait_s
         self._obsolete_at[repository] = min(at, self._obsolete_at.get(repository, at))
 
     # ------------------------------------------------------------ working
 
     def _begin(self, removal: ObsoletePackRemoval) -> None:
-        now = self._context.clock.now()
+        now = self._env.clock.now()
         for repository in [key for key, at in self._obsolete_at.items() if at <= now and key not in self._rounds]:
             if len(self._rounds) < ROUNDS_MAX:
                 del self._obsolete_at[repository]
@@ -215,10 +225,10 @@ class PackScheduler:
             if not replica.votes:
                 pass  # only voters propose changes (P15)
             elif joins and (packs := chosen(_repackable(register), self._thresholds, quiet=True)):
-                with self._context.report.packing(repository, sweeps=False):
+                with self._report.packing(repository, sweeps=False):
                     await self._repack_job.join(register, packs)
             elif plans is self._sweeps and register.marked_packs:
-                with self._context.report.packing(repository, sweeps=True):
+                with self._report.packing(repository, sweeps=True):
                     await self._collector.sweep(register)
             elif plans is self._suggested and register.exists and not register.marked_packs:
                 await self._collector.consider(register)
@@ -233,18 +243,18 @@ class PackScheduler:
                 log.warning("packs not swept", repository=repository, reason=str(error))
         finally:
             self._working = False
-            plan.at = max(plan.at, self._context.clock.now() + plan.pause_s)
+            plan.at = max(plan.at, self._env.clock.now() + plan.pause_s)
             plan.pause_s = min(plan.pause_s * 2, RETRY_S_MAX)
             if done and plans.get(repository) is plan:
                 del plans[repository]
 
     async def _round(self, repository: RepoId, removal: ObsoletePackRemoval) -> None:
-        wait_s: float | None = min(ROUND_AGAIN_S, self._context.config.replaced_packs_keep_s)
+        wait_s: float | None = min(ROUND_AGAIN_S, self._env.config.replaced_packs_keep_s)
         swept = repository in self._swept
         self._swept.discard(repository)
         try:
             left_s = await removal.round(repository, urgent=lambda: swept or repository in self._swept)
-            if swept and not await self._context.journal.integrity.erase_deleted():
+            if swept and not await self._storage.journal.integrity.erase_deleted():
                 raise RemovalDeferred("the journal's log cannot be truncated now")
             wait_s, swept = left_s, False
         except RepositoryAbsent:

@@ -5,11 +5,11 @@ from collections.abc import Sequence
 import structlog
 
 from node.maintenance.housekeeping.pack_replacement import NotReplaced, PackReplacement
+from node.ports.system import Clock
 from node.protocol.messages import Stage
 from node.protocol.model.change import ChangeKind, PackRef
 from node.protocol.model.register import Register
 from node.protocol.repack import size_of
-from node.replica.context import Context
 
 log = structlog.get_logger()
 
@@ -17,8 +17,8 @@ log = structlog.get_logger()
 class RepackJob:
     """Runs repacks, and verifies those of peers. Methods raise ``NodeError``."""
 
-    def __init__(self, context: Context, replacing: PackReplacement) -> None:
-        self._clock = context.clock
+    def __init__(self, clock: Clock, replacing: PackReplacement) -> None:
+        self._clock = clock
         self._replacing = replacing
 
     async def join(self, register: Register, packs: Sequence[PackRef]) -> None:

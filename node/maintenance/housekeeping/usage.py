@@ -13,7 +13,8 @@ import structlog
 from node.access.records import REGISTER
 from node.common.tasks import Tasks
 from node.ports.errors import NodeError, RepositoryAbsent
-from node.replica.context import Context
+from node.ports.system import Clock
+from node.replica.parts import Storage
 
 PAGE = 200
 PER_S = 200
@@ -38,21 +39,21 @@ class Sizes:
 class Usage:
     """Caches the number and sizes of this node's repositories, and recounts them on demand."""
 
-    def __init__(self, context: Context, tasks: Tasks) -> None:
-        self._context = context
+    def __init__(self, clock: Clock, storage: Storage, tasks: Tasks) -> None:
+        self._clock, self._storage = clock, storage
         self._tasks = tasks
         self._sizes: Sizes | None = None
         self._due_at = float("-inf")
 
     def sizes(self) -> Sizes | None:
         """Returns the last count without waiting, and starts a new one if it is due."""
-        if self._context.clock.now() >= self._due_at and not self._context.fence.refusal:
+        if self._clock.now() >= self._due_at and not self._storage.fence.refusal:
             self._due_at = float("inf")
             self._tasks.spawn(self._renew())
         return self._sizes
 
     async def _renew(self) -> None:
-        clock = self._context.clock
+        clock = self._clock
         began_at = clock.now()
         try:
             self._sizes = await self._count()
@@ -63,7 +64,7 @@ class Usage:
 
     async def _count(self) -> Sizes:
         count, total, largest, after = 0, 0, list[tuple[int, str]](), ""
-        while page := await self._context.journal.repositories(after, PAGE):
+        while page := await self._storage.journal.repositories(after, PAGE):
             after = page[-1].repository
             sizes = [(await self._size(each.name), each.name) for each in page if each.repository != REGISTER.key]
             count, total = count + len(sizes), total + sum(size for size, _ in sizes)
@@ -73,6 +74,6 @@ class Usage:
     async def _size(self, name: str) -> int:
         await asyncio.sleep(1 / PER_S)
         try:
-            return await self._context.store.reader.size_bytes(name)
+            return await self._storage.store.reader.size_bytes(name)
         except RepositoryAbsent:  # its folder is not written yet, or was just deleted
             return 0

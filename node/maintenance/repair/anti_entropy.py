@@ -21,14 +21,15 @@ import structlog
 from node.common.tasks import Tasks
 from node.membership.membership import Membership
 from node.ports.errors import NodeError, StorageError
+from node.ports.journal import Journal
 from node.protocol.consensus.set_aside import Cause
 from node.protocol.messages import Pong, Query, TreeHashes, TreePage
 from node.protocol.model.ids import NodeId, Position
 from node.protocol.reads.barrier import moved
 from node.protocol.recovery.hash_tree import PREFIXES_MAX, Difference
 from node.replica.catch_up import digest_at
-from node.replica.context import Context
 from node.replica.host import ReplicaHost
+from node.replica.parts import ClusterView, Environment
 from node.replica.registry import Registry
 
 REFRESH_S = 1.0
@@ -49,16 +50,18 @@ log = structlog.get_logger()
 class AntiEntropy:
     """One node's tree, and its comparisons with each peer."""
 
-    def __init__(self, context: Context, registry: Registry, membership: Membership, tasks: Tasks) -> None:
-        self._me = context.config.me
-        self._journal = context.journal
-        self._peers = context.peers
-        self._clock = context.clock
-        self._interval_s = context.config.anti_entropy_interval_s
+    def __init__(
+        self, env: Environment, journal: Journal, cluster: ClusterView, registry: Registry, membership: Membership, tasks: Tasks
+    ) -> None:
+        self._me = env.config.me
+        self._journal = journal
+        self._peers = cluster.peers
+        self._clock = env.clock
+        self._interval_s = env.config.anti_entropy_interval_s
         self._registry = registry
         self._membership = membership
         self._tasks = tasks
-        self._nodes = context.nodes
+        self._nodes = cluster.nodes
         self._roots: Mapping[str, str] = {}
         self._root_of = (0, 0)
         """The journal's incarnation and sequence that the root stands for."""

@@ -10,12 +10,14 @@ import structlog
 
 from node.maintenance.repair.sources import HISTORY_PAGE, Unrepaired, history_sources, history_up_to, voters_at
 from node.ports.errors import NodeError, TransportError
+from node.ports.system import Signer
 from node.protocol.messages import HistoryEntry
 from node.protocol.model.ids import Position, RepoId
 from node.protocol.model.quorum import VoterSet
 from node.protocol.recovery.catch_up import HistoryRefused, leading_to
-from node.replica.context import Context
+from node.replica.parts import ClusterView, Environment, Storage
 from node.replica.registry import Registry
+from node.replica.transfer.moves import Transfers
 
 KEYS_PAGE = 256
 CHECKED_AT_ONCE = 8
@@ -31,26 +33,27 @@ log = structlog.get_logger()
 class Backfill:
     """Fills the gaps in this node's history from its peers."""
 
-    def __init__(self, context: Context, registry: Registry) -> None:
-        context.fence.components.append(self)
-        self._context = context
+    def __init__(
+        self, env: Environment, storage: Storage, cluster: ClusterView, transfers: Transfers, registry: Registry
+    ) -> None:
+        self._env, self._storage, self._cluster, self._transfers = env, storage, cluster, transfers
         self._registry = registry
         self._complete = False
 
     @property
     def complete(self) -> bool:
         """Whether this node has the full history of all its repositories. Until then it does not count as a copy."""
-        return self._complete and self._registry.open and not (self._context.skipped.is_set() or self._context.fence.restoring)
+        return self._complete and self._registry.open and not (self._storage.skipped.is_set() or self._storage.fence.restoring)
 
     def enter(self) -> None:
-        self._context.skipped.set()
+        self._storage.skipped.set()
 
     async def leave(self, reason: str) -> None:
         """Does nothing, because the download checks for a rejoin before each page."""
 
     async def run(self) -> None:
         """Runs until it is cancelled."""
-        skipped, pause_s = self._context.skipped, 0.0
+        skipped, pause_s = self._storage.skipped, 0.0
         skipped.set()  # an exception may have ended the last round
         while True:
             with suppress(TimeoutError):
@@ -63,8 +66,8 @@ class Backfill:
 
     async def _any_left(self) -> bool:
         after = ""
-        while page := await self._context.journal.with_skipped(after, KEYS_PAGE):
-            if not all(map(self._context.catalog.is_abandoned, page)):
+        while page := await self._storage.journal.with_skipped(after, KEYS_PAGE):
+            if not all(map(self._cluster.catalog.is_abandoned, page)):
                 return True
             after = page[-1]
         return False
@@ -72,48 +75,50 @@ class Backfill:
     async def _round(self) -> bool:
         """Backfills every repository, and returns whether none needs a retry."""
         failed, after = 0, ""
-        while self._registry.open and (page := await self._context.journal.with_skipped(after, KEYS_PAGE)):
+        while self._registry.open and (page := await self._storage.journal.with_skipped(after, KEYS_PAGE)):
             for repository in page:
-                if self._context.catalog.is_abandoned(repository):  # a recovery has given up its history
-                    self._context.transfers.unfilled.pop(repository, None)
+                if self._cluster.catalog.is_abandoned(repository):  # a recovery has given up its history
+                    self._transfers.unfilled.pop(repository, None)
                     continue
-                if self._context.fence.unrestored(repository):
+                if self._storage.fence.unrestored(repository):
                     failed += 1
                     continue
                 try:
                     self._registry.check()
-                    await fill(self._context, repository)
-                    self._context.transfers.unfilled.pop(repository, None)
+                    await fill(self._env, self._storage, self._cluster, repository)
+                    self._transfers.unfilled.pop(repository, None)
                 except HistoryRefused as error:
                     with suppress(NodeError):  # then the next round finds it again
                         (await self._registry.get(repository)).alarm(str(error), set_aside=True)
                 except NodeError as error:
                     failed += 1
-                    self._context.transfers.unfilled[repository] = None
+                    self._transfers.unfilled[repository] = None
                     if failed <= LOGGED_MAX:
                         log.warning("skipped history not learned yet", repository=repository, error=str(error))
             after = page[-1]
         return not failed
 
 
-async def fill(context: Context, repository: RepoId) -> None:
+async def fill(env: Environment, storage: Storage, cluster: ClusterView, repository: RepoId) -> None:
     """Downloads the repository's skipped history.
 
     Raises:
         Unrepaired: no reachable peer has the next part.
         HistoryRefused: the snapshot does not follow from what this node had before.
     """
-    journal = context.journal
+    journal = storage.journal
     known: tuple[int, VoterSet] | None = None
     while skipped := await journal.skipped(repository):
-        context.fence.check()
-        began_at = context.clock.now()
+        storage.fence.check()
+        began_at = env.clock.now()
         if not (found := await journal.history(repository, skipped.stop - 1, 1)):
             return  # the copy was deleted meanwhile
         (above,) = found
         version = above.change.base.version
-        voters = known[1] if known and known[0] == version else await voters_at(context, repository, version)
-        entries, voters = await _download(context, repository, above.change.base, min(len(skipped), HISTORY_PAGE), voters)
+        voters = known[1] if known and known[0] == version else await voters_at(storage.journal, cluster, repository, version)
+        entries, voters = await _download(
+            env.signer, cluster, repository, above.change.base, min(len(skipped), HISTORY_PAGE), voters
+        )
         lowest = entries[0].change.base
         known = lowest.version, voters
         if lowest.version and lowest.version not in skipped:
@@ -121,30 +126,30 @@ async def fill(context: Context, repository: RepoId) -> None:
             if below and (had := below[0].change.position) != lowest:
                 raise HistoryRefused(f"a snapshot is based on {lowest}, but this node had {had}", divergent=True)
         await journal.fill_history(repository, entries)
-        await asyncio.sleep(context.clock.now() - began_at)  # leave at least half of the time to pushes
+        await asyncio.sleep(env.clock.now() - began_at)  # leave at least half of the time to pushes
 
 
 async def _download(
-    context: Context, repository: RepoId, last: Position, count: int, voters: VoterSet
+    signer: Signer, cluster: ClusterView, repository: RepoId, last: Position, count: int, voters: VoterSet
 ) -> tuple[list[HistoryEntry], VoterSet]:
     """Downloads up to ``count`` changes, including at least the one that leads to ``last``. ``voters`` are in force at
     ``last``. Also returns the voters that were in force before these changes."""
     failures = []
-    for peer in history_sources(context, repository):
+    for peer in history_sources(cluster, repository):
         try:
-            entries = await history_up_to(context, peer, repository, last, count)
+            entries = await history_up_to(cluster.peers, peer, repository, last, count)
             proved = leading_to(repository, last, entries)
-            return proved, await _certified(context, proved, voters)
+            return proved, await _certified(signer, proved, voters)
         except (TransportError, HistoryRefused) as error:
             failures.append(f"{peer}: {error}")
     raise Unrepaired(f"version {last.version} cannot be downloaded ({'; '.join(failures) or 'there is no other voter'})")
 
 
-async def _certified(context: Context, entries: list[HistoryEntry], voters: VoterSet) -> VoterSet:
+async def _certified(signer: Signer, entries: list[HistoryEntry], voters: VoterSet) -> VoterSet:
     """Verifies the certificates (P12). The chain already proves the changes, but audits rely on the certificates."""
     for number, entry in enumerate(reversed(entries), 1):
         voters = entry.change.voters_before(voters)
-        if entry.certificate is not None and (reason := entry.certificate.flaw(voters, context.signer.verify_history)):
+        if entry.certificate is not None and (reason := entry.certificate.flaw(voters, signer.verify_history)):
             raise HistoryRefused(f"the certificate of version {entry.change.position.version} is invalid: {reason}")
         if number % CHECKED_AT_ONCE == 0:
             await asyncio.sleep(0)

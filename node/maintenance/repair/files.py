@@ -10,8 +10,10 @@ from contextlib import asynccontextmanager
 from functools import partial
 from typing import TypeVar
 
+from node.config import Config
 from node.maintenance.repair.replica_check import ReplicaChecker
 from node.maintenance.repair.sources import HISTORY_PAGE, QUERY_TIMEOUT_S, Unrepaired, matches, sources
+from node.peers.peers import Peers
 from node.ports.errors import (
     DiskFailed,
     PackRefused,
@@ -26,8 +28,8 @@ from node.protocol.messages import (
 from node.protocol.model.change import Needs, PackRef
 from node.protocol.model.ids import ORIGIN, Digest, NodeId, RepoId
 from node.protocol.model.register import Register
-from node.replica.context import Context
 from node.replica.materialise import ObjectsMissing, write_register
+from node.replica.parts import Storage
 from node.replica.registry import Registry
 
 T = TypeVar("T")
@@ -39,8 +41,8 @@ DOWNLOADS_MAX = 8
 class FileRepair:
     """Repairs what a check of the files has found."""
 
-    def __init__(self, context: Context, registry: Registry, checker: ReplicaChecker) -> None:
-        self._context = context
+    def __init__(self, config: Config, storage: Storage, peers: Peers, registry: Registry, checker: ReplicaChecker) -> None:
+        self._config, self._storage, self._peers = config, storage, peers
         self._registry = registry
         self._checker = checker
 
@@ -55,36 +57,38 @@ class FileRepair:
         parts = {finding.part for finding in findings if finding.pack is None}
         if parts - {PART_INDEX}:
             async with self._checker.paused(repository) as register:
-                await self._durably(repository, self._context.store.repairer.repair_refs(register))
+                await self._durably(repository, self._storage.store.repairer.repair_refs(register))
             actions.append("refs, HEAD and configuration written from the journal")
         if PART_INDEX in parts:
             async with self._checker.paused(repository) as register:
                 name = register.name
-            await self._context.store.repairer.repair_index(name)
-            self._context.moves.checked(register)  # its bitmap is gone and must be rebuilt (K5)
+            await self._storage.store.repairer.repair_index(name)
+            self._storage.dirty.checked(register)  # its bitmap is gone and must be rebuilt (K5)
             actions.append("multi-pack index rebuilt")
 
     async def rewrite_all(self, register: Register) -> None:
         """Rewrites everything that may not be on the disk: refs, HEAD, configuration, and unsynced small packs. An fsync may
         have failed in this repair, or in one before a restart, and the data that it lost may still be readable.
         Other packs are links to files of the stage, which are synced before they get their names."""
-        context, repository = self._context, register.repository
-        unsynced = dict(await context.journal.unsynced())
+        repository = register.repository
+        unsynced = dict(await self._storage.journal.unsynced())
         try:
-            await write_register(context.journal, context.store, register, unsynced.get(repository, register.position.version))
+            await write_register(
+                self._storage.journal, self._storage.store, register, unsynced.get(repository, register.position.version)
+            )
         except ObjectsMissing as error:
             raise Unrepaired(str(error)) from error
         await self.sync(register)
 
     async def sync(self, register: Register) -> None:
-        await self._durably(register.repository, self._context.store.sync(register.name))
+        await self._durably(register.repository, self._storage.store.sync(register.name))
 
     async def _durably(self, repository: RepoId, work: Awaitable[object]) -> None:
         """Fails the journal if an fsync fails. It is never retried, because the next one would succeed and prove nothing."""
         try:
             await work
         except DiskFailed as error:
-            self._context.journal.fail(f"{repository} could not be made durable: {error}")
+            self._storage.journal.fail(f"{repository} could not be made durable: {error}")
             raise
 
     async def _download_packs(self, repository: RepoId, packs: Sequence[PackRef], actions: list[str]) -> None:
@@ -118,9 +122,9 @@ class FileRepair:
         """Restores the small packs that peers include in one page of their history, and takes them out of ``missing``. Used if
         many are missing, as after the loss of a folder. A peer that has ``failed`` is not waited for again."""
         question = History(register.repository, since, HISTORY_PAGE)
-        for peer in (peer for peer in sources(self._context, register) if missing and peer not in failed):
+        for peer in (peer for peer in sources(self._config, self._peers, register) if missing and peer not in failed):
             try:
-                page = await self._context.peers.request(peer, question, timeout_s=QUERY_TIMEOUT_S)
+                page = await self._peers.request(peer, question, timeout_s=QUERY_TIMEOUT_S)
             except TransportError:
                 failed.add(peer)
                 continue
@@ -129,7 +133,7 @@ class FileRepair:
             right = (inline for inline in page.packs if inline.sha256 in missing and matches(inline, missing[inline.sha256]))
             if found := [(missing.pop(inline.sha256), inline) for inline in right]:
                 async with self._undeleted(register) as now:
-                    await self._context.store.repairer.restore_small(
+                    await self._storage.store.repairer.restore_small(
                         register.name, [it for it in found if it[0].name in now.packs]
                     )
             if not any(pack.sha256 in missing for entry in page.entries for pack in entry.change.packs):
@@ -137,21 +141,21 @@ class FileRepair:
 
     async def _download_pack(self, register: Register, pack: PackRef) -> None:
         failures: list[str] = []
-        for peer in sources(self._context, register):
+        for peer in sources(self._config, self._peers, register):
 
             def read(index: bool, offset: int, peer: NodeId = peer) -> AsyncIterator[bytes]:
                 message = Download(register.repository, pack, index, offset)
-                return self._context.peers.download(peer, message, stall_s=self._context.config.stage_stall_timeout_s)
+                return self._peers.download(peer, message, stall_s=self._config.stage_stall_timeout_s)
 
             try:
-                await self._context.store.repairer.restage(pack, read)
+                await self._storage.store.repairer.restage(pack, read)
             except (TransportError, PackRefused) as error:
                 failures.append(f"{peer}: {error}")
             else:
                 async with self._undeleted(register) as now:
                     if pack.name in now.packs:
-                        await self._context.store.repairer.restore_pack(register.name, pack)
-                await self._context.store.discard(Needs(register.repository, ORIGIN, (pack,)))
+                        await self._storage.store.repairer.restore_pack(register.name, pack)
+                await self._storage.store.discard(Needs(register.repository, ORIGIN, (pack,)))
                 return
         raise Unrepaired(f"{pack.name} cannot be downloaded ({'; '.join(failures) or 'there is no other voter'})")
 

@@ -34,7 +34,7 @@ from node.protocol.model.ids import NodeId, Position, RepoId
 from node.protocol.model.quorum import VoterSet
 from node.protocol.model.register import Register
 from node.protocol.recovery.catch_up import HistoryRefused, leading_to
-from node.replica.context import Context
+from node.replica.parts import ClusterView, Environment, Storage
 from node.replica.registry import Registry
 
 TRIES = 3
@@ -44,14 +44,16 @@ TRIES = 3
 class JournalRepair:
     """Repairs what a check of the journal finds."""
 
-    def __init__(self, context: Context, registry: Registry, checker: ReplicaChecker) -> None:
-        self._context = context
+    def __init__(
+        self, env: Environment, storage: Storage, cluster: ClusterView, registry: Registry, checker: ReplicaChecker
+    ) -> None:
+        self._env, self._storage, self._cluster = env, storage, cluster
         self._registry = registry
         self._checker = checker
 
     async def run(self, repository: RepoId, actions: list[str]) -> None:
         """Repairs history first, because it proves everything else."""
-        integrity = self._context.journal.integrity
+        integrity = self._storage.journal.integrity
         await integrity.reindex()  # with a damaged index, rows seem to be missing
         damages = await self._checker.damages(repository)
         parts = {damage.part for damage in damages}
@@ -74,7 +76,7 @@ class JournalRepair:
     async def _fill(self, repository: RepoId) -> None:
         """Backfills the history that a snapshot has skipped, because the value is rebuilt from all history."""
         try:
-            await fill(self._context, repository)
+            await fill(self._env, self._storage, self._cluster, repository)
         except HistoryRefused as error:
             raise Unrepaired(str(error)) from error
 
@@ -84,17 +86,17 @@ class JournalRepair:
         while left:
             count = sum(version == left[-1] - number for number, version in enumerate(reversed(left[-HISTORY_PAGE:])))
             entries = await self._entries(repository, await self._proved(repository, left[-1]), count)
-            await asyncio.gather(*map(self._context.journal.integrity.repair_history, reversed(entries)))
+            await asyncio.gather(*map(self._storage.journal.integrity.repair_history, reversed(entries)))
             which = f"version {left[-1]}" if len(entries) == 1 else f"versions {left[-len(entries)]} to {left[-1]}"
             actions.append(f"{which} of the history downloaded")
             del left[-len(entries) :]
 
     async def _entries(self, repository: RepoId, last: Position, count: int) -> list[HistoryEntry]:
         """Fetches up to ``count`` committed changes from a peer, including at least the one that leads to ``last``."""
-        in_force = await voters_at(self._context, repository, last.version)
-        for peer in history_sources(self._context, repository):
+        in_force = await voters_at(self._storage.journal, self._cluster, repository, last.version)
+        for peer in history_sources(self._cluster, repository):
             with suppress(TransportError, HistoryRefused):
-                page = await history_up_to(self._context, peer, repository, last, count)
+                page = await history_up_to(self._cluster.peers, peer, repository, last, count)
                 voters, believed = in_force, list[HistoryEntry]()
                 for entry in reversed(page):
                     voters = entry.change.voters_before(voters)
@@ -105,21 +107,21 @@ class JournalRepair:
     async def _believed(self, entry: HistoryEntry, voters: VoterSet) -> HistoryEntry:
         """The entry, without its certificate if that is flawed."""
         await asyncio.sleep(0)
-        proof, verify = entry.certificate, self._context.signer.verify_history
+        proof, verify = entry.certificate, self._env.signer.verify_history
         flawed = proof is not None and (proof.position != entry.change.position or proof.flaw(voters, verify) is not None)
         return replace(entry, certificate=None) if flawed else entry
 
     async def _proved(self, repository: RepoId, version: int) -> Position:
-        committed = await self._context.journal.integrity.committed(repository)
+        committed = await self._storage.journal.integrity.committed(repository)
         if version == committed.version:
             return committed
-        (after,) = await self._context.journal.history(repository, version, 1)
+        (after,) = await self._storage.journal.history(repository, version, 1)
         return after.change.base
 
     async def _value(self, repository: RepoId) -> Register:
         """Rebuilds the repository's value from its history."""
-        register = Register(repository, self._context.config.voters)
-        while entries := await self._context.journal.history(repository, register.position.version, HISTORY_PAGE):
+        register = Register(repository, self._env.config.voters)
+        while entries := await self._storage.journal.history(repository, register.position.version, HISTORY_PAGE):
             for entry in entries:
                 register = register.applied(entry.change)
             await asyncio.sleep(0)
@@ -127,8 +129,8 @@ class JournalRepair:
 
     async def _repair_small(self, repository: RepoId, actions: list[str]) -> None:
         """Repairs the small packs in the journal: downloads them, or drops them if the repository already contains them."""
-        journal, store = self._context.journal, self._context.store
-        register = (await journal.load(repository, self._context.config.voters)).register
+        journal, store = self._storage.journal, self._storage.store
+        register = (await journal.load(repository, self._env.config.voters)).register
         for pack in await journal.integrity.waited_for(repository):
             try:
                 await journal.inline_pack(pack)
@@ -141,7 +143,7 @@ class JournalRepair:
                     actions.append(f"{pack.name} downloaded into the journal")
 
     async def _small(self, register: Register, pack: PackRef) -> InlinePack:
-        for peer in sources(self._context, register):
+        for peer in sources(self._env.config, self._cluster.peers, register):
             with suppress(TransportError):
                 content = await self._bytes(peer, Download(register.repository, pack, False))
                 index = await self._bytes(peer, Download(register.repository, pack, True))
@@ -151,5 +153,5 @@ class JournalRepair:
         raise Unrepaired(f"{pack.name} cannot be downloaded")
 
     async def _bytes(self, peer: NodeId, message: Download) -> bytes:
-        stream = self._context.peers.download(peer, message, stall_s=self._context.config.stage_stall_timeout_s)
+        stream = self._cluster.peers.download(peer, message, stall_s=self._env.config.stage_stall_timeout_s)
         return b"".join([chunk async for chunk in stream])

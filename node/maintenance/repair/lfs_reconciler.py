@@ -17,12 +17,13 @@ from itertools import islice
 import structlog
 
 from node.common.logs import Throttle
+from node.maintenance.repair.repairer import RepairReport
 from node.ports.errors import NodeError, StorageError
-from node.ports.maintenance import RepairReport
 from node.ports.object_checker import Spend
 from node.protocol.model.lfs import LargeFile
 from node.protocol.model.register import Register
-from node.replica.context import Context
+from node.replica.parts import Environment, Storage
+from node.replica.transfer.file_copies import FileCopies
 
 POLL_S = 60.0
 REST_SHARE = 20
@@ -40,11 +41,10 @@ class LfsReconciler:
     """Reconciles this node's large files with its journal. ``compare``, ``fetch`` and ``scrub`` run until they are
     cancelled."""
 
-    def __init__(self, context: Context) -> None:
-        context.fence.components.append(self)
-        self._context = context
-        self._copies = context.files
-        self._store = context.store.files
+    def __init__(self, env: Environment, storage: Storage, files: FileCopies) -> None:
+        self._env, self._storage = env, storage
+        self._copies = files
+        self._store = storage.store.files
         self._compared = False
         self._beyond = 0
         """The number of missing files that did not fit into ``wanted``."""
@@ -70,7 +70,7 @@ class LfsReconciler:
     # ------------------------------------------------------------ comparing
 
     async def compare(self) -> None:
-        clock, activity = self._context.clock, self._copies.activity
+        clock, activity = self._env.clock, self._copies.activity
         pause_s: float | None = None
         while True:
             await _set_or_later(activity, pause_s)
@@ -84,12 +84,12 @@ class LfsReconciler:
 
     async def _compare_once(self) -> float | None:
         """Returns the time until the next check."""
-        context, store = self._context, self._store
-        context.fence.check()
-        identity = context.journal.identity
+        store = self._store
+        self._storage.fence.check()
+        identity = self._storage.journal.identity
         journal = f"{identity.journal} {identity.incarnation}"
-        prefixes = sorted(await store.prefixes() | await context.journal.integrity.file_prefixes())
-        restoring = context.fence.restoring > 0
+        prefixes = sorted(await store.prefixes() | await self._storage.journal.integrity.file_prefixes())
+        restoring = self._storage.fence.restoring > 0
         owned = bool(prefixes) and await store.owner() == journal
         self._ours |= owned or not prefixes
         beyond = young = 0
@@ -100,29 +100,29 @@ class LfsReconciler:
             return RETRY_S
         if prefixes and not owned:
             await store.own(journal)
-        context.fence.check()
+        self._storage.fence.check()
         self._compared, self._ours, self._beyond = True, True, beyond
         if not prefixes:
             return None
         self._any.set()
-        return min(POLL_S, context.config.replaced_packs_keep_s) if young else POLL_S
+        return min(POLL_S, self._env.config.replaced_packs_keep_s) if young else POLL_S
 
     async def _scan_prefix(self, prefix: str, restoring: bool) -> tuple[int, int]:
         """Returns the number of missing files that did not fit the queue, and of unreferenced files that stay for now."""
-        context, copies, rescue = self._context, self._copies, not self._ours
+        copies, rescue = self._copies, not self._ours
         wanted, listed = [file for file in copies.wanted if file.sha256.startswith(prefix)], set[LargeFile]()
 
         async def named() -> Collection[str]:
-            found = await context.journal.integrity.named_files(prefix)
-            context.fence.check()  # a node that rejoins forgets rows
-            if context.journal.failed:
-                raise StorageError(context.journal.failed)
+            found = await self._storage.journal.integrity.named_files(prefix)
+            self._storage.fence.check()  # a node that rejoins forgets rows
+            if self._storage.journal.failed:
+                raise StorageError(self._storage.journal.failed)
             listed.update(file for file in found.listed if not file.upload)
             for file in set(wanted) - found.listed - found.accepted:
                 self._done(file)
             return {file.sha256 for file in (*listed, *found.accepted)}
 
-        older_s = 0 if rescue else context.config.replaced_packs_keep_s if self._trusted else math.inf
+        older_s = 0 if rescue else self._env.config.replaced_packs_keep_s if self._trusted else math.inf
         if restoring:  # a repository that is not restored yet may name any file
             older_s, rescue = math.inf, False
         gone, young = await self._store.remove_others(prefix, named, older_s, rescue=rescue)
@@ -176,19 +176,19 @@ class LfsReconciler:
     # ------------------------------------------------------------ scrubbing
 
     async def scrub(self) -> None:
-        context, done = self._context, -1
+        done = -1
         await self._any.wait()
         while True:
-            if (turn := int(context.clock.wall_ms() / 1000 / SCRUB_S)) != done and not context.fence.refusal:
+            if (turn := int(self._env.clock.wall_ms() / 1000 / SCRUB_S)) != done and not self._storage.fence.refusal:
                 with suppress(NodeError):  # as in ``compare``
-                    for file in (await context.journal.integrity.named_files(f"{turn % 256:02x}")).listed:
+                    for file in (await self._storage.journal.integrity.named_files(f"{turn % 256:02x}")).listed:
                         await self._read(file, self._slowly)
                     done = turn
             await asyncio.sleep(POLL_S)
 
     async def verify(self, register: Register, spend: Spend) -> RepairReport | None:
         """Returns ``None`` if all the repository's files are intact, or else a report. Raises ``StorageError``."""
-        copies, found_at_ms = self._copies, self._context.clock.wall_ms()
+        copies, found_at_ms = self._copies, self._env.clock.wall_ms()
         files = [each.file for each in register.files.values() if not each.file.upload]
         for file in files:
             await self._read(file, spend)
@@ -199,10 +199,10 @@ class LfsReconciler:
         found = tuple(f"large file {file.sha256}: missing or damaged" for file in (lost or lacking)[:NAMED_MAX])
         actions = (f"large files fetched: {len(lacking) - len(lost):,} of {len(lacking):,}",)
         problem = "large files were not fetched; if no node has them, run git lfs push --all origin in a clone" if lost else ""
-        return RepairReport(register.repository, found, actions, problem, found_at_ms, self._context.clock.wall_ms())
+        return RepairReport(register.repository, found, actions, problem, found_at_ms, self._env.clock.wall_ms())
 
     async def _slowly(self, size_bytes: int) -> None:
-        await asyncio.sleep(size_bytes / self._context.config.scrub_bytes_per_s)
+        await asyncio.sleep(size_bytes / self._env.config.scrub_bytes_per_s)
 
     async def _read(self, file: LargeFile, spend: Spend) -> None:
         with suppress(NodeError):  # a damaged copy is logged and queued for download

@@ -31,7 +31,7 @@ from node.ports.object_checker import Suspicion
 from node.ports.system import Clock
 from node.protocol.model.ids import RepoId
 from node.protocol.model.register import Register
-from node.replica.context import Context
+from node.replica.parts import Storage
 from node.replica.registry import Registry
 
 HEAL_S = 5.0
@@ -106,8 +106,8 @@ class _Comparisons:
 class ReadRepair:
     """Checks and repairs damaged repositories of one node while requests wait."""
 
-    def __init__(self, context: Context, registry: Registry, checker: ReplicaChecker, scrub: Scrub) -> None:
-        self._context = context
+    def __init__(self, clock: Clock, storage: Storage, registry: Registry, checker: ReplicaChecker, scrub: Scrub) -> None:
+        self._clock, self._storage = clock, storage
         self._registry = registry
         self._checker = checker
         self._scrub = scrub
@@ -117,15 +117,15 @@ class ReadRepair:
         not, and ``None`` if the check was not possible."""
         self._comparisons: WeakValueDictionary[str, _Comparisons] = WeakValueDictionary()
         self._closed = False
-        self._disk = Pauses(context.clock, DISK_PAUSE_S, DISK_PAUSE_S_MAX)
-        self._client = Pauses(context.clock, CLIENT_PAUSE_S, CLIENT_PAUSE_S_MAX)
+        self._disk = Pauses(clock, DISK_PAUSE_S, DISK_PAUSE_S_MAX)
+        self._client = Pauses(clock, CLIENT_PAUSE_S, CLIENT_PAUSE_S_MAX)
         self._fresh_to = BoundedDict[RepoId, float](REPOSITORIES_MAX)
         """The time until which each repository's last comparison is recent enough for a push."""
 
     async def run(self) -> None:
         """Checks the signs of damage that other components report. Runs until cancelled."""
         while True:
-            self.doubt(*await self._context.damage_signs.pop())
+            self.doubt(*await self._storage.damage_signs.pop())
 
     async def close(self) -> None:
         self._closed = True
@@ -143,7 +143,7 @@ class ReadRepair:
             ReadUnavailable: the repair takes longer than ``HEAL_S``, or is not possible now.
         """
         fresh_to = self._fresh_to.get(register.repository, 0.0) if lately else 0.0
-        if self._context.clock.now() >= fresh_to or self._scrub.repairing(register.repository):
+        if self._clock.now() >= fresh_to or self._scrub.repairing(register.repository):
             async with _patience(register.repository):
                 await self._ensure_intact(register, fresh_to)
 
@@ -206,12 +206,12 @@ class ReadRepair:
         repository = register.repository
         while True:
             await self._scrub.repaired(repository)
-            if self._context.clock.now() < fresh_to:
+            if self._clock.now() < fresh_to:
                 return
             before = self.repair_number(repository)
             suspicion = await self._compared(register)
             if not suspicion:
-                self._fresh_to[repository] = self._context.clock.now() + max(LATELY_S, suspicion.compared / FILES_PER_S)
+                self._fresh_to[repository] = self._clock.now() + max(LATELY_S, suspicion.compared / FILES_PER_S)
                 return
             if self.repair_number(repository) != before:
                 continue  # these files may be the ones that were repaired meanwhile
@@ -228,7 +228,7 @@ class ReadRepair:
         async with comparisons.turn:
             if comparisons.ended <= too_old:
                 comparisons.begun += 1
-                comparisons.last = await self._context.store.checker.suspicion(register.name)
+                comparisons.last = await self._storage.store.checker.suspicion(register.name)
                 comparisons.ended = comparisons.begun
             return comparisons.last
 
@@ -239,7 +239,7 @@ class ReadRepair:
             log.warning("files changed by others", repository=register.repository, files=files[:5], count=len(files))
         problem, _ = await self._examined(register, suspicion.packs, lengths=suspicion.first)
         if not problem:
-            await self._context.store.checker.trust(register.name, suspicion)
+            await self._storage.store.checker.trust(register.name, suspicion)
         return problem
 
     async def _everything(self, register: Register, sign: str, pauses: Pauses) -> str:

@@ -34,14 +34,14 @@ from node.ports.errors import (
     TransportError,
     WrongKind,
 )
-from node.ports.maintenance import RepairReport
 from node.ports.object_checker import Finding
 from node.protocol.consensus.set_aside import Cause, SetAside
 from node.protocol.messages import (
     Query,
 )
 from node.protocol.model.ids import RepoId
-from node.replica.context import Context
+from node.replica.alarms import Alarms
+from node.replica.parts import ClusterView, Environment, Storage
 from node.replica.registry import Registry
 from node.replica.snapshots import NoSnapshot, snapshot_pages
 
@@ -62,6 +62,20 @@ log = structlog.get_logger()
 
 
 @dataclass(frozen=True, slots=True)
+class RepairReport:
+    """Damage found in one repository (or in the journal's file), and the result of the repair. Times in milliseconds."""
+
+    repository: str
+    """The repository, or empty for the journal's file."""
+    found: tuple[str, ...]
+    actions: tuple[str, ...]
+    problem: str
+    """Why it is not repaired; empty when it is."""
+    found_at_ms: int
+    ended_at_ms: int
+
+
+@dataclass(frozen=True, slots=True)
 class _Running:
     """A running repair: the timeout that aborts it, and the event that signals its end."""
 
@@ -72,13 +86,22 @@ class _Running:
 class Repair:
     """Repairs repositories independently of each other."""
 
-    def __init__(self, context: Context, registry: Registry, checker: ReplicaChecker, membership: Membership) -> None:
-        self._context = context
+    def __init__(
+        self,
+        env: Environment,
+        storage: Storage,
+        cluster: ClusterView,
+        alarms: Alarms,
+        registry: Registry,
+        checker: ReplicaChecker,
+        membership: Membership,
+    ) -> None:
+        self._env, self._storage, self._peers, self._alarms = env, storage, cluster.peers, alarms
         self._registry = registry
         self._checker = checker
         self._membership = membership
-        self._files = FileRepair(context, registry, checker)
-        self._rows = JournalRepair(context, registry, checker)
+        self._files = FileRepair(env.config, storage, cluster.peers, registry, checker)
+        self._rows = JournalRepair(env, storage, cluster, registry, checker)
         self._locks: WeakValueDictionary[RepoId, asyncio.Lock] = WeakValueDictionary()
         self._under_way: dict[RepoId, _Running] = {}
         self._repair_numbers = BoundedDict[RepoId, int](REPAIR_NUMBERS_MAX)
@@ -118,7 +141,7 @@ class Repair:
     async def _run_one(
         self, repository: RepoId, damages: Sequence[JournalDamaged], findings: Sequence[Finding]
     ) -> RepairReport:
-        clock = self._context.clock
+        clock = self._env.clock
         known = None if damages or findings else await self._registry.aside(repository)
         if not (damages or findings or known):  # another repair has returned it to service meanwhile
             return RepairReport(repository, (), (), "", clock.wall_ms(), clock.wall_ms())
@@ -126,7 +149,7 @@ class Repair:
         found = seen or [str(known)]
         begun_at_ms, actions, problem = clock.wall_ms(), list[str](), ""
         log.error("damage found", repository=repository, found=found[:SHOWN_MAX], count=len(found))
-        self._context.alarms.record(repository, f"damaged, being repaired: {found[0]}")
+        self._alarms.record(repository, f"damaged, being repaired: {found[0]}")
         running = _Running(asyncio.timeout(None), asyncio.Event())
         try:
             self._registry.check()
@@ -136,13 +159,13 @@ class Repair:
         except (NodeError, OSError) as error:
             problem = "aborted for a rejoin" if running.limit.expired() else str(error) or type(error).__name__
             log.error("not repaired", repository=repository, reason=problem)
-            self._context.alarms.record(repository, f"damaged, and not repaired yet: {problem}")
+            self._alarms.record(repository, f"damaged, and not repaired yet: {problem}")
         else:
             self._count += 1
             self._repair_numbers[repository] = self._count
             replica = self._registry.peek(repository)
             aside = replica.aside if replica else None  # another alarm may have come meanwhile
-            self._context.alarms.record(repository, str(aside or ""))
+            self._alarms.record(repository, str(aside or ""))
             log.warning("repaired", repository=repository, actions=_first_of(actions))
         finally:
             self._under_way.pop(repository, None)
@@ -155,7 +178,7 @@ class Repair:
             return "the whole node would rejoin, and serve no repository meanwhile: its promises for this repository are lost"
         replica, durable = self._registry.peek(repository), None
         with suppress(JournalDamaged):
-            durable = (await self._context.journal.load(repository, self._context.config.voters)).aside
+            durable = (await self._storage.journal.load(repository, self._env.config.voters)).aside
         if any(finding.part == "objects" for finding in findings):
             return "it would be set aside permanently: every pack is intact, so a download would not help"
         if durable and durable.cause is Cause.INTERNAL_ERROR:
@@ -225,7 +248,7 @@ class Repair:
                     unsure |= {pack.name for pack in packs}
                     lengths = True
                 lengths = lengths or bool(
-                    packs and await self._context.store.checker.verify_presence(name, packs)
+                    packs and await self._storage.store.checker.verify_presence(name, packs)
                 )  # lost again
                 findings = await self._checker.quick_check(repository, unsure, lengths=lengths)
                 if not findings:
@@ -243,11 +266,11 @@ class Repair:
     async def _gone_elsewhere(self, repository: RepoId, findings: Sequence[Finding]) -> bool:
         """Whether this replica has missed a deletion, or changes that replace the damaged packs. Then only a catch-up fixes the
         damage. The catch-up verifies the peer's claim; if that was wrong, the next check finds the damage again."""
-        register = (await self._context.journal.load(repository, self._context.config.voters)).register
+        register = (await self._storage.journal.load(repository, self._env.config.voters)).register
         version, damaged = register.position.version, {finding.pack for finding in findings} - {None}
-        for peer in sources(self._context, register):
+        for peer in sources(self._env.config, self._peers, register):
             with suppress(TransportError, NoSnapshot):
-                pages = await snapshot_pages(self._context, register, peer)
+                pages = await snapshot_pages(self._peers, register, peer)
                 listed = {each.pack for page in pages for each in page.listed}
                 if (pages[0].outline and pages[0].outline.deleted_at_version > version) or damaged - listed:
                     return True
@@ -257,10 +280,10 @@ class Repair:
         """Rewrites the journal's file, while the rejoin mark is set and no replica runs. If this fails, the journal has failed,
         and the node is out of service until it is restarted."""
         try:
-            await self._context.journal.integrity.rebuild()
+            await self._storage.journal.integrity.rebuild()
         except Exception as error:
             log.error("not repaired", repository="", reason=str(error), exc_info=not isinstance(error, StorageError))
-            self._context.journal.fail(f"its file could not be rewritten: {error}")
+            self._storage.journal.fail(f"its file could not be rewritten: {error}")
         else:
             log.warning("repaired", repository="", actions=["journal file rewritten"])
 
@@ -273,7 +296,7 @@ class Repair:
         if replica is not None:
             replica.set_aside(aside)
         with suppress(JournalDamaged):  # then the next reader sees the damaged row itself
-            await self._context.journal.set_aside(repository, aside)
+            await self._storage.journal.set_aside(repository, aside)
             # Nothing is learned or applied during the repair. A replica that was loaded a moment ago is set aside too.
             await self._registry.reload(repository, f"this replica is set aside: {aside}")
 
@@ -281,8 +304,8 @@ class Repair:
         """Makes the ``files`` durable, and returns the replica to service: it votes and reads again, and fetches the changes
         that it missed. After an internal error this happens only if ``known`` shows that it was requested: the replica is
         loaded from the journal, as after a crash, and nothing that it had not written was promised to another node."""
-        journal = self._context.journal
-        loaded = await journal.load(repository, self._context.config.voters)
+        journal = self._storage.journal
+        loaded = await journal.load(repository, self._env.config.voters)
         if files:
             if loaded.register.exists:
                 await self._files.rewrite_all(loaded.register)
@@ -299,9 +322,9 @@ class Repair:
         if left or replica.aside:
             raise Unrepaired(f"repaired, but it was set aside meanwhile: {left or replica.aside}")
         actions.append("returned to service")
-        for peer in sources(self._context, replica.register):
+        for peer in sources(self._env.config, self._peers, replica.register):
             with suppress(TransportError):
-                status = await self._context.peers.request(peer, Query(repository), timeout_s=QUERY_TIMEOUT_S)
+                status = await self._peers.request(peer, Query(repository), timeout_s=QUERY_TIMEOUT_S)
                 if not status.set_aside:
                     replica.catch_up(status.committed.version, (peer,), status.committed)
 

@@ -15,7 +15,7 @@ from node.protocol.messages import INLINE_PACK_BYTES_MAX
 from node.protocol.model.change import PackRef
 from node.protocol.model.ids import RepoId
 from node.protocol.model.register import Register
-from node.replica.context import Context
+from node.replica.parts import Environment, Storage
 from node.replica.registry import Registry
 
 PACKS_PAGE = 64
@@ -56,17 +56,17 @@ class Pace:
 class ReplicaChecker:
     """Checks one repository at a time."""
 
-    def __init__(self, context: Context, registry: Registry) -> None:
-        self._context = context
+    def __init__(self, env: Environment, storage: Storage, registry: Registry) -> None:
+        self._config, self._storage = env.config, storage
         self._registry = registry
-        self.pace = Pace(context.config.scrub_bytes_per_s, context.clock)
+        self.pace = Pace(env.config.scrub_bytes_per_s, env.clock)
 
     async def damages(self, repository: RepoId) -> list[JournalDamaged]:
         """Returns the journal's rows that differ from what was written."""
         found: list[JournalDamaged] = []
         since: int | None = 0
         while since is not None:
-            page, since = await self._context.journal.integrity.verify(repository, since)
+            page, since = await self._storage.journal.integrity.verify(repository, since)
             found += page
             await asyncio.sleep(0)
         return found
@@ -81,7 +81,7 @@ class ReplicaChecker:
         register, found = await self._refs(repository)
         if not register.exists or any(finding.part == "repository" for finding in found):
             return list(found)
-        store = self._context.store
+        store = self._storage.store
         broken = await self._broken(register, self.pace.spend)
         if not (now := await self.register(repository)).position.version:
             return []  # it has moved to other nodes meanwhile
@@ -98,7 +98,7 @@ class ReplicaChecker:
                 raise GitLimitExceeded(str(error)) from error
             broken += [wrong] if wrong is not None else []
             if fsck and not broken:
-                self._context.moves.walked(register)
+                self._storage.dirty.walked(register)
         return [*found, *broken]
 
     async def quick_check(self, repository: RepoId, packs: Collection[str] | None, *, lengths: bool = True) -> list[Finding]:
@@ -107,12 +107,12 @@ class ReplicaChecker:
         because an unchanged pack still has all its objects. Without ``lengths`` it checks no other packs. Raises the same
         errors as ``findings``."""
         async with self.paused(repository) as register:
-            found = [*await self._context.store.checker.verify_refs(register)]
+            found = [*await self._storage.store.checker.verify_refs(register)]
         if not register.exists or any(finding.part == "repository" for finding in found):
             return found
         if lengths or packs is None or packs:
             found += await self._broken(register, _at_once, packs, lengths=lengths)
-        index = await self._context.store.checker.verify_index(register.name)
+        index = await self._storage.store.checker.verify_index(register.name)
         return [*found, *([index] if index is not None else [])]
 
     @asynccontextmanager
@@ -130,27 +130,27 @@ class ReplicaChecker:
         """The on-disk value and the refs that differ from it, at one moment. A replica that is not in memory has no changes
         applied to it, so it is not loaded: a pass over all repositories would evict those that clients use."""
         if self._registry.peek(repository) is None:
-            loaded = await self._context.journal.load(repository, self._context.config.voters)
+            loaded = await self._storage.journal.load(repository, self._config.voters)
             if loaded.aside or loaded.synced >= loaded.register.position.version:
-                found = await self._context.store.checker.verify_refs(loaded.register)
+                found = await self._storage.store.checker.verify_refs(loaded.register)
                 if self._registry.peek(repository) is None:
                     return loaded.register, found
         await (await self._registry.get(repository)).write_out()
         async with self.paused(repository) as register:
-            return register, await self._context.store.checker.verify_refs(register)
+            return register, await self._storage.store.checker.verify_refs(register)
 
     async def register(self, repository: RepoId) -> Register:
         replica = self._registry.peek(repository)
         if replica is not None:
             return replica.disk_register
-        return (await self._context.journal.load(repository, self._context.config.voters)).register
+        return (await self._storage.journal.load(repository, self._config.voters)).register
 
     async def _broken(
         self, register: Register, spend: Spend, named: Collection[str] | None = None, *, lengths: bool = True
     ) -> list[Finding]:
         """Returns the damaged packs. If ``named`` is given, other packs get only a length check, and only with ``lengths``."""
-        store, broken = self._context.store, list[Finding]()
-        self._context.moves.checked(register)
+        store, broken = self._storage.store, list[Finding]()
+        self._storage.dirty.checked(register)
         listed = [pack for pack in register.needs(0).packs if lengths or named is None or pack.name in named]
         for at in range(0, len(listed), PACKS_PAGE):
             packs = listed[at : at + PACKS_PAGE]
@@ -169,7 +169,7 @@ class ReplicaChecker:
     async def _verify_small(self, register: Register, packs: Sequence[PackRef], spend: Spend) -> list[PackRef]:
         """Verifies the small packs in one job. Returns the packs that need a separate check, which takes seven jobs."""
         small = [pack for pack in packs if pack.size_bytes + pack.index_size_bytes <= INLINE_PACK_BYTES_MAX]
-        whole = await self._context.store.checker.intact_packs(register.name, small) if small else frozenset()
+        whole = await self._storage.store.checker.intact_packs(register.name, small) if small else frozenset()
         if whole:
             await spend(sum(pack.size_bytes + pack.index_size_bytes for pack in whole))
         return [pack for pack in packs if pack not in whole]

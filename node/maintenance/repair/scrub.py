@@ -13,7 +13,7 @@ import asyncio
 from collections import deque
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 from weakref import WeakValueDictionary
 
@@ -21,14 +21,15 @@ import structlog
 
 from node.maintenance.repair.leftovers import scan_folders
 from node.maintenance.repair.lfs_reconciler import LfsReconciler
-from node.maintenance.repair.repairer import Repair
+from node.maintenance.repair.repairer import Repair, RepairReport
 from node.maintenance.repair.replica_check import GitLimitExceeded, NotChecked, ReplicaChecker
+from node.peers.catalog import Catalog
 from node.ports.errors import DamagedPart, JournalDamaged, NodeError, PermissionDenied, StorageError
-from node.ports.maintenance import RepairPlan, RepairReport, ScrubState
 from node.ports.object_checker import Finding
 from node.protocol.consensus.set_aside import Cause
 from node.protocol.model.ids import RepoId
-from node.replica.context import Context
+from node.replica.alarms import Alarms
+from node.replica.parts import Environment, Storage
 from node.replica.registry import Registry
 
 POLL_S = 1.0
@@ -49,14 +50,55 @@ REST_S = 0.002
 log = structlog.get_logger()
 
 
+@dataclass(frozen=True, slots=True)
+class RepairPlan:
+    """What is damaged in one repository, and what a repair would do."""
+
+    found: tuple[str, ...]
+    would: str
+    """A description of the repair, or empty if nothing would be done."""
+
+
+@dataclass(frozen=True, slots=True)
+class ScrubState:
+    """What the scrub does and has done. Times in milliseconds since 1970."""
+
+    run: int
+    """Number of the pass under way, or of the last one; counted since the node started."""
+    running: bool
+    repository: str
+    """The repository that is being checked now."""
+    repositories: int
+    """The number of repositories checked in this pass."""
+    bytes_read: int
+    """The bytes read from packs in this pass."""
+    skipped: int
+    """The number of repositories skipped in this pass, because changes were being applied throughout or git could not check."""
+    begun_at_ms: int
+    ended_at_ms: int
+    """The end of the last complete pass over everything, or 0 if there was none since the node started."""
+    found: int
+    """Repositories found damaged since the node started."""
+    repaired: int
+    reports: tuple[RepairReport, ...]
+    """The latest reports, newest last."""
+
+
 class Scrub:
-    """One node's scrub; implements ``ports.IntegrityCheck``."""
+    """Checks this node's data and repairs it, on a schedule and at an operator's request."""
 
     def __init__(
-        self, context: Context, registry: Registry, checker: ReplicaChecker, repair: Repair, files: LfsReconciler
+        self,
+        env: Environment,
+        storage: Storage,
+        catalog: Catalog,
+        alarms: Alarms,
+        registry: Registry,
+        checker: ReplicaChecker,
+        repair: Repair,
+        files: LfsReconciler,
     ) -> None:
-        context.fence.components.append(self)
-        self._context = context
+        self._env, self._storage, self._catalog, self._alarms = env, storage, catalog, alarms
         self._checker = checker
         self._repair = repair
         self._files = files
@@ -65,7 +107,7 @@ class Scrub:
         self._registry = registry
         self._state = ScrubState(0, False, "", 0, 0, 0, 0, 0, 0, 0, ())
         self._reports: deque[RepairReport] = deque(maxlen=REPORTS_MAX)
-        self.checked_at_ms = context.clock.wall_ms()
+        self.checked_at_ms = env.clock.wall_ms()
         """When a pass last checked a repository, or ended. A whole pass may take a week."""
         self._wanted: set[RepoId] = set()
         self._opened = False
@@ -104,6 +146,7 @@ class Scrub:
         await self._repair.break_off()
 
     def begin(self, repository: RepoId | None) -> int:
+        """Checks one repository, or all, now. Returns the pass's number. Calls are merged into a pass that has not begun."""
         if repository is None:
             self._all_wanted, self._thorough_at = True, float("-inf")
         else:
@@ -112,6 +155,7 @@ class Scrub:
         return self._state.run + 1
 
     async def examine(self, repository: RepoId) -> RepairPlan:
+        """Returns what is damaged in the repository, and what a repair would do. Nothing is set aside or repaired."""
         damages = await self._checker.damages(repository)
         findings = [] if damages else await self._checker.findings(repository)
         would = await self._repair.plan(repository, damages, findings)
@@ -122,9 +166,9 @@ class Scrub:
         self._registry.check()
         async with self._locked(repository):
             self._registry.check()
-            now = self._context.clock.wall_ms()
+            now = self._env.clock.wall_ms()
             report = await self._one(repository, causes=(Cause.DAMAGED, Cause.INTERNAL_ERROR))
-            return report or RepairReport(repository, (), (), "", now, self._context.clock.wall_ms())
+            return report or RepairReport(repository, (), (), "", now, self._env.clock.wall_ms())
 
     # ------------------------------------------------------------ for requests that wait (``read_repair``)
 
@@ -138,7 +182,7 @@ class Scrub:
         """Handles a file that a check may not read. That is not damage: it raises an alarm, and rechecks until it is fixed."""
         log.warning("not scrubbed", repository=repository, reason=str(error))
         self._denied[repository] = str(error)
-        self._context.alarms.record(repository, str(error))
+        self._alarms.record(repository, str(error))
         self._later(repository)
 
     def repairing(self, repository: RepoId) -> bool:
@@ -156,15 +200,15 @@ class Scrub:
 
     async def run(self) -> None:
         """Runs until it is cancelled."""
-        interval_s = self._context.config.scrub_interval_s
-        due_at = self._context.clock.now() + self._context.entropy.uniform(interval_s)  # nodes do not all scrub at once
+        interval_s = self._env.config.scrub_interval_s
+        due_at = self._env.clock.now() + self._env.entropy.uniform(interval_s)  # nodes do not all scrub at once
         await self._resume()
         while True:
             try:
                 if not self._registry.open:
                     pass  # a rejoining node relearns its data (R4)
-                elif self._all_wanted or self._context.clock.now() >= due_at:
-                    requested, self._all_wanted, due_at = self._all_wanted, False, self._context.clock.now() + interval_s
+                elif self._all_wanted or self._env.clock.now() >= due_at:
+                    requested, self._all_wanted, due_at = self._all_wanted, False, self._env.clock.now() + interval_s
                     await self._pass(None, requested=requested)
                 elif self._has_unlocated_damage and not self._waits(_FILE):
                     await self._pass(None)
@@ -174,7 +218,7 @@ class Scrub:
             except Exception:
                 log.exception("scrub failed")  # an internal error ends this pass, not the scrub
             waiting = self._wanted or self._all_wanted or self._has_unlocated_damage
-            await self._pause(self._begun, POLL_S if waiting else max(POLL_S, due_at - self._context.clock.now()))
+            await self._pause(self._begun, POLL_S if waiting else max(POLL_S, due_at - self._env.clock.now()))
 
     async def run_repairs(self) -> None:
         """Handles reported damage, replicas that are set aside, and earlier failures. A pass may take hours, and none of these
@@ -201,7 +245,7 @@ class Scrub:
     async def _resume(self) -> None:
         """Checks the journal's file after an unclean shutdown, so that a damaged index is found early."""
         try:
-            if not self._context.journal.integrity.untouched:
+            if not self._storage.journal.integrity.untouched:
                 await self._file()
         except StorageError as error:
             log.error("scrub interrupted", error=str(error))
@@ -211,8 +255,8 @@ class Scrub:
         during startup or a rejoin. If the journal cannot be read, this is retried shortly."""
         self._opened = False
         try:
-            now = self._context.clock.now()
-            self._again |= dict.fromkeys(await self._context.journal.integrity.aside(Cause.DAMAGED), (now, RETRY_S))
+            now = self._env.clock.now()
+            self._again |= dict.fromkeys(await self._storage.journal.integrity.aside(Cause.DAMAGED), (now, RETRY_S))
         except Exception as error:
             self._opened = True
             if not isinstance(error, StorageError):
@@ -222,14 +266,14 @@ class Scrub:
     @property
     def _has_unlocated_damage(self) -> bool:
         """Whether damage was reported whose repository is not known. Then everything is checked."""
-        return any(damage.repository is None for damage in self._context.journal.damages)
+        return any(damage.repository is None for damage in self._storage.journal.damages)
 
     def _waits(self, repository: RepoId) -> bool:
-        return repository in self._again and self._again[repository][0] > self._context.clock.now()
+        return repository in self._again and self._again[repository][0] > self._env.clock.now()
 
     def _due(self) -> list[RepoId]:
         """Repositories whose next try is due, except those that are being checked."""
-        met = {damage.repository for damage in self._context.journal.damages if damage.repository is not None}
+        met = {damage.repository for damage in self._storage.journal.damages if damage.repository is not None}
         due = {each for each in met | self._again.keys() if not self._waits(each)}
         if self._has_unlocated_damage:
             due.discard(_FILE)  # it is checked after everything else
@@ -241,7 +285,7 @@ class Scrub:
         self._requested = requested
         self._checker.pace.bytes = 0
         self._checker.pace.waited_for = repositories is not None
-        begun_at_ms = self._context.clock.wall_ms()
+        begun_at_ms = self._env.clock.wall_ms()
         run = self._state.run + 1
         self._state = replace(self._state, run=run, running=True, repositories=0, skipped=0, begun_at_ms=begun_at_ms)
         try:
@@ -261,9 +305,9 @@ class Scrub:
             self._state = replace(self._state, running=False, repository="")
 
     async def _everything(self) -> None:
-        journal, after, found = self._context.journal, "", self._state.found
+        journal, after, found = self._storage.journal, "", self._state.found
         begun = journal.identity.incarnation, journal.sequence
-        thorough = self._has_unlocated_damage or begun[0] != self._passed[0] or self._context.clock.now() >= self._thorough_at
+        thorough = self._has_unlocated_damage or begun[0] != self._passed[0] or self._env.clock.now() >= self._thorough_at
         whole = True
         try:
             changed = set() if thorough else await self._changed(self._passed[1])
@@ -279,20 +323,20 @@ class Scrub:
         if whole:
             self._passed = begun
         if whole and thorough and not self._all_wanted:
-            self._thorough_at = self._context.clock.now() + THOROUGH_INTERVAL_S
-        for damage in self._context.journal.damages:
+            self._thorough_at = self._env.clock.now() + THOROUGH_INTERVAL_S
+        for damage in self._storage.journal.damages:
             if damage.repository is None:
-                self._context.journal.repaired(damage)  # the pass has found the cause by now, and its repository
+                self._storage.journal.repaired(damage)  # the pass has found the cause by now, and its repository
         if self._registry.open:
-            await scan_folders(self._context, self._registry)
-        self.checked_at_ms = self._context.clock.wall_ms()
+            await scan_folders(self._env.config, self._storage, self._catalog, self._registry)
+        self.checked_at_ms = self._env.clock.wall_ms()
         self._state = replace(self._state, ended_at_ms=self.checked_at_ms)
         log.info("scrubbed", repositories=self._state.repositories, bytes=self._checker.pace.bytes)
 
     async def _changed(self, since: int) -> set[RepoId]:
         changed: set[RepoId] = set()
         while True:
-            since, page = await self._context.journal.summaries(since, KEYS_PAGE)
+            since, page = await self._storage.journal.summaries(since, KEYS_PAGE)
             changed.update(summary.repository for summary in page)
             if len(page) < KEYS_PAGE:
                 return changed
@@ -301,14 +345,14 @@ class Scrub:
         """Checks one repository as part of a pass, and counts it."""
         self._state = replace(self._state, repository=repository, repositories=self._state.repositories + 1)
         if await self._guarded(repository, fsck=fsck, files=self._requested):
-            self.checked_at_ms = self._context.clock.wall_ms()
+            self.checked_at_ms = self._env.clock.wall_ms()
         else:
             self._state = replace(self._state, skipped=self._state.skipped + 1)
 
     async def _guarded(self, repository: RepoId, *, fsck: bool = True, files: bool = False) -> bool:
         """Returns whether the check was possible; if not, it is tried again later."""
         self._registry.check()
-        if self._context.fence.unrestored(repository):
+        if self._storage.fence.unrestored(repository):
             return False
         checked = False
         try:
@@ -325,7 +369,7 @@ class Scrub:
         except (NotChecked, StorageError) as error:
             log.warning("not scrubbed", repository=repository, reason=str(error))
             # Each try reads the whole repository again, and git will probably fail again.
-            interval_s = self._context.config.scrub_interval_s
+            interval_s = self._env.config.scrub_interval_s
             self._later(repository, interval_s if isinstance(error, GitLimitExceeded) else RETRY_S_MAX)
         except (NodeError, OSError):
             raise
@@ -364,11 +408,11 @@ class Scrub:
 
     def _clean(self, repository: RepoId) -> None:
         """Clears reported damage that is gone: it was repaired, or only a page in memory was damaged."""
-        self._context.alarms.withdraw(repository, self._denied.pop(repository, ""))
+        self._alarms.withdraw(repository, self._denied.pop(repository, ""))
         self._again.pop(repository, None)
-        for damage in self._context.journal.damages:
+        for damage in self._storage.journal.damages:
             if damage.repository == repository:
-                self._context.journal.repaired(damage)
+                self._storage.journal.repaired(damage)
 
     def _count(self, report: RepairReport) -> None:
         self._reports.append(report)
@@ -386,7 +430,7 @@ class Scrub:
         """Schedules a retry. One that is already scheduled keeps its time, even if a request has tried in between."""
         if not self._waits(repository):
             _, wait_s = self._again.get(repository, (0.0, RETRY_S))
-            self._again[repository] = (self._context.clock.now() + wait_s, min(wait_s * 2, longest_s))
+            self._again[repository] = (self._env.clock.now() + wait_s, min(wait_s * 2, longest_s))
 
     async def _file(self) -> None:
         """Runs SQLite's integrity check. Damaged indexes are rebuilt. Any other damage may have lost promises, so the file is
@@ -396,12 +440,12 @@ class Scrub:
             await self._check_journal_file()
 
     async def _check_journal_file(self) -> None:
-        journal = self._context.journal
+        journal = self._storage.journal
         wrong = await journal.integrity.verify_database(REST_S)
         if not wrong:
             self._again.pop(_FILE, None)
             return
-        begun_at_ms = self._context.clock.wall_ms()
+        begun_at_ms = self._env.clock.wall_ms()
         log.error("damage found", repository="", found=[wrong], count=1)
         problem = ""
         try:
@@ -413,7 +457,7 @@ class Scrub:
             await self._repair.run(_FILE, [JournalDamaged(None, DamagedPart.DATABASE, problem)], [])
         else:
             log.warning("repaired", repository="", actions=["indexes rebuilt"])
-        at_ms = self._context.clock.wall_ms()
+        at_ms = self._env.clock.wall_ms()
         self._note(_FILE, RepairReport("", (wrong,), ("indexes rebuilt",), problem, begun_at_ms, at_ms))
 
 

@@ -17,8 +17,8 @@ from node.protocol.model.ids import NodeId, RepoId
 from node.protocol.model.quorum import VoterSet
 from node.protocol.reads.barrier import moved
 from node.protocol.repack import size_of
-from node.replica.context import Context
 from node.replica.host import ReplicaHost
+from node.replica.parts import ClusterView, Environment, NodeActivity, Storage
 from node.replica.readiness import lost_here
 from node.replica.reads import Reader
 from node.replica.registry import Registry
@@ -39,20 +39,22 @@ class NotMoved(NodeError):
 class Handovers:
     """Carries out this node's handovers, and deletes its replaced copies. Methods raise ``NodeError``."""
 
-    def __init__(self, context: Context, registry: Registry) -> None:
-        self._context = context
+    def __init__(
+        self, env: Environment, storage: Storage, cluster: ClusterView, activity: NodeActivity, registry: Registry
+    ) -> None:
+        self._env, self._storage, self._cluster, self._activity = env, storage, cluster, activity
         self._registry = registry
-        self._reader = Reader(context)
+        self._reader = Reader(env, cluster)
 
     async def current(self, repository: RepoId) -> ReplicaHost:
         """Returns the replica once it knows the voters in force. The voters that it last knew may all have left."""
-        context, replica = self._context, await self._registry.get(repository)
+        replica = await self._registry.get(repository)
         try:
             await self._reader.linearizable(replica)
         except ReadUnavailable:
-            for peer in set(context.catalog.wanted(repository)) & context.peers.others:
+            for peer in set(self._cluster.catalog.wanted(repository)) & self._cluster.peers.others:
                 with suppress(TransportError):
-                    status = await context.peers.request(peer, Query(repository), timeout_s=REQUEST_TIMEOUT_S)
+                    status = await self._cluster.peers.request(peer, Query(repository), timeout_s=REQUEST_TIMEOUT_S)
                     if later := moved(replica.voters, status):
                         replica.follow(later)
             raise
@@ -60,32 +62,34 @@ class Handovers:
 
     async def hand_over(self, repository: RepoId, old: VoterSet, new: VoterSet, *, urgent: bool = False) -> None:
         """Copies the repository and hands it over. It is ``urgent`` if the replaced copy is lost or on a draining node."""
-        context, config = self._context, self._context.config
-        if not context.catalog.complete:  # which implies level 2
+        config = self._env.config
+        if not self._cluster.catalog.complete:  # which implies level 2
             raise NotMoved("the list of repositories is not complete")
         for node in sorted(set(new.nodes) - set(old.nodes)):
             await self._copy_to(node, repository, new, urgent)
-        request = Request(context.entropy.txn_id(), SYSTEM, config.me, context.clock.wall_ms(), handover=Handover(old, new))
+        request = Request(self._env.entropy.txn_id(), SYSTEM, config.me, self._env.clock.wall_ms(), handover=Handover(old, new))
         replica = await self._registry.get(repository)
-        deadline_at = context.clock.now() + config.prepare_timeout_s
+        deadline_at = self._env.clock.now() + config.prepare_timeout_s
         patient_until = deadline_at + config.prepare_timeout_s
         outcome = await replica.submit(Submitted(ChangeKind.HANDOVER, request, deadline_at, patient_until=patient_until))
         if outcome.kind is not OutcomeKind.COMMITTED:
             raise NotMoved(outcome.reason)
-        context.transfers.handovers += 1
+        self._activity.transfers.handovers += 1
         log.info("repository handed over", repository=repository, before=list(old.nodes), voters=list(new.nodes))
 
     async def _copy_to(self, node: NodeId, repository: RepoId, new: VoterSet, urgent: bool) -> None:
-        context, rounds = self._context, 0
+        rounds = 0
         register = (await self._registry.get(repository)).register
         size = sum(size_of(each.pack) for each in register.packs.values())
         size += sum(each.file.size_bytes for each in register.files.values() if not each.file.upload)
-        holders = (context.config.me, *register.voters.others(context.config.me))
+        holders = (self._env.config.me, *register.voters.others(self._env.config.me))
         while rounds < ROUNDS_MAX:
-            if context.nodes.version != new.listed or register.voters.number >= new.number:
+            if self._cluster.nodes.version != new.listed or register.voters.number >= new.number:
                 raise NotMoved("the nodes or the voters have changed meanwhile")
-            message = MakeCopy(repository, register.position, holders, size, urgent, await lost_here(context, register))
-            state = await context.peers.request(node, message, timeout_s=REQUEST_TIMEOUT_S)
+            message = MakeCopy(
+                repository, register.position, holders, size, urgent, await lost_here(self._storage, self._activity, register)
+            )
+            state = await self._cluster.peers.request(node, message, timeout_s=REQUEST_TIMEOUT_S)
             register = (await self._registry.get(repository)).register
             if state.copying:
                 continue
@@ -99,9 +103,9 @@ class Handovers:
 
     def in_use(self, repository: RepoId) -> bool:
         """Whether a client or a handover may rely on this node's copy."""
-        context, transfers = self._context, self._context.transfers
-        recent = context.clock.now() - transfers.needed_at.get(repository, -KEEP_S) < KEEP_S
-        return recent or repository in transfers.incoming or context.locator.in_use(repository)
+        transfers = self._activity.transfers
+        recent = self._env.clock.now() - transfers.needed_at.get(repository, -KEEP_S) < KEEP_S
+        return recent or repository in transfers.incoming or self._cluster.locator.in_use(repository)
 
     async def release(self, repository: RepoId) -> bool:
         """Deletes a copy that does not vote, if every voter's is complete (P13). Returns false if it is needed after all.
@@ -111,9 +115,11 @@ class Handovers:
         replica = await self.current(repository)
         register = replica.register
         voters, kept = register.voters, repository == REGISTER.key
-        if self._context.config.me in voters.nodes:
+        if self._env.config.me in voters.nodes:
             return False
-        question = CheckCopy(repository, register.position, thorough=True, lost=await lost_here(self._context, register))
+        question = CheckCopy(
+            repository, register.position, thorough=True, lost=await lost_here(self._storage, self._activity, register)
+        )
         lacks = [each for each in await asyncio.gather(*(self._lack(node, question, voters) for node in voters.nodes)) if each]
         if len(voters.nodes) - len(lacks) < (voters.majority if kept else len(voters.nodes)):
             raise NotMoved(f"the replaced copy stays: {'; '.join(lacks)}")
@@ -126,10 +132,10 @@ class Handovers:
         return dropped
 
     async def _lack(self, node: NodeId, question: CheckCopy, voters: VoterSet) -> str:
-        if node not in self._context.peers.others - self._context.peers.silent:
+        if node not in self._cluster.peers.others - self._cluster.peers.silent:
             return f"{node} is unreachable"
         try:
-            state = await self._context.peers.request(node, question, timeout_s=REQUEST_TIMEOUT_S)
+            state = await self._cluster.peers.request(node, question, timeout_s=REQUEST_TIMEOUT_S)
         except TransportError as error:
             return str(error)
         missing = state.missing or ("" if state.voters == voters else "it knows a different voter set")

@@ -12,8 +12,8 @@ from node.common.tasks import Tasks
 from node.ports.errors import NodeError
 from node.protocol.messages import CheckCopy, CopyState, Lost, MakeCopy
 from node.protocol.model.ids import NodeId, RepoId
-from node.replica.context import Context
 from node.replica.host import ReplicaHost
+from node.replica.parts import Environment, NodeActivity, Storage
 from node.replica.readiness import lacking_files, shortfall
 from node.replica.registry import Registry
 from node.replica.transfer.moves import Incoming
@@ -31,9 +31,15 @@ class IncomingCopies:
     """Receives copies. ``copy_marks`` fetches the webhook marks of some nodes, and returns whether one of them answered."""
 
     def __init__(
-        self, context: Context, registry: Registry, copy_marks: Callable[[Collection[NodeId]], Awaitable[bool]], tasks: Tasks
+        self,
+        env: Environment,
+        storage: Storage,
+        activity: NodeActivity,
+        registry: Registry,
+        copy_marks: Callable[[Collection[NodeId]], Awaitable[bool]],
+        tasks: Tasks,
     ) -> None:
-        self._context = context
+        self._env, self._storage, self._activity = env, storage, activity
         self._registry = registry
         self._copy_marks = copy_marks
         self._tasks = tasks
@@ -42,7 +48,7 @@ class IncomingCopies:
 
     async def make(self, message: MakeCopy) -> CopyState:
         repository = message.repository
-        self._context.transfers.touch(repository)
+        self._activity.transfers.touch(repository)
         if (task := self._copying.get(repository)) is None:
             if len(self._copying) >= WAITING_MAX:
                 return _state(await self._registry.get(repository), "too many copies are queued")
@@ -54,36 +60,36 @@ class IncomingCopies:
 
     async def check(self, sender: NodeId, message: CheckCopy) -> CopyState:
         """Reports whether this node's copy is complete. An existing copy catches up, but no new copy is started."""
-        context, version = self._context, message.committed.version
+        version = message.committed.version
         if not message.thorough:
-            context.transfers.touch(message.repository)
+            self._activity.transfers.touch(message.repository)
         replica = await self._registry.get(message.repository)
         if version and not (replica.has_copy or replica.votes):
             return _state(replica, "it has no copy")
         replica.catch_up(version, (sender,), message.committed)
-        missing = await shortfall(context, replica, version, message.lost)
+        missing = await shortfall(self._storage, replica, version, message.lost)
         if message.thorough and not missing:
             missing = await self._check_thoroughly(replica, message.lost)
         return _state(replica, missing)
 
     async def _check_thoroughly(self, replica: ReplicaHost, lost: Lost) -> str:
         """Also checks old history and files on disk, because another copy is deleted based on this answer (P13)."""
-        if (skipped := await self._context.journal.skipped(replica.repository)) and skipped.start < lost.versions[0]:
+        if (skipped := await self._storage.journal.skipped(replica.repository)) and skipped.start < lost.versions[0]:
             return "it lacks old history that the replaced copy has"
         if not await replica.write_out():
             return "its files are not written yet"
         register = replica.disk_register
         if register.exists and (
-            absent := await self._context.store.checker.verify_presence(register.name, register.needs(0).packs)
+            absent := await self._storage.store.checker.verify_presence(register.name, register.needs(0).packs)
         ):
-            self._context.damage_signs.add(register, absent[0].detail)
+            self._storage.damage_signs.add(register, absent[0].detail)
             return absent[0].detail
         accepted = replica.voter.record.in_doubt
         return "another handover is in doubt" if accepted and accepted.handover else ""
 
     async def _copy(self, message: MakeCopy) -> str:
         """Copies the repository. Returns why the copy is incomplete, or an empty string."""
-        transfers, repository = self._context.transfers, message.repository
+        transfers, repository = self._activity.transfers, message.repository
         async with self._turns:
             try:
                 replica = await self._registry.get(repository)
@@ -100,7 +106,7 @@ class IncomingCopies:
                 return str(error) or type(error).__name__
 
     def _no_room(self, message: MakeCopy) -> str:
-        config, store = self._context.config, self._context.store
+        config, store = self._env.config, self._storage.store
         if message.repository == REGISTER.key:
             return ""
         if store.free_bytes() - message.size_bytes < 2 * config.free_bytes_min:
@@ -110,17 +116,17 @@ class IncomingCopies:
         return ""
 
     async def _download(self, replica: ReplicaHost, message: MakeCopy, incoming: Incoming) -> str:
-        context, version = self._context, message.committed.version
+        version = message.committed.version
         replica.catch_up(version, message.holders, message.committed)
         progress, progress_at, pause_s = None, 0.0, POLL_S
-        while missing := await shortfall(context, replica, version, message.lost):
+        while missing := await shortfall(self._storage, replica, version, message.lost):
             if replica.applied >= version:
-                for file in await lacking_files(context, replica.register, message.lost):
-                    if await context.store.files.lacking([file]) and (problem := await context.files.fetch(file)):
+                for file in await lacking_files(self._storage.store, replica.register, message.lost):
+                    if await self._storage.store.files.lacking([file]) and (problem := await self._activity.files.fetch(file)):
                         return f"large file {file.sha256[:10]} cannot be downloaded ({problem})"
             if progress != (reached := (missing, replica.applied, incoming.received_bytes)):
-                progress, progress_at = reached, context.clock.now()
-            if replica.aside or context.clock.now() - progress_at > STALL_S:
+                progress, progress_at = reached, self._env.clock.now()
+            if replica.aside or self._env.clock.now() - progress_at > STALL_S:
                 return missing
             await asyncio.sleep(pause_s)
             pause_s = min(2 * pause_s, POLL_S_MAX)

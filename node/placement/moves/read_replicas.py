@@ -7,14 +7,16 @@ commits and heartbeats. The rebalancer's pass finds the copies that are missing 
 from collections.abc import Sequence
 
 from node.common.bounded_dict import BoundedDict
+from node.config import Config
 from node.placement.moves.handovers import NotMoved
 from node.placement.moves.incoming_copies import IncomingCopies
 from node.ports.journal import Held
 from node.protocol.messages import MakeCopy
 from node.protocol.model.ids import RepoId
-from node.replica.context import Context
 from node.replica.host import ReplicaHost
+from node.replica.parts import ClusterView
 from node.replica.registry import Registry
+from node.replica.transfer.moves import Transfers
 
 UNCREATED_MAX = 16_384
 
@@ -22,27 +24,32 @@ UNCREATED_MAX = 16_384
 class ReadReplicas:
     """Creates this node's read replicas, and keeps them up to date."""
 
-    def __init__(self, context: Context, registry: Registry, copies: IncomingCopies) -> None:
+    def __init__(
+        self, config: Config, cluster: ClusterView, transfers: Transfers, registry: Registry, copies: IncomingCopies
+    ) -> None:
         self.uncreated = BoundedDict[RepoId, None](UNCREATED_MAX)
         """Listed repositories that their voters had not created yet. There is nothing to copy until a peer announces one."""
-        self._context = context
+        self._config, self._cluster, self._transfers = config, cluster, transfers
         self._registry = registry
         self._copies = copies
 
     def defers(self, replica: ReplicaHost) -> bool:
         """Whether a repository that a peer announces is left to the rebalancer, which limits the rate of first copies."""
-        if replica.voter.abstains is None or replica.has_copy or not self._context.keeps_read_replica(replica.repository):
+        if (
+            replica.voter.abstains is None
+            or replica.has_copy
+            or not self._cluster.catalog.keeps_read_replica(replica.repository)
+        ):
             return False
         self.uncreated.pop(replica.repository, None)
-        self._context.transfers.changed.set()
+        self._transfers.changed.set()
         return True
 
     async def copy(self, repository: RepoId) -> None:
         """Makes the first copy. Raises ``NodeError``."""
-        context = self._context
         self.uncreated[repository] = None  # set before the query, so that an announcement in between removes it
         try:
-            found = (await context.locator.find_all((repository,), sizes=True)).get(repository)
+            found = (await self._cluster.locator.find_all((repository,), sizes=True)).get(repository)
             if found is None:
                 raise NotMoved("none of its voters answers")
         except BaseException:
@@ -51,20 +58,20 @@ class ReadReplicas:
         if not found.position.version:
             return
         self.uncreated.pop(repository, None)
-        holders = tuple(context.locator.ranked(repository, found.voters.others(context.config.me)))
+        holders = tuple(self._cluster.locator.ranked(repository, found.voters.others(self._config.me)))
         message = MakeCopy(repository, found.position, holders, found.size_bytes, urgent=False)
         while (state := await self._copies.make(message)).copying:
             pass
         if state.missing:
-            raise NotMoved(f"{context.config.me}: {state.missing}")
+            raise NotMoved(f"{self._config.me}: {state.missing}")
         await self.compare([Held(repository, state.committed, state.voters, found.exists)])  # announcements were deferred
 
     async def compare(self, copies: Sequence[Held]) -> bool:
         """Catches up with what no summary has announced: a peer names only the repositories that it believes are kept here.
         Returns whether a voter has answered for each of them."""
-        found = await self._context.locator.find_all([each.repository for each in copies])
+        found = await self._cluster.locator.find_all([each.repository for each in copies])
         for each in copies:
             if (location := found.get(each.repository)) and location.position.version > each.position.version:
                 replica = await self._registry.get(each.repository)
-                replica.catch_up(location.position.version, location.voters.others(self._context.config.me), location.position)
+                replica.catch_up(location.position.version, location.voters.others(self._config.me), location.position)
         return len(found) == len(copies)

@@ -20,6 +20,7 @@ from node.access.records import REGISTER
 from node.catalog.references import reference_in
 from node.common.bounded_dict import BoundedDict
 from node.common.logs import Throttle
+from node.config import Config
 from node.placement.moves.handovers import Handovers
 from node.placement.moves.plan import Step, Urgency, next_step
 from node.placement.moves.read_replicas import ReadReplicas
@@ -28,7 +29,7 @@ from node.ports.journal import Held
 from node.protocol.model.ids import ORIGIN, NodeId, RepoId
 from node.protocol.model.quorum import VoterSet
 from node.protocol.move_reports import Progress
-from node.replica.context import Context
+from node.replica.parts import ClusterView, Environment, NodeActivity, Storage
 from node.replica.registry import Registry
 
 AT_ONCE = 2
@@ -70,14 +71,14 @@ class _Failure(NamedTuple):
 class _View:
     """A snapshot of the nodes' states."""
 
-    def __init__(self, context: Context) -> None:
-        nodes, peers = context.nodes, context.peers
+    def __init__(self, config: Config, cluster: ClusterView) -> None:
+        nodes, peers = cluster.nodes, cluster.peers
         self.version = nodes.version
-        self.live = peers.others - peers.heartbeats.unanswering | {context.config.me}
+        self.live = peers.others - peers.heartbeats.unanswering | {config.me}
         self.states = {node: record.state for node, record in nodes.current.nodes.items()}
         self._replicas = nodes.replicas
         self._gone = Counter(map(nodes.region_of, nodes.current.having("gone")))
-        self._home_of = context.catalog.home_of
+        self._home_of = cluster.catalog.home_of
 
     def least(self, repository: RepoId, wanted: int) -> int:
         """Returns how many voters the repository needs. A gone node lowers that number only if enough are left."""
@@ -107,12 +108,20 @@ class _Tally:
 class Rebalancer:
     """Moves this node's repositories to the voters that placement has chosen."""
 
-    def __init__(self, context: Context, registry: Registry, read_replicas: ReadReplicas) -> None:
-        self.handovers = Handovers(context, registry)
+    def __init__(
+        self,
+        env: Environment,
+        storage: Storage,
+        cluster: ClusterView,
+        activity: NodeActivity,
+        registry: Registry,
+        read_replicas: ReadReplicas,
+    ) -> None:
+        self.handovers = Handovers(env, storage, cluster, activity, registry)
         self._read_replicas = read_replicas
         self._compare_at = 0.0
         """When read replicas are next compared with their voters."""
-        self._context = context
+        self._env, self._storage, self._cluster, self._transfers = env, storage, cluster, activity.transfers
         self._registry = registry
         self._queue: list[_Job] = []
         self._queued = asyncio.Event()
@@ -120,74 +129,71 @@ class Rebalancer:
         """The families being moved. A repository and its forks form a family, and move one at a time."""
         self._failures = BoundedDict[RepoId, _Failure](4 * QUEUE_MAX)
         self._warnings = Throttle("repository not moved")
-        self._listed_at = context.clock.now()
+        self._listed_at = env.clock.now()
         self._access_released: VoterSet | None = None
         self._balance_at = 0.0
-        context.nodes.subscribe(self._nodes_changed)
-        context.catalog.listeners.append(lambda _: self.enter())
-        context.fence.components.append(self)
 
     def enter(self) -> None:
-        self._context.transfers.changed.set()
+        self._transfers.changed.set()
 
     async def leave(self, reason: str) -> None:
-        self._queue, self._context.transfers.progress = [], Progress()
+        self._queue, self._transfers.progress = [], Progress()
 
-    def _nodes_changed(self) -> None:
-        self._listed_at = self._context.clock.now()
+    def on_nodes_changed(self) -> None:
+        self._listed_at = self._env.clock.now()
         self._failures.clear()
         self._compare_at = 0.0
         self.enter()
 
     async def run(self) -> None:
         """Runs until it is cancelled."""
-        context, changed = self._context, self._context.transfers.changed
+        changed = self._transfers.changed
         async with asyncio.TaskGroup() as group:
             for _ in range(AT_ONCE):
                 group.create_task(self._work())
             while True:
                 changed.clear()
                 again_at = math.inf
-                if self._registry.open and context.catalog.complete and context.nodes.listed:
+                if self._registry.open and self._cluster.catalog.complete and self._cluster.nodes.listed:
                     try:
                         again_at = await self._pass()
                     except NodeError:  # /health and the scrub report the journal's problems
-                        again_at = context.clock.now() + RETRY_S_MAX
+                        again_at = self._env.clock.now() + RETRY_S_MAX
                 with suppress(TimeoutError):
-                    async with asyncio.timeout(min(IDLE_PASS_S, again_at - context.clock.now())):
+                    async with asyncio.timeout(min(IDLE_PASS_S, again_at - self._env.clock.now())):
                         await changed.wait()
 
     # ------------------------------------------------------------ finding work
 
     async def _pass(self) -> float:
         """Scans for work, then pauses. Returns the time at which the next pass is due even if nothing changes."""
-        context, view, tally, busy_s = self._context, _View(self._context), _Tally(), 0.0
-        restoring, comparing, compared = context.fence.restoring, context.clock.now() >= self._compare_at, True
+        view, tally, busy_s = _View(self._env.config, self._cluster), _Tally(), 0.0
+        restoring, comparing, compared = self._storage.fence.restoring, self._env.clock.now() >= self._compare_at, True
         if comparing:
-            self._compare_at = context.clock.now() + RETRY_S_MAX
+            self._compare_at = self._env.clock.now() + RETRY_S_MAX
         async for page in self._pages():
-            began_at = context.clock.now()
+            began_at = self._env.clock.now()
             for held in page:
                 if held.voters is None:
                     tally.counts["copies"] += 1
-                elif not (context.fence.unrestored(held.repository) or context.catalog.is_abandoned(held.repository)):
+                elif not (
+                    self._storage.fence.unrestored(held.repository) or self._cluster.catalog.is_abandoned(held.repository)
+                ):
                     self._inspect(held, held.voters, view, tally)
             if len(tally.jobs) > 2 * QUEUE_MAX:
                 tally.jobs = heapq.nsmallest(QUEUE_MAX, tally.jobs)
-            busy_s += context.clock.now() - began_at
+            busy_s += self._env.clock.now() - began_at
             if comparing and tally.read_replicas:
                 compared &= await self._read_replicas.compare(tally.read_replicas)
             tally.read_replicas.clear()
         self._registry.check()
         if comparing and compared and self._compare_at:
-            self._compare_at = context.clock.now() + IDLE_PASS_S
-        context.transfers.followed_regions = frozenset(tally.followed_regions)
+            self._compare_at = self._env.clock.now() + IDLE_PASS_S
+        self._transfers.followed_regions = frozenset(tally.followed_regions)
         if tally.followed_regions:
             tally.again_at = min(tally.again_at, self._compare_at)
         tally.counts.update(copies=restoring, under_replicated=restoring)
-        context.transfers.progress = Progress(
-            view.version, incoming=dict(tally.incoming), problem=tally.problem, **tally.counts
-        )
+        self._transfers.progress = Progress(view.version, incoming=dict(tally.incoming), problem=tally.problem, **tally.counts)
         self._queue = heapq.nsmallest(QUEUE_MAX, tally.jobs)
         self._queued.set()
         await asyncio.sleep(max(PASS_S, REST_SHARE * busy_s))
@@ -196,7 +202,7 @@ class Rebalancer:
     async def _pages(self) -> AsyncIterator[list[Held]]:
         """Yields this node's copies, its missing read replicas, and listed repositories for which it is a first voter but has
         no version. Their creation may still arrive, so they must not stay on a node that leaves."""
-        journal, catalog, me = self._context.journal, self._context.catalog, self._context.config.me
+        journal, catalog, me = self._storage.journal, self._cluster.catalog, self._env.config.me
         after = ""
         while True:
             rows = {each.repository: each for each in await journal.held(after, PAGE)}
@@ -216,25 +222,25 @@ class Rebalancer:
             after = last
 
     def _inspect(self, held: Held, voters: VoterSet, view: _View, tally: _Tally) -> None:
-        context, repository, counts = self._context, held.repository, tally.counts
-        me, family = context.config.me, context.catalog.placement_id(repository)
-        wanted = context.catalog.wanted(repository)
+        repository, counts = held.repository, tally.counts
+        me, family = self._env.config.me, self._cluster.catalog.placement_id(repository)
+        wanted = self._cluster.catalog.wanted(repository)
         job = _Job(Urgency.DRAIN, 0, family, family != repository, repository)
         if repository == REGISTER.key and voters == self._access_released:
             return
-        if me not in voters.nodes and context.keeps_read_replica(repository):
+        if me not in voters.nodes and self._cluster.catalog.keeps_read_replica(repository):
             self._inspect_read_replica(held, job._replace(urgency=Urgency.BALANCE), tally)
             return
         counts["copies"] += 1
         counts["outgoing"] += me not in wanted
         if me not in voters.nodes:
             if me not in wanted:
-                self._plan(job, context.clock.now() + PASS_S * self._in_use(repository), tally)
+                self._plan(job, self._env.clock.now() + PASS_S * self._in_use(repository), tally)
             return
-        live = context.locator.ranked(family, view.live.intersection(voters.nodes))
+        live = self._cluster.locator.ranked(family, view.live.intersection(voters.nodes))
         if held.exists:
             counts["voting"] += repository != REGISTER.key
-            counts["without_quorum"] += len(live) < context.quorum(repository, voters)
+            counts["without_quorum"] += len(live) < self._cluster.nodes.quorum(repository, voters)
             counts["under_replicated"] += live[0] == me and len(live) < view.least(repository, len(wanted))
         if live[0] == me:
             tally.incoming.update(node for node in wanted if node not in voters.nodes)
@@ -251,9 +257,9 @@ class Rebalancer:
             tally.counts["copies"] += 1
             tally.counts["read_replicas"] += held.exists
             tally.read_replicas.append(held)
-            tally.followed_regions.add(self._context.catalog.home_of(held.repository))
+            tally.followed_regions.add(self._cluster.catalog.home_of(held.repository))
         elif held.repository not in self._read_replicas.uncreated:
-            tally.incoming[self._context.config.me] += 1
+            tally.incoming[self._env.config.me] += 1
             self._plan(job, 0.0, tally)
 
     def _in_use(self, repository: RepoId) -> bool:
@@ -263,8 +269,8 @@ class Rebalancer:
         if failure := self._failures.get(job.repository):
             due_at = max(due_at, failure.retry_at)
             if failure.pause_s > RETRY_S:  # a first failure is usually a lost race
-                tally.problem = f"{reference_in(self._context.catalog.lists, job.repository)}: {failure.reason}"
-        if due_at <= self._context.clock.now():
+                tally.problem = f"{reference_in(self._cluster.catalog.lists, job.repository)}: {failure.reason}"
+        if due_at <= self._env.clock.now():
             tally.jobs.append(job)
         else:
             tally.again_at = min(tally.again_at, due_at)
@@ -272,7 +278,7 @@ class Rebalancer:
     # ------------------------------------------------------------ working
 
     async def _work(self) -> None:
-        clock, transfers = self._context.clock, self._context.transfers
+        clock, transfers = self._env.clock, self._transfers
         while True:
             paused = (pause_s := self._balance_at - clock.now()) > 0 and transfers.clients_wait()
             free = (each for each in self._queue if each.family not in self._working and not (paused and each.optional))
@@ -302,20 +308,20 @@ class Rebalancer:
 
     async def _do(self, job: _Job) -> None:
         """Runs one job. It decides again what to do, because the pass may be out of date."""
-        context, repository = self._context, job.repository
+        repository = job.repository
         replica = await self._registry.get(repository)
         if replica.votes:
             voters = (await self.handovers.current(repository)).voters
-            view = _View(context)
-            if context.config.me in voters.nodes and (
-                step := view.step(repository, voters, context.catalog.wanted(repository))
+            view = _View(self._env.config, self._cluster)
+            if self._env.config.me in voters.nodes and (
+                step := view.step(repository, voters, self._cluster.catalog.wanted(repository))
             ):
                 new = voters.successor(step.nodes, view.version)
                 await self.handovers.hand_over(repository, voters, new, urgent=step.urgency is not Urgency.BALANCE)
-        elif context.keeps_read_replica(repository):
+        elif self._cluster.catalog.keeps_read_replica(repository):
             if not replica.has_copy:
                 await self._read_replicas.copy(repository)
-        elif replica.has_copy and context.config.me not in context.catalog.wanted(repository):
+        elif replica.has_copy and self._env.config.me not in self._cluster.catalog.wanted(repository):
             voters = replica.voters
             if await self.handovers.release(repository) and repository == REGISTER.key:
                 self._access_released = voters
@@ -323,6 +329,6 @@ class Rebalancer:
     def _failed(self, repository: RepoId, error: Exception) -> None:
         earlier, ours = self._failures.get(repository), not isinstance(error, NodeError)
         pause_s = min(2 * earlier.pause_s, RETRY_S_MAX) if earlier else RETRY_S
-        self._failures[repository] = _Failure(self._context.clock.now() + pause_s, pause_s, str(error)[:500])
+        self._failures[repository] = _Failure(self._env.clock.now() + pause_s, pause_s, str(error)[:500])
         if (earlier or ours) and self._warnings.admits():
             log.warning("repository not moved", repository=repository, reason=str(error), exc_info=ours)

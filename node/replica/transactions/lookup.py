@@ -12,13 +12,13 @@ from typing import Any
 
 import msgspec
 
+from node.peers.peers import Peers
 from node.ports.errors import StorageError, TransportError
-from node.ports.journal import TransactionRecord
+from node.ports.journal import Journal, TransactionRecord
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.messages import Transaction
 from node.protocol.model.ids import NodeId, TxnId
-from node.replica.context import Context
-from node.replica.transactions.recorder import certain, first_try, from_history
+from node.replica.transactions.recorder import Transactions, certain, first_try, from_history
 
 QUERY_TIMEOUT_S = 1.0
 
@@ -38,10 +38,10 @@ async def _any(record: TransactionRecord) -> bool:
 class Records:
     """Looks up transactions on this node and its peers."""
 
-    def __init__(self, context: Context) -> None:
-        self._journal = context.journal
-        self._peers = context.peers
-        self._trace = context.transactions
+    def __init__(self, journal: Journal, peers: Peers, transactions: Transactions) -> None:
+        self._journal = journal
+        self._peers = peers
+        self._trace = transactions
 
     async def report(self, txn: TxnId) -> str:
         """Return this node's record as JSON for a peer, or "" if it has none."""

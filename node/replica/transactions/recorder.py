@@ -46,9 +46,11 @@ class _Running:
 class Transactions:
     """Records of the transactions that this node received."""
 
-    def __init__(self, journal: Journal, clock: Clock, report: Report) -> None:
-        self.on_end: Callable[[TransactionRecord], None] | None = None
-        """A callback that receives each record when its client is answered."""
+    def __init__(
+        self, journal: Journal, clock: Clock, report: Report, on_end: Callable[[TransactionRecord], None] | None
+    ) -> None:
+        """``on_end`` receives each record when its client is answered."""
+        self._on_end = on_end
         self.recent_commits: deque[tuple[TxnId, int, Mapping[str, float]]] = deque(maxlen=ANSWERED_MAX)
         """The ID, submission time and phase durations of the latest committed transactions, for the status page."""
         self.refused: deque[tuple[TxnId, RepoId]] = deque(maxlen=ANSWERED_MAX)
@@ -150,8 +152,8 @@ class Transactions:
             self.recent_commits.append((record.txn, record.submitted_at_ms, record.phases_ms))
         else:
             self.refused.append((record.txn, record.repository))
-        if self.on_end is not None:
-            self.on_end(record)
+        if self._on_end is not None:
+            self._on_end(record)
         return record
 
     # ------------------------------------------------------------ afterwards

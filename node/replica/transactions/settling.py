@@ -16,12 +16,13 @@ from dataclasses import dataclass
 from node.common.bounded_dict import BoundedDict
 from node.peers.majority import VotersChanged
 from node.ports.errors import ReadUnavailable, VersionNotReached
+from node.ports.journal import Journal
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.messages import Status
 from node.protocol.model.ids import Ballot, NodeId, Position, RepoId, TxnId
 from node.protocol.model.quorum import VoterSet
-from node.replica.context import Context
 from node.replica.host import ReplicaHost
+from node.replica.parts import ClusterView, Environment
 from node.replica.reads import Reader, refuse_if_set_aside
 from node.replica.transactions.recorder import first_try
 
@@ -44,9 +45,9 @@ class Fate:
 class Settling:
     """Answers the queries about transaction outcomes that reach this node."""
 
-    def __init__(self, context: Context) -> None:
-        self._context = context
-        self._reader = Reader(context)
+    def __init__(self, env: Environment, journal: Journal, cluster: ClusterView) -> None:
+        self._env, self._journal, self._majority = env, journal, cluster.majority
+        self._reader = Reader(env, cluster)
         self._settled_at: BoundedDict[RepoId, float] = BoundedDict(REPOSITORIES_MAX)
 
     async def fate(self, replica: ReplicaHost, txn: TxnId, base: int, *, may_settle: bool) -> Fate:
@@ -57,7 +58,7 @@ class Settling:
         """
         replica.readers += 1
         try:
-            async with asyncio.timeout(self._context.config.read_timeout_s):
+            async with asyncio.timeout(self._env.config.read_timeout_s):
                 return await self._fate(replica, txn, base, may_settle)
         except VersionNotReached:
             raise
@@ -77,7 +78,7 @@ class Settling:
                 return Fate(OutcomeKind.UNKNOWN, f"version {base} is still the latest; ask with a token that may write")
             voters = replica.voters
             try:
-                answers = await self._context.majority.answers(voters, replica.status())
+                answers = await self._majority.answers(voters, replica.status())
             except VotersChanged:
                 continue  # the next read follows the handover
             if ballot := self._blocked(voters, answers, base, promised):
@@ -88,7 +89,7 @@ class Settling:
 
     def _blocked(self, voters: VoterSet, answers: Mapping[NodeId, Status], base: int, above: Ballot) -> Ballot | None:
         """Return the ballot at which a blocking set accepted this node's "no change" on ``base``, if higher than ``above``."""
-        me = self._context.config.me
+        me = self._env.config.me
         own = answers.get(me)
         if own is None or own.accepted_change or own.accepted_base.version != base:
             return None
@@ -97,13 +98,13 @@ class Settling:
         return ballot if ballot.node == me and ballot > above and alike >= voters.blocking else None
 
     def _settle(self, replica: ReplicaHost, base: int) -> None:
-        now, last_at = self._context.clock.now(), self._settled_at.get(replica.repository)
+        now, last_at = self._env.clock.now(), self._settled_at.get(replica.repository)
         if last_at is None or now - last_at >= SETTLE_EVERY_S:
             self._settled_at[replica.repository] = now
             replica.settle(base)
 
     async def _from_history(self, replica: ReplicaHost, txn: TxnId, base: int) -> Fate:
-        entries = await self._context.journal.history(replica.repository, base, 1)
+        entries = await self._journal.history(replica.repository, base, 1)
         refuse_if_set_aside(replica)  # its history may be what is wrong
         if not entries or entries[0].change.base.version != base:
             raise ReadUnavailable(f"its journal does not have version {base + 1} yet")

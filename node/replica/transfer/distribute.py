@@ -13,7 +13,7 @@ from node.protocol.messages import Stage
 from node.protocol.model.change import PackRef
 from node.protocol.model.ids import NodeId
 from node.protocol.model.register import Register
-from node.replica.context import Context
+from node.replica.parts import ClusterView, Environment
 
 TRANSFER_TIMEOUT_S = 3600.0
 STRAGGLERS_S = 0.25
@@ -34,11 +34,11 @@ class _Transfer:
 class Distributor:
     """Asks peers to stage packs, and watches their progress."""
 
-    def __init__(self, context: Context) -> None:
-        self._context = context
-        self._config = context.config
-        self._clock = context.clock
-        self._peers = context.peers
+    def __init__(self, env: Environment, cluster: ClusterView) -> None:
+        self._nodes = cluster.nodes
+        self._config = env.config
+        self._clock = env.clock
+        self._peers = cluster.peers
         self._transfers: dict[tuple[NodeId, str], set[_Transfer]] = {}
 
     def moved(self, peer: NodeId, sha256: str) -> bool:
@@ -63,7 +63,7 @@ class Distributor:
         """Copy large packs to a quorum before the vote (O3). Return "" or an error message. See ``Stage`` for the options;
         ``copied`` receives each peer's ``Staged.copied_bytes``."""
         message = Stage(register.repository, packs, (self._config.me,), replaces, version, marked, parent)
-        voters, quorum = register.voters, self._context.quorum(register.repository, register.voters)
+        voters, quorum = register.voters, self._nodes.quorum(register.repository, register.voters)
         suspected = self._peers.suspected.intersection(voters.nodes)
         peers = [node for node in voters.others(self._config.me) if node not in suspected]
         own = int(self._config.me in voters.nodes)  # this node counts only if it is a voter (P15)

@@ -11,6 +11,7 @@ from node.protocol.model.ids import NodeId, RepoId
 from node.protocol.model.lfs import LargeFile
 from node.protocol.model.register import Register
 from node.protocol.move_reports import Progress
+from node.replica.transactions.recorder import Transactions
 
 REMEMBERED_MAX = 16_384
 PAUSE_S_MIN = 0.01
@@ -29,7 +30,7 @@ class Incoming:
 class Transfers:
     """Tracks and throttles the repository copies that this node receives."""
 
-    def __init__(self, bytes_per_s: float, clock: Clock) -> None:
+    def __init__(self, bytes_per_s: float, clock: Clock, transactions: Transactions) -> None:
         self.incoming: dict[RepoId, Incoming] = {}
         self.needed_at = BoundedDict[RepoId, float](REMEMBERED_MAX)
         """When a copy last took part in a handover. It is not deleted right after that."""
@@ -40,12 +41,15 @@ class Transfers:
         """The home regions of this node's read replicas."""
         self.changed = asyncio.Event()
         """Set when ``progress`` may be outdated."""
-        self.clients_wait: Callable[[], bool] = lambda: False
         self.handovers = self.received_bytes = 0
         """Totals since startup."""
         self._bytes_per_s = bytes_per_s
         self._clock = clock
+        self._transactions = transactions
         self._free_at = 0.0
+
+    def clients_wait(self) -> bool:
+        return self._transactions.clients_wait
 
     def touch(self, repository: RepoId) -> None:
         self.needed_at[repository] = self._clock.now()

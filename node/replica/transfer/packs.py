@@ -6,12 +6,14 @@ checksum. A failed transfer resumes from another node.
 
 from collections.abc import AsyncIterator, Callable, Iterable
 
+from node.config import Config
 from node.ports.errors import NodeError, PackRefused, TransportError
 from node.protocol.messages import Download, InlinePack
 from node.protocol.model.change import Change, Needs, PackRef
 from node.protocol.model.ids import Digest, NodeId, RepoId
 from node.protocol.model.register import Register
-from node.replica.context import Context
+from node.replica.parts import ClusterView, Storage
+from node.replica.transfer.moves import Transfers
 
 
 class PackUnavailable(NodeError):
@@ -21,17 +23,25 @@ class PackUnavailable(NodeError):
 class Packs:
     """Finds, downloads and stages one repository's packs, for its replica or while the repository is being restored."""
 
-    def __init__(self, context: Context, repository: RepoId, voters: Callable[[], Iterable[NodeId]] | None = None) -> None:
+    def __init__(
+        self,
+        config: Config,
+        storage: Storage,
+        cluster: ClusterView,
+        transfers: Transfers,
+        repository: RepoId,
+        voters: Callable[[], Iterable[NodeId]] | None = None,
+    ) -> None:
         """``voters`` are asked for packs that no named holder has. By default all nodes are."""
-        self._voters = voters or (lambda: context.nodes.others)
-        self._context = context
+        self._voters = voters or (lambda: cluster.nodes.others)
+        self._config, self._storage, self._cluster, self._transfers = config, storage, cluster, transfers
         self._repository = repository
         self._swept = 0
         """The last mark after which the folder was seen without marked packs."""
 
     async def is_swept(self, on_disk: Register, committed: Callable[[], Register]) -> bool:
         """Whether a git process started now would see no object that a sweep removes (K3). Raises ``StorageError``."""
-        marked, obsolete_packs = on_disk.marked, self._context.store.obsolete_packs
+        marked, obsolete_packs = on_disk.marked, self._storage.store.obsolete_packs
         if marked not in (0, self._swept) and obsolete_packs is not None and not on_disk.marked_packs:
             shown = (await obsolete_packs.survey(on_disk.name)).shown
             if committed().marked == marked and all(name in committed().packs for name in shown):
@@ -40,7 +50,7 @@ class Packs:
 
     async def link(self, packs: tuple[PackRef, ...], parent: RepoId) -> tuple[PackRef, ...]:
         """Stage a fork's packs by linking those that ``parent`` has on this disk. Return the rest. Raises ``StorageError``."""
-        store = self._context.store
+        store = self._storage.store
         for name in await store.cleanup.namesakes(parent):
             packs = tuple([pack for pack in packs if not await store.stage_linked(name, pack)])
         return packs
@@ -55,15 +65,14 @@ class Packs:
     ) -> str:
         """Make these packs durable, or hold them in memory if they are small. Return "" or an error message. If ``source`` is
         given, download them from that repository on the peers."""
-        context = self._context
         along = {pack.sha256: pack for pack in inline}
         try:
             for pack in packs:
-                if pack.sha256 not in along and (kept := await context.journal.inline_pack(pack)) is not None:
+                if pack.sha256 not in along and (kept := await self._storage.journal.inline_pack(pack)) is not None:
                     along[pack.sha256] = kept
-            await context.store.stage_inline([(pack, along[pack.sha256]) for pack in packs if pack.sha256 in along])
+            await self._storage.store.stage_inline([(pack, along[pack.sha256]) for pack in packs if pack.sha256 in along])
             if others := tuple(pack for pack in packs if pack.sha256 not in along):
-                live = tuple(peer for peer in self._voters() if peer not in context.peers.suspected)
+                live = tuple(peer for peer in self._voters() if peer not in self._cluster.peers.suspected)
                 await self._download(others, tuple(dict.fromkeys((*holders, *live))), source or self._repository)
         except NodeError as error:
             return str(error) or type(error).__name__
@@ -75,21 +84,21 @@ class Packs:
         """Like ``stage``, for all packs of ``change``. The store then keeps them for that change (O4)."""
         known = {pack.sha256 for pack in inline}
         along = tuple(pack for pack in change.packs if pack.sha256 in known)
-        missing = await self._context.store.missing(change) if along != change.packs else ()
+        missing = await self._storage.store.missing(change) if along != change.packs else ()
         if missing and (parent := self._parent(change)):
             missing = await self.link(missing, RepoId(parent))
-            missing = missing or await self._context.store.missing(change)
+            missing = missing or await self._storage.store.missing(change)
         wanted = tuple(dict.fromkeys((*along, *missing)))
         if wanted and (problem := await self.stage(wanted, holders, inline)):
             return problem
-        missing = await self._context.store.missing(change) if wanted else ()
+        missing = await self._storage.store.missing(change) if wanted else ()
         return f"{missing[0].name} was staged and is gone" if missing else ""
 
     def _parent(self, change: Change | Needs) -> str:
         """The repository whose packs a fork may share. A snapshot does not name it, but the list does."""
         if isinstance(change, Change):
             return change.requests[0].parent
-        family = self._context.catalog.placement_id(self._repository)
+        family = self._cluster.catalog.placement_id(self._repository)
         return family if family != self._repository else ""
 
     async def hold(self, changes: Iterable[Change], inline: tuple[InlinePack, ...]) -> None:
@@ -101,20 +110,19 @@ class Packs:
         """
         along = {pack.sha256: pack for pack in inline}
         named = {pack.sha256: pack for change in changes for pack in change.packs if pack.sha256 in along}
-        await self._context.store.stage_inline([(pack, along[sha256]) for sha256, pack in named.items()])
+        await self._storage.store.stage_inline([(pack, along[sha256]) for sha256, pack in named.items()])
 
     async def small(self, change: Change) -> dict[Digest, InlinePack]:
         """The packs of ``change`` that are in memory or in the journal."""
-        context = self._context
-        packs = {pack.sha256: pack for pack in context.store.inline(change.packs)}
+        packs = {pack.sha256: pack for pack in self._storage.store.inline(change.packs)}
         for pack in change.packs:
-            if pack.sha256 not in packs and (kept := await context.journal.inline_pack(pack)) is not None:
+            if pack.sha256 not in packs and (kept := await self._storage.journal.inline_pack(pack)) is not None:
                 packs[pack.sha256] = kept
         return packs
 
     async def _download(self, packs: tuple[PackRef, ...], holders: tuple[NodeId, ...], source: RepoId) -> None:
         """Raises ``PackUnavailable``, and ``PackRefused`` or ``StorageError`` if a pack is wrong or cannot be stored."""
-        others = [node for node in holders if node in self._context.peers.others]
+        others = [node for node in holders if node in self._cluster.peers.others]
         for pack in packs:
             await self._download_one(pack, others, source)
 
@@ -124,12 +132,12 @@ class Packs:
 
             def read(index: bool, offset: int, holder: NodeId = holder) -> AsyncIterator[bytes]:
                 message = Download(source, pack, index, offset)
-                chunks = self._context.peers.download(holder, message, stall_s=self._context.config.stage_stall_timeout_s)
-                incoming = self._context.transfers.incoming.get(self._repository)
-                return self._context.transfers.throttled(incoming, chunks) if incoming else chunks
+                chunks = self._cluster.peers.download(holder, message, stall_s=self._config.stage_stall_timeout_s)
+                incoming = self._transfers.incoming.get(self._repository)
+                return self._transfers.throttled(incoming, chunks) if incoming else chunks
 
             try:
-                await self._context.store.stage_downloaded(pack, read)
+                await self._storage.store.stage_downloaded(pack, read)
             except (TransportError, PackRefused) as error:
                 failures.append(f"{holder}: {error}")
             else:

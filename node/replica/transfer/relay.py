@@ -9,15 +9,17 @@ from collections.abc import AsyncGenerator, AsyncIterator, Callable
 from contextlib import closing, suppress
 
 from node.common.tasks import Tasks
+from node.config import Config
 from node.ports.errors import NodeError, TransportError
 from node.ports.large_files import SYNC_BYTES, IncomingFile
+from node.ports.objects import ObjectStore
 from node.protocol.messages import DownloadFile, StageFile
 from node.protocol.model.ids import NodeId, TxnId
 from node.protocol.model.lfs import LargeFile
 from node.protocol.model.register import Register
-from node.replica.context import Context
+from node.replica.parts import ClusterView
 from node.replica.transfer.distribute import CHECKED_BYTES_PER_S, STRAGGLERS_S
-from node.replica.transfer.file_copies import gathered
+from node.replica.transfer.file_copies import FileCopies, gathered
 
 UPLOAD_S_MAX = 7 * 86_400.0
 """An upper bound only. The timeouts on the client's pace and on the peers' progress end a transfer much sooner."""
@@ -55,14 +57,14 @@ class _Relay:
 class Relays:
     """Relays the uploads that arrive at this node to the other voters."""
 
-    def __init__(self, context: Context) -> None:
-        self._context = context
+    def __init__(self, config: Config, store: ObjectStore, cluster: ClusterView, files: FileCopies) -> None:
+        self._config, self._store, self._cluster, self._files = config, store, cluster, files
         self._relays: dict[str, _Relay] = {}
 
     def obstacle(self, register: Register) -> str:
         """Return why no quorum can store a file now, or "" if one can."""
-        peers, voters = self._context.peers, set(register.voters.nodes)
-        quorum = self._context.quorum(register.repository, register.voters)
+        peers, voters = self._cluster.peers, set(register.voters.nodes)
+        quorum = self._cluster.nodes.quorum(register.repository, register.voters)
         if (alive := len(voters - peers.suspected)) >= quorum:
             return ""
         gone = ", ".join(peers.explain(f"{node} unreachable") for node in sorted(voters & peers.suspected))
@@ -74,13 +76,15 @@ class Relays:
         Raises:
             NoQuorum, FileRefused, StorageError. An exception of ``pieces`` is passed on.
         """
-        context, asking = self._context, Tasks()
+        asking = Tasks()
         if obstacle := self.obstacle(register):
             raise NoQuorum(obstacle)
-        repository, voters, me = register.repository, register.voters, context.config.me
-        peers = [node for node in voters.others(me) if node not in context.peers.suspected]
-        with closing(await context.store.files.begin(file)) as arriving:
-            relay = self._relays[upload] = _Relay(file, arriving, peers, me in voters.nodes, context.quorum(repository, voters))
+        repository, voters, me = register.repository, register.voters, self._config.me
+        peers = [node for node in voters.others(me) if node not in self._cluster.peers.suspected]
+        with closing(await self._store.files.begin(file)) as arriving:
+            relay = self._relays[upload] = _Relay(
+                file, arriving, peers, me in voters.nodes, self._cluster.nodes.quorum(repository, voters)
+            )
             try:
                 for peer in relay.sent:
                     asking.spawn(self._stage_on(relay, peer, StageFile(repository, file, upload)))
@@ -91,7 +95,7 @@ class Relays:
                 raise
             finally:
                 del self._relays[upload]
-                context.files.came.set()
+                self._files.came.set()
                 await asking.end()
 
     async def _receive(self, relay: _Relay, pieces: AsyncIterator[bytes]) -> None:
@@ -108,7 +112,7 @@ class Relays:
 
     async def _enough(self, relay: _Relay, holds: Callable[[NodeId], bool]) -> None:
         """Wait until ``holds`` is true for enough peers. Raises ``NoQuorum``."""
-        stall_s = self._context.config.stage_stall_timeout_s + SYNC_BYTES / CHECKED_BYTES_PER_S
+        stall_s = self._config.stage_stall_timeout_s + SYNC_BYTES / CHECKED_BYTES_PER_S
         needed = relay.quorum - relay.own
         try:
             await relay.until(lambda: not sum(map(holds, relay.sent)) < needed <= len(relay.sent), stall_s)
@@ -119,7 +123,7 @@ class Relays:
 
     async def _stage_on(self, relay: _Relay, peer: NodeId, message: StageFile) -> None:
         try:
-            reply = await self._context.peers.request(peer, message, timeout_s=UPLOAD_S_MAX)
+            reply = await self._cluster.peers.request(peer, message, timeout_s=UPLOAD_S_MAX)
             problem = "" if reply.ok else f"{peer} could not store it: {reply.reason}"
         except TransportError as error:
             problem = f"{peer} {error}"
@@ -135,7 +139,7 @@ class Relays:
         """Stream an upload to a peer as it arrives, or else this node's copy. Return ``None`` if there is neither."""
         relay = self._relays.get(question.upload)
         if relay is None or relay.file != question.file:
-            return await self._context.files.own(question.file, question.offset)
+            return await self._files.own(question.file, question.offset)
         return _following(relay, peer, question.offset)
 
 

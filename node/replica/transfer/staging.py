@@ -5,6 +5,7 @@ from collections.abc import Callable
 
 from node.common.tasks import Tasks
 from node.ports.errors import NodeError
+from node.ports.objects import ObjectStore
 from node.protocol.events import (
     Event,
     ObjectsStaged,
@@ -12,15 +13,17 @@ from node.protocol.events import (
 from node.protocol.messages import InlinePack
 from node.protocol.model.change import Change
 from node.protocol.model.ids import Digest, NodeId
-from node.replica.context import Context
+from node.replica.transfer.file_copies import FileCopies
 from node.replica.transfer.packs import Packs
 
 
 class Staging:
     """Performs one repository's ``StageObjects`` effects."""
 
-    def __init__(self, context: Context, packs: Packs, feed: Callable[[Event], None], tasks: Tasks) -> None:
-        self._context = context
+    def __init__(
+        self, store: ObjectStore, files: FileCopies, packs: Packs, feed: Callable[[Event], None], tasks: Tasks
+    ) -> None:
+        self._store, self._files = store, files
         self._packs = packs
         self._feed = feed
         self._tasks = tasks
@@ -29,7 +32,7 @@ class Staging:
     def stage(self, change: Change, holders: tuple[NodeId, ...], packs: tuple[InlinePack, ...]) -> ObjectsStaged | None:
         """Returns the result if it is known at once. Otherwise ``feed`` gets it later."""
         try:
-            if packs and self._context.store.at_hand(change, packs) is not None:
+            if packs and self._store.at_hand(change, packs) is not None:
                 return ObjectsStaged(change.position.digest)
         except NodeError as error:
             return ObjectsStaged(change.position.digest, str(error))
@@ -42,9 +45,7 @@ class Staging:
         problem = "staging was interrupted"
         try:
             async with lock:
-                problem = await self._packs.stage_change(change, holders, packs) or await self._context.files.for_vote(
-                    change, holders
-                )
+                problem = await self._packs.stage_change(change, holders, packs) or await self._files.for_vote(change, holders)
         except NodeError as error:
             problem = str(error) or type(error).__name__
         finally:

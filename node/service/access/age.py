@@ -5,33 +5,34 @@ long age is measured by two clocks (B2), and is stored on disk.
 """
 
 from node.config import LONG_ACCESS_AGE_S
+from node.peers.peers import Peers
 from node.ports.system import Stamp, StampFile
 from node.protocol.reads.staleness import Confirmation, Instant
-from node.replica.context import Context
+from node.replica.parts import Environment
 
 
 class AccessAge:
     """Tracks when a majority last confirmed this node's copy of the access rights."""
 
-    def __init__(self, context: Context, file: StampFile | None) -> None:
+    def __init__(self, env: Environment, peers: Peers, file: StampFile | None) -> None:
         self.confirmed_at = float("-inf")
         """The time of the last confirmation, by the event loop's clock."""
-        self._context = context
-        self._max_s = context.config.access_max_age_s
+        self._clock, self._peers = env.clock, peers
+        self._max_s = env.config.access_max_age_s
         self._long = self._max_s > LONG_ACCESS_AGE_S
         self._file = file if self._long else None
         self._confirmation = Confirmation()
 
     @property
     def acceptable(self) -> bool:
-        clock = self._context.clock
+        clock = self._clock
         if self._long and self._confirmation.within(self._max_s, clock.instant()) is None:
             return False
         return clock.now() - self.confirmed_at <= self._max_s
 
     async def renew(self, asked_at: Instant, version: int) -> None:
         """Record that a majority, queried at ``asked_at``, has confirmed ``version``."""
-        clock = self._context.clock
+        clock = self._clock
         self._confirmation.renew(asked_at)
         self.confirmed_at = clock.now() - (clock.instant().boot_s - asked_at.boot_s)
         if self._file is not None:
@@ -44,8 +45,8 @@ class AccessAge:
     def resume(self, stamp: Stamp) -> None:
         """Resume from a stamp whose version this node has. Only wall clocks survive a restart, so the peers' clocks are
         consulted too, and a stamp from the future counts as too old."""
-        clock = self._context.clock
-        now, median_s = clock.instant(), self._context.peers.heartbeats.wall_ms() / 1000
+        clock = self._clock
+        now, median_s = clock.instant(), self._peers.heartbeats.wall_ms() / 1000
         if self._confirmation.asked_at is None and stamp.wall_s <= now.wall_s:
             age_s = max(now.wall_s, median_s) - stamp.wall_s
             self._confirmation.renew(Instant(now.boot_s - age_s, stamp.wall_s))

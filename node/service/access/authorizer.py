@@ -13,6 +13,7 @@ If the query fails, the node answers "unknown". It never refuses then, because g
 import asyncio
 from collections.abc import Mapping
 from contextlib import suppress
+from dataclasses import replace
 from datetime import UTC, datetime
 from itertools import islice
 from math import isinf
@@ -30,18 +31,18 @@ from node.common.tasks import Tasks
 from node.config import LONG_ACCESS_AGE_S
 from node.maintenance.repair.read_repair import ReadRepair
 from node.ports.errors import AccessRefused, NodeError, ReadUnavailable
-from node.ports.routing import current
 from node.ports.system import StampFile
 from node.protocol.model.ids import Oid, RefName, RepoId
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.quorum import VoterSet
 from node.protocol.model.refs import EMPTY
 from node.protocol.model.register import Register
-from node.replica.context import Context
+from node.replica.parts import ClusterView, Environment, Storage
 from node.replica.reads import Reader, refuse_if_set_aside
 from node.replica.registry import Registry
 from node.service.access.age import AccessAge
 from node.service.access.issuers import Issuers
+from node.service.routing import current
 
 QUERY_TIMEOUT_S = 1.0
 """How long a client waits for the majority's answer."""
@@ -67,7 +68,15 @@ log = structlog.get_logger()
 class Access:
     """The decisions of one node. With ``access = "open"`` every request is allowed."""
 
-    def __init__(self, context: Context, registry: Registry, read_repair: ReadRepair, stamp: StampFile | None = None) -> None:
+    def __init__(
+        self,
+        env: Environment,
+        storage: Storage,
+        cluster: ClusterView,
+        registry: Registry,
+        read_repair: ReadRepair,
+        stamp: StampFile | None = None,
+    ) -> None:
         self.snapshot = Snapshot()
         self.stored = self.snapshot
         """Like ``snapshot``, but includes the rights that an open cluster ignores, since they move with a repository's name."""
@@ -75,19 +84,19 @@ class Access:
         """The tags of these records."""
         self.changed = asyncio.Event()
         """Set when ``snapshot`` has changed. The webhooks wait for it, and clear it."""
-        self._context = context
+        self._env, self._storage, self._cluster = env, storage, cluster
         self._registry = registry
         self._read_repair = read_repair
-        self._reader = Reader(context)
-        self.open = context.config.access == "open"
+        self._reader = Reader(env, cluster)
+        self.open = env.config.access == "open"
         self._tasks = Tasks()
-        self._issuers = Issuers(context.config.issuers, context.clock, self._tasks)
+        self._issuers = Issuers(env.config.issuers, env.clock, self._tasks)
         self._now = float("-inf"), datetime.fromtimestamp(0, UTC)
         self._loaded = 0, 0
         """The incarnation in which the records were read, and their version."""
         self._unread: frozenset[RefName] = frozenset()
-        self._started_at = context.clock.now()
-        self._age = AccessAge(context, stamp)
+        self._started_at = env.clock.now()
+        self._age = AccessAge(env, cluster.peers, stamp)
         self._queried_at = float("-inf")
         self._querying, self._applying = asyncio.Lock(), asyncio.Lock()
         self._next: asyncio.Task[bool] | None = None
@@ -95,8 +104,7 @@ class Access:
         self._failure = ""
         self.shared = BoundedDict[Oid, tuple[RefName, bytes]](SHARED_MAX)
         """Cached blobs, each with a tag that has pointed to it."""
-        self._catalog = context.catalog
-        context.catalog.source = self
+        self._catalog = cluster.catalog
 
     async def close(self) -> None:
         await self._tasks.end()
@@ -104,14 +112,14 @@ class Access:
     # ------------------------------------------------------------ decisions
 
     async def credential(self, secret: str, *, tickets: bool = False) -> Credential:
-        """See ``ports.AccessControl``."""
+        """Returns the credential for a client's secret: a token, an operator's secret, a company login, or nothing. Only Git
+        LFS accepts ``tickets``."""
         if not secret:
             return Credential()
         if tickets and secret.startswith(lfs_tickets.PREFIX):
-            context = self._context
-            return lfs_tickets.credential(secret, context.config.cluster, self._wall_ms // 1000, context.signer.verify)
+            return lfs_tickets.credential(secret, self._env.config.cluster, self._wall_ms // 1000, self._env.signer.verify)
         if secret.startswith(operators.PREFIX):
-            config, signer = self._context.config, self._context.signer
+            config, signer = self._env.config, self._env.signer
             called = request.via if (request := current()) and request.via else config.me
             return operators.credential(secret, config.cluster, called, self._wall_ms // 1000, signer.verify)
         if logins.is_jwt(secret):
@@ -119,29 +127,36 @@ class Access:
         return Credential.of(secret)
 
     def ticket(self, credential: Credential, repository: RepoId, right: Right) -> str:
-        config, now_s = self._context.config, self._wall_ms // 1000
+        """Issues a Git LFS ticket, which may be empty. See ``access/tickets.py``."""
+        config, now_s = self._env.config, self._wall_ms // 1000
         repository = self._catalog.lists.home_id(repository)
-        return lfs_tickets.issue(credential, repository, right, config.cluster, config.me, now_s, self._context.signer.sign)
+        return lfs_tickets.issue(credential, repository, right, config.cluster, config.me, now_s, self._env.signer.sign)
 
     def signing_in(self, secret: str) -> Credential:
         """Returns the credential for what the sign-in form received: a token, or the secret of ``gitquorum open``."""
         if not secret.startswith(operators.PREFIX):
             return Credential.of(secret)
-        cluster, verify = self._context.config.cluster, self._context.signer.verify
+        cluster, verify = self._env.config.cluster, self._env.signer.verify
         return operators.credential(secret, cluster, operators.PAGE, self._wall_ms // 1000, verify)
 
     def begin_session(self, credential: Credential) -> str:
-        config = self._context.config
-        return sessions.begin(credential, config.cluster, config.me, self._wall_ms // 1000, self._context.signer.sign)
+        """Returns a session cookie for the credential."""
+        config = self._env.config
+        return sessions.begin(credential, config.cluster, config.me, self._wall_ms // 1000, self._env.signer.sign)
 
     def session(self, cookie: str) -> Credential:
+        """Returns a cookie's credential, which is anonymous if it is forged or expired. Only the web UI accepts cookies."""
         if not cookie:
             return Credential()
-        return sessions.credential(cookie, self._context.config.cluster, self._wall_ms // 1000, self._context.signer.verify)
+        return sessions.credential(cookie, self._env.config.cluster, self._wall_ms // 1000, self._env.signer.verify)
 
     async def resolve(self, name: RepositoryName, by: Credential) -> RepositoryName:
-        """Implements ``ports.AccessControl``. A current name rarely needs a query, because the label guards it (N5). Any other
-        name may just have been taken. Only a caller who may read there triggers the query, so its delay reveals nothing."""
+        """Resolves a client's name to the repository's current name, with its id as ``key``. Every entry point calls this
+        first, because the services treat any other name as an id. It refuses nothing; pass the result to ``require``.
+
+        A current name rarely needs a query, because the label guards it (N5). Any other name may just have been taken. Only a
+        caller who may read there triggers the query, so its delay reveals nothing.
+        """
         catalog = self._catalog
         if not catalog.loaded:
             try:
@@ -160,20 +175,33 @@ class Access:
     def _may_be_recovered(self, repository: RepoId) -> bool:
         """Whether the repository may have been recovered: the list has a majority, but the repository has none and its lost
         voters were drained. A mere outage must not slow down local reads."""
-        silent, listing = self._context.peers.silent, self._catalog.get(repository)
+        silent, listing = self._cluster.peers.silent, self._catalog.get(repository)
         if not silent or listing is None or silent.intersection(self._catalog.wanted(repository)):
             return False
 
         def lost(voters: VoterSet) -> bool:
             return len(set(voters.nodes) - silent) < voters.majority
 
-        replica, known = self._registry.peek(repository), self._context.locator.known.get(repository, listing.voters)
+        replica, known = self._registry.peek(repository), self._cluster.locator.known.get(repository, listing.voters)
         newest = replica.voters if replica and replica.voters.number > known.number else known
         return lost(newest) and not lost(self.voters or self._catalog.founders)
 
     def nearest(self, name: RepositoryName) -> RepositoryName:
-        """See ``ports.AccessControl``."""
-        return self._context.outposts.nearest(name)
+        """The outpost that serves this node's clients in place of a resolved name now, or else that name."""
+        if not (isinstance(name, Resolved) and name.has_outposts):
+            return name
+        listing, request = self._catalog.get(name.key), current()
+        outpost = listing.outpost_in(self._cluster.nodes.region) if listing else None
+        if outpost is None:
+            return name
+        forwarded = request is not None and request.via is not None
+        if not (
+            request.repository == outpost.id if request and forwarded else self._cluster.outposts.in_use(name.key, outpost)
+        ):
+            return name
+        if request is not None:
+            request.outpost = outpost.region
+        return replace(name, id=outpost.id, outpost=outpost)
 
     async def require(self, credential: Credential, right: Right, on: Target = CLUSTER) -> Who:
         """Returns the caller's identity if it has the right. Raises ``AccessRefused`` otherwise."""
@@ -216,7 +244,7 @@ class Access:
     @property
     def age_s(self) -> float:
         """The time since a majority confirmed the records; since the start, if none has."""
-        return self._context.clock.now() - (self._started_at if isinf(self._age.confirmed_at) else self._age.confirmed_at)
+        return self._env.clock.now() - (self._started_at if isinf(self._age.confirmed_at) else self._age.confirmed_at)
 
     @property
     def problem(self) -> str:
@@ -228,7 +256,7 @@ class Access:
     @property
     def now(self) -> datetime:
         """The current time, cached for ``NOW_S`` because a push needs it seven times."""
-        now = self._context.clock.now()
+        now = self._env.clock.now()
         if now >= self._now[0]:
             self._now = now + NOW_S, datetime.fromtimestamp(self._wall_ms / 1000, UTC)
         return self._now[1]
@@ -236,7 +264,7 @@ class Access:
     @property
     def _wall_ms(self) -> int:
         """The time by all members' clocks. One wrong clock must not cause a refusal, since git then forgets the password."""
-        return self._context.peers.heartbeats.wall_ms()
+        return self._cluster.peers.heartbeats.wall_ms()
 
     # ------------------------------------------------------------ the records
 
@@ -244,15 +272,15 @@ class Access:
     def _version(self) -> int:
         """The version of the records. Rejoining may replace a divergent history, so versions from before it do not count."""
         incarnation, version = self._loaded
-        return version if incarnation == self._context.journal.identity.incarnation else 0
+        return version if incarnation == self._storage.journal.identity.incarnation else 0
 
     async def run(self) -> None:
         """Follow the register until cancelled."""
-        clock = self._context.clock
+        clock = self._env.clock
         await self._resume()
         while True:
             confirmed = await self.try_refresh()
-            pause_s = FOLLOW_SHARE * min(self._context.config.access_max_age_s, LONG_ACCESS_AGE_S) / (1 if confirmed else 4)
+            pause_s = FOLLOW_SHARE * min(self._env.config.access_max_age_s, LONG_ACCESS_AGE_S) / (1 if confirmed else 4)
             tried_at = clock.now()
             while (left_s := max(tried_at, self._age.confirmed_at) + pause_s - clock.now()) > 0:
                 try:
@@ -269,14 +297,14 @@ class Access:
         """Resumes from the stored records, so that a node that restarts while it is cut off can keep serving."""
         with suppress(NodeError):
             if stamp := await self._age.stored():
-                while self._context.fence.refusal:  # noqa: ASYNC110 - once in a process
+                while self._storage.fence.refusal:  # noqa: ASYNC110 - once in a process
                     await asyncio.sleep(PAUSE_S)
                 await self._apply(await self._reader.local(await self._registry.get(REGISTER.key)))
                 if self._version >= stamp.version:
                     self._age.resume(stamp)
 
     async def try_refresh(self) -> bool:
-        """Refreshes the records from a majority, with a short timeout. Returns False if that fails."""
+        """Brings the records up to date as of this call, from a majority and with a short timeout. Returns whether it did."""
         return self.open or await self._refresh_briefly()
 
     async def refresh(self) -> None:
@@ -304,7 +332,7 @@ class Access:
         return asyncio.shield(self._next)
 
     async def _query(self) -> bool:
-        clock = self._context.clock
+        clock = self._env.clock
         async with self._querying:  # waits for the previous query
             await asyncio.sleep(self._queried_at + PAUSE_S - clock.now())
             self._next, self._queried_at = None, clock.now()  # requests that arrive from now on need a later query
@@ -330,7 +358,7 @@ class Access:
 
     async def _apply(self, register: Register) -> None:
         """Read the records that have changed."""
-        incarnation = self._context.journal.identity.incarnation
+        incarnation = self._storage.journal.identity.incarnation
         async with self._applying:
             if register.position.version < self._version + (not self._unread):
                 return
@@ -352,7 +380,7 @@ class Access:
                     if tag in changed:
                         log.error("access record not readable", tag=tag, reason=reason)
                 if self._unread:
-                    self._context.damage_signs.add(register, f"records are missing: {min(self._unread)}")
+                    self._storage.damage_signs.add(register, f"records are missing: {min(self._unread)}")
             if register.position.version > self._version:
                 self._queried_at = float("-inf")  # a client that was just locked out is refused without a pause
             version = register.position.version
@@ -362,7 +390,7 @@ class Access:
     async def _updated(self, register: Register, read: Mapping[RefName, bytes | None]) -> Snapshot:
         """Builds the next snapshot. An unreadable right is denied; a list with a gap could reuse a name, so it raises."""
         if missing := [tag for tag, blob in read.items() if blob == b"" and tag.startswith(LIST_PREFIXES)]:
-            self._context.damage_signs.add(register, f"records are missing: {min(missing)}")
+            self._storage.damage_signs.add(register, f"records are missing: {min(missing)}")
             raise ReadUnavailable(f"the record {min(missing)} is missing on this node; ask another node")
         try:
             if len(read) > RECORDS_INLINE_MAX:

@@ -6,8 +6,10 @@ import secrets
 from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import AsyncExitStack
+from dataclasses import dataclass, field
 from datetime import datetime, timedelta
 from functools import partial
+from typing import Literal
 from weakref import WeakValueDictionary
 
 import structlog
@@ -33,14 +35,13 @@ from node.catalog.repository_edits import Tags, touched
 from node.hooks.exchange import Exchange
 from node.ports.errors import AccessRefused, Busy, NodeError, ReadUnavailable, RepositoryAbsent
 from node.ports.levels import LevelStore
-from node.ports.service import Consistency, NewToken, TokenRequest
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.model.ids import RefName
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.refs import Ref
 from node.service.access.authorizer import Access
 from node.service.admin.lists import ListWriter
-from node.service.read.reads import Reads
+from node.service.read.reads import Consistency, Reads
 from node.service.write.writes import Writes
 
 TRIES = 20
@@ -55,6 +56,38 @@ Needed = Mapping[Name, Right]
 """The rights that an edit requires. It is never empty."""
 
 log = structlog.get_logger()
+
+
+@dataclass(frozen=True, slots=True)
+class TokenRequest:
+    """A request for a new token."""
+
+    holder: str
+    """An account, or a repository."""
+    name: str
+    may: Literal["read", "write", "all"] | None
+    """The scope. ``None`` means that of the token that ``rotate`` replaces, or else write."""
+    days: int | None
+    """The lifetime in days, or ``None`` if the token does not expire."""
+    rotate: bool
+    """Whether to replace the token of that name, which then works for another day."""
+    minutes: int | None = None
+    """The lifetime in minutes, which overrides ``days``."""
+    refs: tuple[str, ...] | None = None
+    """The only refs that it may write. ``None``: those of the token that ``rotate`` replaces, else any."""
+    default_lifetime: bool = False
+    """The client did not choose ``days``. That must not prolong a token with a lifetime in minutes."""
+
+
+@dataclass(frozen=True, slots=True)
+class NewToken:
+    """Show ``secret`` only if the outcome is committed, and only once."""
+
+    secret: str = field(repr=False)
+    name: str
+    """The display name, such as ``ada/laptop``."""
+    token: Token
+    outcome: Outcome
 
 
 class AccessEdits:
@@ -81,7 +114,11 @@ class AccessEdits:
         self._waiting: Counter[str] = Counter()
 
     async def edit(self, by: Credential, patch: Patch) -> Outcome | None:
-        """Implements ``ports.Service``: applies a patch to the access records."""
+        """Changes accounts, groups and rights (``access/edit.py``). Returns ``None`` if the patch changes nothing.
+
+        Raises:
+            AccessRefused, RecordRefused, NameRefused, RepositoryAbsent, ReadUnavailable, Busy: nothing was changed.
+        """
 
         def wished(access: Snapshot, who: Who) -> Changed:
             self._judge_all(by, dict.fromkeys(names, right_for(access, by, patch)))  # the token may have been replaced since
@@ -107,7 +144,7 @@ class AccessEdits:
         return await self.change(by, needed, wished)
 
     async def create_token(self, by: Credential, wish: TokenRequest) -> NewToken:
-        """Implements ``ports.Service``: creates or rotates a token."""
+        """Raises as ``edit``, and ``TokenExists``."""
         secret, holder = new_secret(secrets.token_bytes(RANDOM_BYTES)), check_name(await self.present_name(by, wish.holder))
         made: list[Token] = []
 

@@ -1,17 +1,17 @@
 """Who changed which access right, and when: pages of the history of ``gitquorum/access``, with the records themselves."""
 
 import asyncio
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass
 
 from node.access.log import RecordChange, blobs_of, changes_of, updates_of
 from node.access.records import REGISTER
 from node.ports.errors import RepositoryAbsent
-from node.ports.service import AccessLogPage, ReadConsistency
+from node.ports.journal import Journal
 from node.protocol.model.change import Change
 from node.protocol.model.ids import Oid
-from node.replica.context import Context
 from node.replica.registry import Registry
-from node.service.read.reads import Reads
+from node.service.read.reads import ReadConsistency, Reads
 
 UPDATES_PER_PAGE = 100
 """A page ends with the change that reaches this many updates. Each update reads two records of up to 48 KiB."""
@@ -19,21 +19,35 @@ INLINE_BYTES_MAX = 256 * 1024
 """A page with more bytes of records than this is decoded in a thread."""
 
 
+@dataclass(frozen=True, slots=True)
+class AccessLogPage:
+    """Changes of access records, oldest first."""
+
+    changes: Sequence[RecordChange]
+    next: int | None
+    """``since`` of the next page; ``None``: this is the last one."""
+
+
 class AccessLogReader:
-    def __init__(self, context: Context, registry: Registry, reads: Reads) -> None:
-        self._context = context
+    def __init__(self, journal: Journal, registry: Registry, reads: Reads) -> None:
+        self._journal = journal
         self._registry = registry
         self._reads = reads
 
     async def page(self, since: int, limit: int, consistency: ReadConsistency, at_least: int = 0) -> AccessLogPage:
-        """Implements ``ports.Service``: returns a page of the access changes after version ``since``."""
+        """Returns the changes by ``AccessEdits`` after version ``since`` of their register, from at most
+        ``limit`` versions. Nothing is filtered: the caller decides who may see what.
+
+        Raises:
+            ReadUnavailable, VersionNotReached, Busy.
+        """
         try:
             register = await self._reads.read(REGISTER, consistency, at_least)
         except RepositoryAbsent:
             return AccessLogPage((), None)
         since = max(since, register.deleted_at_version)  # release c5eb477 allowed an ordinary repository of this name
         changes, updates = [], 0
-        for entry in await self._context.journal.history(REGISTER.key, since, limit):
+        for entry in await self._journal.history(REGISTER.key, since, limit):
             if updates >= UPDATES_PER_PAGE or entry.change.position.version > register.position.version:
                 break
             changes.append(entry.change)

@@ -2,6 +2,7 @@
 
 from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass, field
 from itertools import islice
 
 from node.access.edit import Changed, HookAbsent, new_hook
@@ -12,10 +13,11 @@ from node.access.snapshot import Snapshot
 from node.hooks.backlog import id_of
 from node.hooks.sender import COUNTED_MAX, Sender
 from node.ports.errors import AccessRefused, Busy
-from node.ports.hooks import HookState, NewHook, Reception
+from node.ports.hooks import Reception
+from node.ports.system import Clock
 from node.protocol.consensus.outcome import Outcome
 from node.protocol.model.ids import OwnerId, RepoId
-from node.replica.context import Context
+from node.replica.parts import ClusterView
 from node.service.access.authorizer import Access
 from node.service.admin.access_edits import AccessEdits
 
@@ -23,17 +25,39 @@ TESTS_MAX = 8
 """The most concurrent hook tests on a node. Each creator may run only one."""
 
 
-class HookService:
-    """Implements ``ports.Hooks``."""
+@dataclass(frozen=True, slots=True)
+class NewHook:
+    """The result of adding a hook. Show ``secret`` only if the outcome is committed, and only once."""
 
-    def __init__(self, context: Context, access: Access, edits: AccessEdits, sender: Sender) -> None:
-        self._context = context
+    secret: str = field(repr=False)
+    hook: Hook
+    outcome: Outcome
+
+
+@dataclass(frozen=True, slots=True)
+class HookState:
+    """A hook's delivery status, as far as one node knows."""
+
+    name: str
+    hook: Hook
+    waiting: int = 0
+    """The number of repositories with an undelivered event."""
+    waited_s: float = 0.0
+    problem: str = ""
+
+
+class HookService:
+    """Manages the hooks of a cluster. Each method may raise ``AccessRefused`` and ``NameRefused``."""
+
+    def __init__(self, clock: Clock, cluster: ClusterView, access: Access, edits: AccessEdits, sender: Sender) -> None:
+        self._clock, self._cluster = clock, cluster
         self._access = access
         self._edits = edits
         self._sender = sender
         self._testing: set[str] = set()
 
     async def add(self, by: Credential, name: str, url: str, repos: Sequence[str], format_: Format | None = None) -> NewHook:
+        """Adds a hook. Raises the errors of ``AccessEdits.edit``, and ``HookExists``."""
         if self._access.open:
             raise RecordRefused('webhooks need access control, which this cluster does not use: set access = "tokens"')
         record, made = hook_name(name), list[Hook]()
@@ -41,7 +65,7 @@ class HookService:
 
         def wished(access: Snapshot, who: Who) -> Changed:
             maker = OPERATOR if who.holder == CLUSTER else who.holder
-            now_ms = min(self._context.clock.wall_ms(), self._context.peers.heartbeats.wall_ms())  # ours may be ahead
+            now_ms = min(self._clock.wall_ms(), self._cluster.peers.heartbeats.wall_ms())  # ours may be ahead
             made[:] = [new_hook(access, record, url, repos, maker, now_ms, format_)]
             if obstacle := self._sender.delivery.obstacle(made[0]):
                 raise RecordRefused(f"{obstacle}: ask an operator to list it in node.toml on every node")
@@ -53,12 +77,14 @@ class HookService:
         return NewHook(self._sender.delivery.secret(record, made[0]), made[0], outcome)
 
     async def states(self, by: Credential) -> Sequence[HookState]:
+        """Returns the states of the caller's own hooks, or of all hooks for a cluster admin."""
         await self._access.try_refresh()  # without a majority, what this node knows is still of use
         who = await self._access.require(by, Right.ADMIN, SELF)
-        placed = self._context.catalog.enabled and self._access.snapshot.hooks
+        placed = self._cluster.catalog.enabled and self._access.snapshot.hooks
         return self.states_of(who, await self._sender.exchange.waiting() if placed else ())
 
     def states_of(self, who: Who, elsewhere: Iterable[tuple[str, RepoId, float]] = ()) -> Sequence[HookState]:
+        """Like ``states``, but from the local records. It contacts no peer, and does not raise."""
         waiting = defaultdict[str, dict[RepoId, float]](dict)
         for hook_id, repository, waited_s in (*elsewhere, *self._sender.waiting()):
             waiting[hook_id][repository] = max(waited_s, waiting[hook_id].get(repository, 0.0))
@@ -67,6 +93,7 @@ class HookService:
         return [self._state(name, snapshot.hooks[name], waiting) for name in own]
 
     async def test(self, by: Credential, name: str) -> Reception:
+        """Send one ``hook.test`` from this node. Raises ``HookAbsent`` and ``Busy``."""
         record, hook = await self._find(by, name)
         if hook.by in self._testing or len(self._testing) >= TESTS_MAX:
             raise Busy("another hook is being tested: try again in ten seconds")
@@ -77,6 +104,7 @@ class HookService:
             self._testing.discard(hook.by)
 
     async def remove(self, by: Credential, name: str) -> Outcome:
+        """Removes a hook. Raises the errors of ``AccessEdits.edit``, and ``HookAbsent``."""
         record, _ = await self._find(by, name)
         outcome = await self._edits.edit(by, {record: None})
         if outcome is None:
@@ -100,7 +128,7 @@ class HookService:
         waited = [waited_s for repository, waited_s in counted if self._may_read(hook, repository)]
         troubles = [backlog.trouble, *(each.get(hook_id, "") for each in sender.exchange.troubles.values())] if backlog else []
         lost = [
-            pattern for pattern in hook.repos if not self._may_read(hook, self._context.catalog.id_of(check_pattern(pattern)))
+            pattern for pattern in hook.repos if not self._may_read(hook, self._cluster.catalog.id_of(check_pattern(pattern)))
         ]
         problems = [sender.delivery.obstacle(hook), sender.paused(backlog) if backlog else "", *(troubles if waited else ())]
         problems += [f"{hook.by} may no longer read {pattern}" for pattern in lost]

@@ -23,19 +23,19 @@ from node.access.snapshot import Snapshot
 from node.catalog.nodes import NODES_KEY, encode_nodes
 from node.catalog.repositories import COMPLETE, ENABLED, TRASH_DAYS, Listing, Lists, cluster_tag
 from node.catalog.repository_edits import Tags, listed
+from node.membership.upgrade import UpgradeRefused
 from node.peers.catalog import Edit
 from node.ports.errors import Busy, NodeError, ReadUnavailable, RepositoryAbsent
-from node.ports.levels import UpgradeRefused
-from node.ports.service import Command, Consistency
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.levels import too_low
 from node.protocol.model.change import ChangeKind, RefUpdate, Request
 from node.protocol.model.ids import ZERO_OID, NodeId, Oid, RefName, RepoId
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.refs import Ref
-from node.replica.context import Context
+from node.replica.parts import ClusterView, Environment, Storage
 from node.service.access.authorizer import Access
-from node.service.read.reads import Reads
+from node.service.read.reads import Consistency, Reads
+from node.service.write.command import Command
 from node.service.write.push import Pushes, PushRequest, as_stream
 from node.service.write.pusher import InternalPusher
 from node.service.write.writes import Admit, Writes, always
@@ -63,18 +63,28 @@ class NotWritten(ReadUnavailable):
 class ListWriter:
     """Writes this node's updates to ``gitquorum/access``, and does its part in enabling the lists."""
 
-    def __init__(self, context: Context, access: Access, reads: Reads, writes: Writes, pushes: Pushes) -> None:
+    def __init__(
+        self,
+        env: Environment,
+        storage: Storage,
+        cluster: ClusterView,
+        access: Access,
+        reads: Reads,
+        writes: Writes,
+        pushes: Pushes,
+    ) -> None:
         self._unlisted = 0
         """Creations and deletions under way that began before this node read ``ENABLED``."""
-        self._context = context
-        self._catalog = context.catalog
+        self._env, self._storage, self._cluster = env, storage, cluster
+        self._catalog = cluster.catalog
         self._access = access
         self._reads = reads
         self._writes = writes
         self._pushes = pushes
         self._changed = asyncio.Event()
-        context.catalog.writer = self
-        context.catalog.listeners.append(lambda _: self._changed.set())
+
+    def on_lists_changed(self) -> None:
+        self._changed.set()
 
     async def write(self, actor: str, admit: Admit, tags: Tags, old: Mapping[RefName, Ref]) -> Outcome:
         """Write ``tags`` atomically. The outcome is REJECTED if any of them no longer has its value in ``old``."""
@@ -85,8 +95,8 @@ class ListWriter:
             if content is not None or tag in old
         ]
         if oids and all(self._is_stored(oid, old) for oid in oids.values()):  # no pack is needed, so git is not run
-            context, updates = self._context, tuple(RefUpdate(RefName(each.ref), each.old, each.new) for each in commands)
-            request = Request(context.entropy.txn_id(), actor, context.config.me, context.clock.wall_ms(), updates)
+            updates = tuple(RefUpdate(RefName(each.ref), each.old, each.new) for each in commands)
+            request = Request(self._env.entropy.txn_id(), actor, self._env.config.me, self._env.clock.wall_ms(), updates)
             return await self._writes.submit(ChangeKind.UPDATE, REGISTER, request, admit, atomic=True)
         if not old:
             await self._writes.make(REGISTER, actor, admit)  # REJECTED only means that it already exists
@@ -122,27 +132,27 @@ class ListWriter:
         raise Busy("other requests keep changing the same records; try again")
 
     async def update(self, actor: str, edit: Edit) -> None:
-        """Implements ``Catalog.update``: writes the cluster records that ``edit`` returns."""
+        """Writes the cluster records that ``edit`` returns, and starts again if one of them has changed since ``edit`` saw it.
+        Raises ``NodeError`` if the write has failed, or its outcome is unknown."""
         await self.change(actor, lambda access: {cluster_tag(key): blob for key, blob in edit(access.lists).items()})
 
     # ------------------------------------------------------------ enabling
 
     @property
     def _wanted(self) -> bool:
-        return bool(self._context.config.trash_days or self._context.config.replicas)
+        return bool(self._env.config.trash_days or self._env.config.replicas)
 
     @property
     def wants_trash(self) -> bool:
         """Whether deletions must wait for the lists, because they would be permanent without them."""
-        return bool(self._context.config.trash_days) and self._context.journal.levels.current.active >= LEVEL
+        return bool(self._env.config.trash_days) and self._storage.journal.levels.current.active >= LEVEL
 
     async def prepare(self) -> None:
         """Make ``catalog.enabled`` reliable, before a creation or deletion. A new cluster that is configured to use the lists
         waits for them, so that its first repositories are placed and trashed like all others."""
-        context = self._context
         if not self._catalog.loaded:
             await self._access.load()
-        if self._wanted and context.journal.levels.current.active >= LEVEL and not context.peers.silent:
+        if self._wanted and self._storage.journal.levels.current.active >= LEVEL and not self._cluster.peers.silent:
             await self.enable(SYSTEM)
 
     @contextmanager
@@ -165,7 +175,7 @@ class ListWriter:
                 raise
 
     async def enable(self, actor: str) -> None:
-        """Implements ``Catalog.enable``: starts building the lists, and waits until they are complete."""
+        """Builds the lists, and returns when they are complete. Raises ``UpgradeRefused`` below level 2, and ``NodeError``."""
         if self._catalog.complete:
             return
         await self._begin(actor)
@@ -178,17 +188,16 @@ class ListWriter:
             raise ReadUnavailable(f"the list of repositories is being built, and waits for {late}; try again") from None
 
     async def _begin(self, actor: str) -> None:
-        context = self._context
-        if (active := context.journal.levels.current.active) < LEVEL:
+        if (active := self._storage.journal.levels.current.active) < LEVEL:
             raise UpgradeRefused(too_low("this", LEVEL, active))
 
         def begin(lists: Lists) -> Mapping[str, bytes]:
             if lists.enabled:
                 return {}
-            if silent := context.peers.silent:
+            if silent := self._cluster.peers.silent:
                 raise ReadUnavailable(f"the list of repositories needs every member; start {', '.join(sorted(silent))}")
-            founders, days = msgspec.json.encode(self._catalog.founders.nodes), b"%d" % context.config.trash_days
-            nodes = encode_nodes(self._context.nodes.first_list(self._context.config.replicas))
+            founders, days = msgspec.json.encode(self._catalog.founders.nodes), b"%d" % self._env.config.trash_days
+            nodes = encode_nodes(self._cluster.nodes.first_list(self._env.config.replicas))
             return {NODES_KEY: nodes, ENABLED: founders, TRASH_DAYS: days}
 
         await self.update(actor, begin)
@@ -211,13 +220,13 @@ class ListWriter:
                 await self._changed.wait()
 
     async def _contribute(self) -> None:
-        me = self._context.config.me
+        me = self._env.config.me
         if me in self._late("ready"):
             while self._unlisted:  # noqa: ASYNC110 - each has a deadline
                 await asyncio.sleep(POLL_S)
             await self.update(SYSTEM, lambda _: {_record("ready", me): b"true"})
         if me in self._late("done") and not self._late("ready"):
-            await self._context.journal.flush()
+            await self._storage.journal.flush()
             after: str | None = ""
             while after is not None:
                 after = await self._list_page(after)
@@ -231,8 +240,8 @@ class ListWriter:
 
     async def _list_page(self, after: str) -> str | None:
         """Add a page of journal rows to the list. Return where the next page begins, or ``None`` after the last."""
-        journal, founders = self._context.journal, self._catalog.founders
-        self._context.fence.check()
+        journal, founders = self._storage.journal, self._catalog.founders
+        self._storage.fence.check()
         rows, more = await journal.epochs.records(after, PAGE, founders)
         names = {register.repository: register.name for register in await journal.repositories(after, len(rows))}
         listings = {}
@@ -242,7 +251,7 @@ class ListWriter:
                 listings[row.repository] = Listing(founders.nodes, name or row.repository, "live" if name else "erased")
         if listings:
             await self._add(listings)
-        self._context.fence.check()
+        self._storage.fence.check()
         return rows[-1].repository if more else None
 
     async def _add(self, listings: Mapping[RepoId, Listing]) -> None:

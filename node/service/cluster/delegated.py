@@ -9,9 +9,10 @@ from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.events import Submitted
 from node.protocol.messages import Delegate, Delegated
 from node.protocol.model.ids import NodeId, TxnId
-from node.replica.context import Context
 from node.replica.delegation import STAGE_S
+from node.replica.parts import Environment, Storage
 from node.replica.registry import Registry
+from node.replica.transfer.file_copies import FileCopies
 from node.service.disk import Disk
 
 REMEMBERED_MAX = 1024
@@ -22,8 +23,10 @@ REMEMBERED_S = 2 * STAGE_S
 class DelegatedWrites:
     """Submits delegated requests. The sender has already validated each one and checked the client's rights."""
 
-    def __init__(self, context: Context, registry: Registry, disk: Disk, tasks: Tasks) -> None:
-        self._context = context
+    def __init__(
+        self, env: Environment, storage: Storage, files: FileCopies, registry: Registry, disk: Disk, tasks: Tasks
+    ) -> None:
+        self._env, self._storage, self._files = env, storage, files
         self._registry = registry
         self._disk = disk
         self._tasks = tasks
@@ -38,26 +41,26 @@ class DelegatedWrites:
         return await asyncio.shield(self._answers[key])
 
     async def _coordinate(self, sender: NodeId, message: Delegate) -> Delegated:
-        context, request = self._context, message.request
-        known = await context.journal.transaction(request.txn)  # it is written no later than the request's acceptance
+        request = message.request
+        known = await self._storage.journal.transaction(request.txn)  # it is written no later than the request's acceptance
         if known is not None and known.outcome is not OutcomeKind.ABORTED:
             reason = "the voter has already received this request; look up the transaction for its outcome"
             return Delegated(Outcome(OutcomeKind.UNKNOWN, request.txn, reason=reason))
         try:
-            with context.store.files.kept(request.lfs.adds if request.lfs else ()):
+            with self._storage.store.files.kept(request.lfs.adds if request.lfs else ()):
                 async with asyncio.timeout(STAGE_S):
                     if refusal := await self._prepare(sender, message):
                         return Delegated(None, refusal)
                 replica = await self._registry.get(message.repository)
-                deadline_at = context.clock.now() + context.config.timing.of(request).prepare_s
+                deadline_at = self._env.clock.now() + self._env.config.timing.of(request).prepare_s
                 submitted = Submitted(
                     message.kind,
                     request,
                     deadline_at,
                     message.atomic,
                     message.name,
-                    sum(len(pack.pack) + len(pack.index) for pack in context.store.inline(request.packs)),
-                    deadline_at + context.config.prepare_timeout_s,
+                    sum(len(pack.pack) + len(pack.index) for pack in self._storage.store.inline(request.packs)),
+                    deadline_at + self._env.config.prepare_timeout_s,
                     message.after,
                     message.judged_head,
                     message.listed,
@@ -69,16 +72,16 @@ class DelegatedWrites:
 
     async def _prepare(self, sender: NodeId, message: Delegate) -> str:
         """Catch up to the version at which the request was validated, and fetch its objects. Return "" or an error message."""
-        context, request, version = self._context, message.request, message.committed.version
+        request, version = message.request, message.committed.version
         replica = await self._registry.get(message.repository)
         replica.catch_up(version, (sender,), message.committed)
-        if not await replica.wait_applied(version, context.config.read_timeout_s) or replica.aside or not replica.votes:
+        if not await replica.wait_applied(version, self._env.config.read_timeout_s) or replica.aside or not replica.votes:
             return str(replica.aside or "is behind, or is not a voter")
         if problem := self._disk.refuses(message.repository, message.kind):
             return problem
-        for file in await context.store.files.lacking(
+        for file in await self._storage.store.files.lacking(
             [each for each in (request.lfs.adds if request.lfs else ()) if not each.upload]
         ):
-            if problem := await context.files.fetch(file, (sender,)):
+            if problem := await self._files.fetch(file, (sender,)):
                 return problem
         return await replica.packs.stage(request.packs, (sender,), message.packs)

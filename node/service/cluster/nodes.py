@@ -1,15 +1,17 @@
 """Adds, changes and removes nodes for operators. All checks precede the first write, so a refused request changes nothing."""
 
 import asyncio
-from collections.abc import Callable, Mapping
+from collections.abc import Awaitable, Callable, Mapping
+from dataclasses import dataclass
 from functools import partial
+from typing import Literal
 
 from msgspec.structs import replace
 
 from node.access.records import REGISTER, RecordRefused
 from node.catalog import node_edits as edits
 from node.catalog.node_edits import NodeChangeRefused
-from node.catalog.nodes import Invitation, NodeList, NodeRecord
+from node.catalog.nodes import UNNAMED_HOME, Invitation, NodeList, NodeRecord
 from node.catalog.references import reference_in
 from node.config import Config, Member, plain
 from node.crypto.invitations import InvitationText, JoinRequest
@@ -17,12 +19,13 @@ from node.crypto.keys import read_public
 from node.membership.node_list import NodeListKeeper
 from node.membership.welcome import welcome
 from node.ports.errors import TransportError
-from node.ports.nodes import ClusterReport, NodeReport, NodeUpdate, PlacementUpdate, Probe
 from node.protocol.levels import too_low
 from node.protocol.messages import Pong
 from node.protocol.model.ids import NodeId, RepoId
 from node.protocol.recovery.epochs import MemberState
-from node.replica.context import Context
+from node.replica.parts import ClusterView, Environment, Storage
+from node.replica.transfer.moves import Transfers
+from node.service.admin.lists import ListWriter
 from node.service.cluster.status import NodeStatus
 from node.service.disk import Disk
 
@@ -32,31 +35,100 @@ SKEW_S_MAX = 60
 PAGE = 1000
 
 Edit = Callable[[NodeList], NodeList]
+Probe = Callable[[NodeId, NodeRecord], Awaitable[Pong]]
+"""Sends one empty heartbeat to an address and key that are not listed yet. Raises ``TransportError``."""
+
+
+@dataclass(frozen=True, slots=True)
+class NodeReport:
+    """One member. What only the node itself knows is ``None`` if it is unreachable."""
+
+    node: NodeId
+    record: NodeRecord
+    reachable: bool
+    free_bytes: int | None
+    repositories: int | None
+    incoming: int
+    outgoing: int | None
+    problem: str
+    read_replicas: int | None = None
+    behind_s: float | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class ClusterReport:
+    """The state of all members."""
+
+    version: int
+    replicas: int | None
+    nodes: tuple[NodeReport, ...]
+    invited: tuple[NodeId, ...]
+    under_replicated: int
+    settled: bool
+    """Whether all reachable nodes have examined this version of the list, and have nothing left to move."""
+    home: str = UNNAMED_HOME
+    read_replicas: int = 1
+
+
+@dataclass(frozen=True, slots=True)
+class NodeUpdate:
+    """Changes to one node's record. A field that is ``None`` stays unchanged."""
+
+    url: str | None = None
+    public_key: str | None = None
+    zone: str | None = None
+    weight: float | None = None
+    draining: bool | None = None
+    region: str | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class PlacementUpdate:
+    """Changes to the placement settings. A field that is ``None`` stays unchanged."""
+
+    replicas: int | Literal["all"] | None = None
+    read_replicas: int | None = None
+    home: str | None = None
 
 
 class NodeService:
-    """Implements ``ports.NodeAdministration``."""
+    """Backs ``gitquorum node``. Changes are safe to repeat. They raise ``NodeChangeRefused`` or ``RecordRefused`` if nothing
+    was changed, and ``NodeError`` if ``gitquorum/access`` cannot be read or written. ``actor`` is recorded in its history."""
 
-    def __init__(self, context: Context, keeper: NodeListKeeper, disk: Disk, status: NodeStatus, probe: Probe) -> None:
-        self._context = context
-        self._config = context.config
-        self._nodes = context.nodes
+    def __init__(
+        self,
+        env: Environment,
+        storage: Storage,
+        cluster: ClusterView,
+        transfers: Transfers,
+        writer: ListWriter,
+        keeper: NodeListKeeper,
+        disk: Disk,
+        status: NodeStatus,
+        probe: Probe,
+    ) -> None:
+        self._signer, self._storage, self._cluster, self._transfers = env.signer, storage, cluster, transfers
+        self._config = env.config
+        self._nodes = cluster.nodes
+        self._writer = writer
         self._keeper = keeper
         self._disk = disk
         self._status = status
         self._probe = probe
 
     def report(self) -> ClusterReport:
-        heard = self._context.peers.heartbeats.heard
+        """Returns a report based on the last heartbeats."""
+        heard = self._cluster.peers.heartbeats.heard
         return self._report({node: pong for node, pong in self._keeper.pongs.items() if node in heard})
 
     async def survey(self) -> ClusterReport:
+        """Queries every member now."""
         return self._report(await self._keeper.survey())
 
     def _report(self, pongs: Mapping[NodeId, Pong]) -> ClusterReport:
         nodes, me = self._nodes, self._config.me
         free = {node: pong.free_bytes for node, pong in pongs.items()} | {me: self._disk.free_bytes}
-        told = {node: pong.progress for node, pong in pongs.items()} | {me: self._context.transfers.progress}
+        told = {node: pong.progress for node, pong in pongs.items()} | {me: self._transfers.progress}
         behind = {node: pong.behind_s or 0.0 for node, pong in pongs.items()} | {me: self._status.behind_s}
         progress = {node: each for node, each in told.items() if each and each.version}
         reports = tuple(
@@ -68,7 +140,7 @@ class NodeService:
                 progress[node].voting if node in progress else None,
                 sum(each.incoming.get(node, 0) for each in progress.values()),
                 progress[node].outgoing if node in progress else None,
-                (self._context.fence.refusal if node == me else self._keeper.obstacle(node, pongs))
+                (self._storage.fence.refusal if node == me else self._keeper.obstacle(node, pongs))
                 or (progress[node].problem if node in progress else ""),
                 progress[node].read_replicas if node in progress else None,
                 behind.get(node),
@@ -89,9 +161,11 @@ class NodeService:
     # ------------------------------------------------------------ new nodes
 
     def check_region(self, region: str) -> None:
+        """Raises ``RecordRefused`` if the name is probably mistyped."""
         edits.check_known(self._nodes.current, region, "; to create a new one, add --new-region")
 
     async def add(self, actor: str, node: NodeId, record: NodeRecord) -> None:
+        """Lists a running node as joining. It becomes active by itself."""
         await self._begin()
         record = self._checked(node, record)
         edit = partial(edits.add, node=node, record=record)
@@ -105,6 +179,7 @@ class NodeService:
         await self._change(actor, edit)
 
     async def invite(self, actor: str, node: NodeId, record: NodeRecord) -> tuple[str, int]:
+        """Returns the invitation, and its expiry time in seconds since 1970."""
         if self._config.access == "open":
             raise NodeChangeRefused('with access = "open", invitations would give anyone the shared keys: use --key instead')
         await self._begin()
@@ -116,6 +191,7 @@ class NodeService:
         return text.encode(), invitation.expires_at_s
 
     async def join(self, request: JoinRequest) -> bytes:
+        """Redeems an invitation. Returns a sealed ``Welcome``."""
         node = NodeId(request.node_id)
 
         def redeem(nodes: NodeList) -> NodeList:
@@ -128,7 +204,7 @@ class NodeService:
         self._check_machine(node, request.supported_level, request.at_ms)
         records = {peer: self._nodes.records[peer] for peer in self._nodes.current.having("active", "draining", "gone")}
         members = [_member(*each) for each in (records | {node: own}).items()]
-        sealed = (await asyncio.to_thread(welcome, self._config, members)).seal(request, self._context.signer.sign)
+        sealed = (await asyncio.to_thread(welcome, self._config, members)).seal(request, self._signer.sign)
         await self._keeper.change(f"operator/{node}", redeem)
         return sealed
 
@@ -141,7 +217,7 @@ class NodeService:
             )
 
     def _check_machine(self, node: NodeId, supported_level: int, at_ms: int) -> None:
-        if supported_level < (level := self._context.journal.levels.current.prepared):
+        if supported_level < (level := self._storage.journal.levels.current.prepared):
             raise NodeChangeRefused(f"{node} runs a version that is too old for cluster level {level}: upgrade it")
         if (skew_s := abs(at_ms // 1000 - self._now_s)) > SKEW_S_MAX:
             raise NodeChangeRefused(f"the clock of {node} differs from the cluster's by {skew_s:,} s: correct it")
@@ -232,16 +308,16 @@ class NodeService:
         advice = "follow the moves with: gitquorum node list --watch, and if they stop, run: gitquorum doctor"
         if (pong := (await self._keeper.survey()).get(node)) is not None and pong.progress and pong.progress.copies:
             raise NodeChangeRefused(f"{node} still stores repositories ({pong.progress.copies:,}); {advice}")
-        catalog, after = self._context.catalog, ""
+        catalog, after = self._cluster.catalog, ""
         await self._check_not_voting(node, [REGISTER.key], advice)
         while ids := catalog.ids(after, PAGE):
             await self._check_not_voting(node, [each for each in ids if not catalog.is_abandoned(each)], advice)
             after = ids[-1]
 
     async def _check_not_voting(self, node: NodeId, repositories: list[RepoId], advice: str) -> None:
-        found = await self._context.locator.find_all(repositories, fresh=True)  # a majority must have the handover (P8)
+        found = await self._cluster.locator.find_all(repositories, fresh=True)  # a majority must have the handover (P8)
         for repository in repositories:
-            name, location = reference_in(self._context.catalog.lists, repository), found.get(repository)
+            name, location = reference_in(self._cluster.catalog.lists, repository), found.get(repository)
             if location is None:
                 raise NodeChangeRefused(
                     f"too few voters of {name} answer, and {node} may be one of them; try again, or if they are lost "
@@ -253,7 +329,7 @@ class NodeService:
     # ------------------------------------------------------------ writing
 
     async def _begin(self) -> None:
-        if (active := self._context.journal.levels.current.active) < LEVEL:
+        if (active := self._storage.journal.levels.current.active) < LEVEL:
             raise NodeChangeRefused(too_low("changing nodes", LEVEL, active))
         if self._config.quorum.isdecimal():
             raise NodeChangeRefused('a numeric quorum fits only one number of voters: set quorum = "majority" or "all" first')
@@ -265,7 +341,7 @@ class NodeService:
             for peer, pong in (await self._keeper.survey()).items():
                 if pong.members != self._nodes.members:
                     raise NodeChangeRefused(f"{peer} and {self._config.me} list different members: fix their node.toml first")
-        await self._context.catalog.enable(actor)
+        await self._writer.enable(actor)
         await self._keeper.change(actor, edit)
 
     @property
@@ -274,7 +350,7 @@ class NodeService:
 
     @property
     def _now_s(self) -> int:
-        return self._context.peers.heartbeats.wall_ms() // 1000
+        return self._cluster.peers.heartbeats.wall_ms() // 1000
 
 
 def _member(node: NodeId, record: NodeRecord) -> Member:

@@ -1,4 +1,4 @@
-"""Implements ``ports.Overview``. The work is done on demand: each view reads the list of changes from the journal.
+"""The data for the cluster's overview page, from this node alone. Each view reads the journal; the caller checks rights.
 
 The push path only notes ids and times on the node that took a push (``replica/transactions/recorder.py``). A voter does
 nothing.
@@ -6,22 +6,22 @@ nothing.
 
 from collections import deque
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from functools import cache
 from statistics import median
 
 from node.access.records import REGISTER
 from node.catalog.references import reference_in
+from node.catalog.repositories import Event
 from node.common.bounded_dict import BoundedDict
 from node.maintenance.housekeeping.usage import Usage
-from node.ports.journal import Committed, TransactionRecord
-from node.ports.overview import Activity, Push
+from node.ports.journal import Committed, Journal, TransactionRecord
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.messages import HistoryEntry
-from node.protocol.model.change import LFS, MAINTENANCE, Change, ChangeKind
-from node.protocol.model.ids import Digest, NodeId, RepoId
+from node.protocol.model.change import LFS, MAINTENANCE, Change, ChangeKind, RefUpdate, Request
+from node.protocol.model.ids import Digest, NodeId, RefName, RepoId, TxnId
 from node.protocol.model.quorum import VoterSet
-from node.replica.context import Context
+from node.replica.parts import ClusterView, Environment, NodeActivity
 from node.replica.registry import Registry
 from node.replica.transactions.lookup import Records
 from node.service.disk import Disk
@@ -35,14 +35,77 @@ MINUTE_MS = 60_000
 PAUSE_S_MIN, PAUSE_S_MAX = 2, 30
 REFRESHES_PER_S = 10
 """The target rate of page refreshes. With more viewers, each waits longer between refreshes."""
+UPDATES_KEPT = 3
+
+
+@dataclass(frozen=True, slots=True)
+class Push:
+    """One request, as a line in a list."""
+
+    txn: TxnId
+    repository: RepoId
+    name: str
+    kind: ChangeKind
+    actor: str
+    node: NodeId
+    at_ms: int
+    outcome: OutcomeKind = OutcomeKind.COMMITTED
+    version: int | None = None
+    updates: tuple[RefUpdate, ...] = ()
+    """The first few of ``update_count``."""
+    update_count: int = 0
+    head: RefName | None = None
+    reason: str = ""
+    took_ms: float | None = None
+    """The duration, which only the node that received the request knows."""
+    label: str = ""
+    """What a label records, in words."""
+
+    @classmethod
+    def of(cls, name: str, change: Change, request: Request, updates_max: int = UPDATES_KEPT) -> "Push":
+        return cls(
+            request.txn,
+            change.repository,
+            name,
+            change.kind,
+            request.actor,
+            request.node,
+            request.at_ms,
+            version=change.base.version + 1,
+            updates=request.updates[:updates_max],
+            update_count=request.update_count,
+            head=request.head,
+            label=str(Event.of(request.label.text)) if request.label else "",
+        )
+
+
+@dataclass(frozen=True, slots=True)
+class Activity:
+    """Recent activity. The figures cover all repositories, including those that ``pushes`` leaves out."""
+
+    pushes: Sequence[Push]
+    """Recent pushes, newest first."""
+    changes_per_minute: int
+    median_ms: float | None
+    """The median duration of the pushes that this node received in the last minute."""
 
 
 class NodeOverview:
     """Provides one node's overview. Heartbeats fill ``free_bytes``."""
 
-    def __init__(self, context: Context, registry: Registry, records: Records, disk: Disk, usage: Usage) -> None:
+    def __init__(
+        self,
+        env: Environment,
+        journal: Journal,
+        cluster: ClusterView,
+        activity: NodeActivity,
+        registry: Registry,
+        records: Records,
+        disk: Disk,
+        usage: Usage,
+    ) -> None:
         self.free_bytes: dict[NodeId, int | None] = {}
-        self._context = context
+        self._env, self._journal, self._cluster, self._activity = env, journal, cluster, activity
         self._registry = registry
         self._records = records
         self._disk = disk
@@ -53,27 +116,32 @@ class NodeOverview:
 
     @property
     def heard(self) -> Sequence[NodeId]:
-        return self._context.peers.heartbeats.heard
+        """The peers that answer heartbeats, even if they cannot vote."""
+        return self._cluster.peers.heartbeats.heard
 
     def disks(self) -> Mapping[NodeId, int | None]:
-        return {**self.free_bytes, self._context.config.me: self._disk.free_bytes}
+        """Returns the free bytes that each node last reported."""
+        return {**self.free_bytes, self._env.config.me: self._disk.free_bytes}
 
     def alarms(self) -> Sequence[tuple[str, str]]:
-        lists = self._context.catalog.lists
-        return [(reference_in(lists, repository), reason) for repository, reason in self._context.alarms.newest_first()]
+        """Returns (the repository's name in messages, reason) for each alarm, newest first."""
+        lists = self._cluster.catalog.lists
+        return [(reference_in(lists, repository), reason) for repository, reason in self._activity.alarms.newest_first()]
 
     def largest(self) -> Mapping[str, int] | None:
+        """Returns the bytes on this node by repository, or ``None`` until the first count has finished."""
         sizes = self._usage.sizes()
         return None if sizes is None else sizes.largest
 
     def pause_s(self) -> int:
         """Returns the refresh interval. Each viewer refreshes once per interval, so recent requests give their number."""
-        self._refreshes.append(now := self._context.clock.now())
+        self._refreshes.append(now := self._env.clock.now())
         viewers = sum(now - at < self._pause_s for at in self._refreshes)
         self._pause_s = max(PAUSE_S_MIN, -(-viewers // REFRESHES_PER_S))
         return self._pause_s
 
     async def flaw(self, entry: HistoryEntry) -> str | None:
+        """Why its certificate does not prove it, or ``None`` if it does."""
         change, certificate = entry.change, entry.certificate
         if certificate is None:
             return "this node has no signatures for it, because it learned of it from a later change"
@@ -81,14 +149,14 @@ class NodeOverview:
             return "the signatures are for another change"
         if (voters := await self._deciders(change, certificate.voters)) is None:
             return "its voters were replaced long ago; gitquorum audit checks it"
-        return certificate.flaw(voters, self._context.signer.verify_history)
+        return certificate.flaw(voters, self._env.signer.verify_history)
 
     async def _deciders(self, change: Change, digest: Digest) -> VoterSet | None:
         """Returns the voters that decided a change: the current ones, or those that the next handover replaced (P12)."""
         present, since = (await self._registry.get(change.repository)).voters, change.base.version
         if present.digest == digest or not present.number:
             return present
-        history = self._context.journal.history
+        history = self._journal.history
         while since < change.base.version + CHANGES_MAX and (page := await history(change.repository, since, KEPT_MAX)):
             for entry in page:
                 if entry.change.kind is ChangeKind.HANDOVER:
@@ -97,8 +165,10 @@ class NodeOverview:
         return None
 
     async def activity(self, shown: Callable[[RepoId], bool], count: int, *, earlier: bool) -> Activity:
+        """Returns at most ``count`` of the latest changes and of this node's refusals. ``earlier`` is as in
+        ``Inspector.history``. Raises ``NodeError``."""
         self._registry.check()
-        changes = await self._context.journal.recent(CHANGES_MAX)
+        changes = await self._journal.recent(CHANGES_MAX)
         listed = cache(lambda repository: repository != REGISTER.key and shown(repository))
         pushes = await self._committed([each for each in changes if listed(each.repository)], count, earlier)
         names = {each.repository: each.name for each in changes}  # a record has the name in lower case
@@ -106,10 +176,10 @@ class NodeOverview:
             replace(each, name=names.get(each.repository, each.name)) for each in await self._refused(listed, count, earlier)
         )
         pushes.sort(key=lambda push: push.at_ms, reverse=True)
-        taken, now_ms = self._context.transactions.recent_commits, self._context.clock.wall_ms()
+        taken, now_ms = self._activity.transactions.recent_commits, self._env.clock.wall_ms()
         took_ms = {txn: sum(phases_ms.values()) for txn, _, phases_ms in taken}
         lately_ms = [took_ms[txn] for txn, at_ms, _ in taken if now_ms - at_ms < MINUTE_MS]
-        name_of = self._context.catalog.lists.name_of
+        name_of = self._cluster.catalog.lists.name_of
         timed = [
             replace(push, name=name_of(push.repository, push.name), took_ms=took_ms.get(push.txn, push.took_ms))
             for push in pushes[:count]
@@ -124,7 +194,7 @@ class NodeOverview:
         return found
 
     async def _read(self, row: Committed) -> list[Push]:
-        entries = await self._context.journal.history(row.repository, row.version - 1, 1)
+        entries = await self._journal.history(row.repository, row.version - 1, 1)
         self._kept[row] = pushes = [
             Push.of(row.name, each.change, request)
             for each in entries
@@ -135,10 +205,10 @@ class NodeOverview:
 
     async def _refused(self, shown: Callable[[RepoId], bool], count: int, earlier: bool) -> list[Push]:
         """Returns the pushes that did not commit. Their records are reread, since an unknown outcome may be settled by now."""
-        ours = [txn for txn, key in reversed(self._context.transactions.refused) if shown(key)]
+        ours = [txn for txn, key in reversed(self._activity.transactions.refused) if shown(key)]
         found = []
         for txn in ours[:count]:
-            record = await self._context.journal.transaction(txn)
+            record = await self._journal.transaction(txn)
             if record is None or record.outcome is OutcomeKind.COMMITTED:
                 continue
             if earlier or await self._records.follows(record, await self._deleted_at(record.repository)):

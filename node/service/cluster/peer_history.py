@@ -8,6 +8,7 @@ import structlog
 
 from node.access.records import REGISTER
 from node.common.bounded_dict import BoundedDict
+from node.config import Config
 from node.ports.errors import HistorySkipped, NodeError
 from node.ports.journal import Held
 from node.protocol.messages import (
@@ -29,7 +30,7 @@ from node.protocol.model.ids import ORIGIN, NodeId, RepoId
 from node.protocol.model.register import Register
 from node.protocol.recovery.snapshot import PACKS_MAX, Snapshot, is_shorter
 from node.protocol.repack import size_of
-from node.replica.context import Context
+from node.replica.parts import ClusterView, Storage
 from node.replica.registry import Registry
 
 CATCH_UP_S = 0.5
@@ -43,8 +44,8 @@ log = structlog.get_logger()
 class PeerHistory:
     """Serves history and snapshots to peers. A replica that is set aside serves neither, since its history may be damaged."""
 
-    def __init__(self, context: Context, registry: Registry) -> None:
-        self._context = context
+    def __init__(self, config: Config, storage: Storage, cluster: ClusterView, registry: Registry) -> None:
+        self._config, self._storage, self._cluster = config, storage, cluster
         self._registry = registry
         self._being_read = BoundedDict[tuple[NodeId, RepoId], Snapshot](SNAPSHOTS_MAX)
 
@@ -58,9 +59,9 @@ class PeerHistory:
     async def summaries(self, sender: NodeId, since: int, limit: int) -> SummaryPage:
         """Return summaries of the repositories that the sender should have. Every node follows ``gitquorum/access``."""
         self._registry.check()
-        journal = self._context.journal
+        journal = self._storage.journal
         sequence, page = await journal.changed(since, limit)
-        if self._context.nodes.listed:
+        if self._cluster.nodes.listed:
             page = [each for each in page if self._follows(sender, each)]
         summaries = tuple(Summary(each.repository, each.position) for each in page if each.position.version)
         return SummaryPage(journal.identity.journal, sequence, summaries)
@@ -68,8 +69,8 @@ class PeerHistory:
     def _follows(self, node: NodeId, held: Held) -> bool:
         if held.repository == REGISTER.key or (held.voters and node in held.voters.nodes):
             return True
-        voting = held.voters is not None and self._context.config.me in held.voters.nodes
-        return voting and node in self._context.catalog.read_replicas(held.repository)
+        voting = held.voters is not None and self._config.me in held.voters.nodes
+        return voting and node in self._cluster.catalog.read_replicas(held.repository)
 
     async def history(self, question: History) -> HistoryPage:
         repository = question.repository
@@ -80,7 +81,7 @@ class PeerHistory:
         far = question.to_catch_up and is_shorter(register, question.since) and await self._has_proof(register)
         entries: tuple[HistoryEntry, ...] = ()
         with suppress(HistorySkipped):  # the peer takes a snapshot, or asks another node
-            entries = await self._context.journal.history(repository, question.since, 1 if far else question.limit)
+            entries = await self._storage.journal.history(repository, question.since, 1 if far else question.limit)
         needed = (entry.change for entry in entries if entry.change.position.version > register.deleted_at_version)
         wanted = [pack for change in needed for pack in change.packs] if question.with_packs and not far else []
         packs = await self._inline_packs(register, wanted)
@@ -90,7 +91,7 @@ class PeerHistory:
 
     async def _has_proof(self, register: Register) -> bool:
         """Whether the last change can prove a snapshot. Changes from release c5eb477 cannot, because they have no ``value``."""
-        entries = await self._context.journal.history(register.repository, register.position.version - 1, 1)
+        entries = await self._storage.journal.history(register.repository, register.position.version - 1, 1)
         return bool(entries and entries[0].change.value)
 
     async def snapshot(self, sender: NodeId, question: SnapshotWanted) -> SnapshotPage:
@@ -111,7 +112,7 @@ class PeerHistory:
         register = replica.register
         if replica.aside or register.position.version <= question.since:
             return None
-        entries = await self._context.journal.history(question.repository, register.position.version - 1, 1)
+        entries = await self._storage.journal.history(question.repository, register.position.version - 1, 1)
         return Snapshot(register, entries[0]) if entries and entries[0].change.value else None
 
     async def _inline_packs(self, register: Register, packs: Iterable[PackRef]) -> tuple[InlinePack, ...]:
@@ -124,10 +125,10 @@ class PeerHistory:
                 chosen.append(pack)
                 left -= size
         try:
-            return await self._context.store.reader.read_small(register.name, chosen) if chosen else ()
+            return await self._storage.store.reader.read_small(register.name, chosen) if chosen else ()
         except NodeError as error:
             log.info("small packs not included", repository=register.repository, error=str(error))
-            self._context.damage_signs.add(register, str(error))
+            self._storage.damage_signs.add(register, str(error))
             return ()
 
 

@@ -58,8 +58,8 @@ from node.protocol.model.ids import NodeId, RepoId
 from node.protocol.model.register import Register
 from node.protocol.repack import size_of
 from node.protocol.unset import UNSET, Unset
-from node.replica.context import Context
 from node.replica.host import ReplicaHost
+from node.replica.parts import ClusterView, Environment, NodeActivity, Storage
 from node.replica.registry import Registry
 from node.replica.transactions.lookup import Records
 from node.replica.transfer.distribute import Distributor
@@ -82,7 +82,10 @@ class PeerService:
 
     def __init__(
         self,
-        context: Context,
+        env: Environment,
+        storage: Storage,
+        cluster: ClusterView,
+        activity: NodeActivity,
         disk: Disk,
         registry: Registry,
         records: Records,
@@ -99,27 +102,27 @@ class PeerService:
         host_keys: HostKeys | None,
     ) -> None:
         self._host_keys = host_keys
-        self._config = context.config
-        self._clock = context.clock
-        self._journal = context.journal
-        self._store = context.store
-        self._peers = context.peers
-        self._damage_signs = context.damage_signs
+        self._config = env.config
+        self._clock = env.clock
+        self._journal = storage.journal
+        self._store = storage.store
+        self._peers = cluster.peers
+        self._damage_signs = storage.damage_signs
         self._disk = disk
         self._registry = registry
         self._records = records
-        self._directory = Directory(context, registry)
-        self._history = PeerHistory(context, registry)
+        self._directory = Directory(env, storage, cluster, registry)
+        self._history = PeerHistory(env.config, storage, cluster, registry)
         self._copies = copies
         self._read_replicas = read_replicas
         self._status = status
-        self._delegated = DelegatedWrites(context, registry, disk, tasks)
+        self._delegated = DelegatedWrites(env, storage, activity.files, registry, disk, tasks)
         self._distributor = distributor
         self._relays = relays
-        self._context = context
+        self._storage, self._cluster, self._activity = storage, cluster, activity
         self._packing = packing
         self._membership = membership
-        self._rejoins = RejoinSource(context, registry)
+        self._rejoins = RejoinSource(storage, cluster, registry)
         self._anti_entropy = anti_entropy
         self._hooks = hooks
         self._tasks = tasks
@@ -130,8 +133,8 @@ class PeerService:
         """Handle a claim, prepare, abort or commit. No task is needed if the repository is in memory."""
         if (replica := self._registry.at_hand(message.repository)) is not None:
             self._pass_on(replica, sender, number, message)
-        elif self._context.fence.unrestored(message.repository):
-            self._context.fence.hasten(message.repository)
+        elif self._storage.fence.unrestored(message.repository):
+            self._storage.fence.hasten(message.repository)
             self._peers.outbox.refuse(sender, number, message, UNRESTORED)
         else:
             self._tasks.spawn(self._load_for(sender, number, message))
@@ -166,7 +169,7 @@ class PeerService:
         match message:
             case Ping():
                 return await self._with_changes(await self._pong(sender, message), sender, message.since)
-            case Query(repository) if self._context.fence.unrestored(repository):
+            case Query(repository) if self._storage.fence.unrestored(repository):
                 return self._rejoins.abstain(repository)
             case Query():
                 return await self._history.status(sender, message)
@@ -189,10 +192,10 @@ class PeerService:
                 return await self._stage(sender, message)
             case StageFile(repository):
                 self._registry.check()
-                problem = self._disk.failed or await self._context.files.follow(sender, message)
+                problem = self._disk.failed or await self._activity.files.follow(sender, message)
                 return Staged(repository, not problem, problem)
             case Uploads(prefix):
-                return await in_bucket.named(self._context, prefix)
+                return await in_bucket.named(self._config, self._storage, self._cluster.nodes, prefix)
             case Locate() | Latest():
                 return await self._directory.answer(message)
             case Transaction(txn):
@@ -242,14 +245,14 @@ class PeerService:
             members=mine.members,
             nodes_version=mine.nodes_version,
             nodes=mine.nodes,
-            progress=self._context.transfers.progress if mine.nodes_version else None,
+            progress=self._activity.transfers.progress if mine.nodes_version else None,
             unheard=tuple(sorted(self._peers.others.difference(self._peers.heartbeats.heard))),
-            outposts=self._context.outposts.outgoing_reports or UNSET,
+            outposts=self._cluster.outposts.outgoing_reports or UNSET,
             at_ms=self._clock.wall_ms(),
             version=VERSION,
             http_fallback=self._peers.router.has_fallback,
             free_bytes=self._disk.free_bytes,
-            behind_s=self._status.behind_s if len(self._context.nodes.regions) > 1 else UNSET,
+            behind_s=self._status.behind_s if len(self._cluster.nodes.regions) > 1 else UNSET,
             host_keys=self._host_keys.fingerprints if self._host_keys else (),
             voucher=self._membership.vouchers.issue(sender),
         )

@@ -1,5 +1,8 @@
 """This node's status: for /health, ``gitquorum status``, and readiness checks."""
 
+from dataclasses import dataclass
+from typing import Literal
+
 from node.access.records import REGISTER
 from node.common.tasks import Supervisor
 from node.crypto.host_keys import HostKeys
@@ -11,12 +14,91 @@ from node.maintenance.repair.lfs_reconciler import LfsReconciler
 from node.maintenance.repair.scrub import Scrub
 from node.membership.membership import Membership
 from node.peers.clocks import clock_skew_s
+from node.peers.heartbeats import PeerState
 from node.ports.large_files import Bucket
-from node.ports.service import NodeState, SshState
+from node.protocol.levels import FINAL, Levels
+from node.protocol.model.ids import NodeId
 from node.protocol.model.quorum import VoterSet
-from node.replica.context import Context
+from node.replica.parts import ClusterView, Environment, NodeActivity, Storage
 from node.service.access.authorizer import Access
 from node.service.disk import Disk
+
+
+@dataclass(frozen=True, slots=True)
+class NodeState:
+    """The node's state, as /health and ``status`` show it."""
+
+    node: NodeId
+    cluster: str
+    incarnation: int
+    quorum: int
+    voters: tuple[NodeId, ...]
+    peers: tuple[PeerState, ...]
+    transport: str
+    transport_up: bool
+    transport_detail: str
+    ready: bool
+    """Whether the node has replayed its journal, removed leftovers, and is serving."""
+    write_ready: bool
+    """Whether a quorum is reachable."""
+    problem: str = ""
+    """Why the node is not ready, in one line."""
+    failed: bool = False
+    """The disk has failed: this node neither votes nor learns until it is restarted."""
+    standing: Literal["member", "new", "starting", "rejoining", "stopped"] = "member"
+    """The node's membership state (R4)."""
+    standing_reason: str = ""
+    standing_since_ms: int = 0
+    """When the standing began, by this node's clock, or 0 if unknown."""
+    waits_for: str = ""
+    """What the node waits for, if it is not a member."""
+    last_repair: str = ""
+    """The latest damage that was repaired, and when, in one line."""
+    maintenance: str = ""
+    """What repacking has done and saved since the start, in one line."""
+    hook_key: str = ""
+    """The fingerprint of the webhook key, or empty without ``hook_targets``."""
+    hook_targets: tuple[str, ...] = ()
+    open_to_network: bool = False
+    ssh: Literal["off", "open", "closed"] = "off"
+    host_keys: tuple[str, ...] = ()
+    """SSH's public keys, as ``known_hosts`` has them."""
+    clock_skew_s: float = 0.0
+    history_whole: bool = True
+    """``False`` until the history that snapshots have skipped is on this node's disk (K10)."""
+    repositories: int | None = None
+    """The number of repositories that this node votes on, or ``None`` if they are not counted."""
+    without_quorum: int = 0
+    unrestored: int = 0
+    """Repositories that it has yet to restore after rejoining."""
+    lfs_missing: int | None = 0
+    """The number of large files that are not on this node's disk yet, or ``None`` until it has counted them (L6)."""
+    lfs_store: str = ""
+    """The bucket; empty without one."""
+    lfs_store_problem: str = ""
+    """Why the bucket does not work, as of its last check."""
+    on_fallback: tuple[NodeId, ...] = ()
+    """Peers that get messages over HTTP, because they or this node have lost the broker."""
+    levels: Levels = FINAL
+    region: str = ""
+    """The node's region, or empty if the cluster has only one."""
+    read_replicas: int = 0
+    behind_s: float = 0.0
+    cluster_id: str = ""
+    """The cluster ID, which is empty until the node belongs to a cluster."""
+    other_clusters: tuple[tuple[NodeId, str], ...] = ()
+    """The peers that belong to another cluster, with that cluster's ID."""
+    stopping: bool = False
+    """Whether the node is shutting down. It still votes and answers, but load balancers should stop using it."""
+
+
+@dataclass(frozen=True, slots=True)
+class SshState:
+    """The state of the SSH port."""
+
+    word: Literal["off", "open", "closed"] = "off"
+    problem: str = ""
+    """What an operator has to repair."""
 
 
 class NodeStatus:
@@ -24,7 +106,10 @@ class NodeStatus:
 
     def __init__(
         self,
-        context: Context,
+        env: Environment,
+        storage: Storage,
+        cluster: ClusterView,
+        activity: NodeActivity,
         membership: Membership,
         disk: Disk,
         scrub: Scrub,
@@ -48,7 +133,7 @@ class NodeStatus:
         self._bucket = bucket
         self._backfill = backfill
         self._lag_detector = lag_detector
-        self._context = context
+        self._env, self._storage, self._cluster, self._activity = env, storage, cluster, activity
         self._membership = membership
         self._disk = disk
         self._scrub = scrub
@@ -58,7 +143,7 @@ class NodeStatus:
 
     def ready(self, role: str) -> bool:
         """Whether this node serves (``read``), or has a reachable quorum as well (``write``)."""
-        serves = self.started and not self._context.fence.refusal and not self._disk.failed
+        serves = self.started and not self._storage.fence.refusal and not self._disk.failed
         return serves and (role == "read" or (self._in_reach >= self._quorum and not self._disk.short))
 
     def accepts_clients(self, role: str) -> bool:
@@ -67,38 +152,41 @@ class NodeStatus:
 
     def passes_probe(self, role: str) -> bool:
         """The result for /readyz. Rolling disk replacements wait for it, so every repository must also be restored."""
-        return self.accepts_clients(role) and not self._context.fence.restoring and not self.stopping
+        return self.accepts_clients(role) and not self._storage.fence.restoring and not self.stopping
 
     @property
     def behind_s(self) -> float:
         """An upper bound on the age of this node's data, in seconds. It is 0 while the node keeps up with its peers."""
-        behind_s = self._lag_detector.stale_s(self._context.transfers.followed_regions) if self.ready("read") else 0
-        return round(behind_s, 3) if behind_s >= self._context.config.suspect_after_s else 0
+        behind_s = self._lag_detector.stale_s(self._activity.transfers.followed_regions) if self.ready("read") else 0
+        return round(behind_s, 3) if behind_s >= self._env.config.suspect_after_s else 0
 
     @property
     def _in_reach(self) -> int:
-        context = self._context
-        return len(((context.peers.others - context.peers.suspected) | {context.config.me}).intersection(self._voters.nodes))
+        return len(
+            ((self._cluster.peers.others - self._cluster.peers.suspected) | {self._env.config.me}).intersection(
+                self._voters.nodes
+            )
+        )
 
     @property
     def _partial(self) -> bool:
-        return self._context.nodes.copies < len(self._context.nodes.members)
+        return self._cluster.nodes.copies < len(self._cluster.nodes.members)
 
     @property
     def _voters(self) -> VoterSet:
         """The voters that determine readiness. With more nodes than copies, no quorum covers all repositories, so it uses the
         voters of the access records, which every request needs."""
-        nodes = self._context.nodes
+        nodes = self._cluster.nodes
         return (self._access.voters or VoterSet.of(nodes.place(REGISTER.key))) if self._partial else VoterSet.of(nodes.members)
 
     @property
     def _quorum(self) -> int:
-        return self._voters.majority if self._partial else self._voters.quorum(self._context.config.quorum)
+        return self._voters.majority if self._partial else self._voters.quorum(self._env.config.quorum)
 
     def state(self) -> NodeState:
-        context, disk = self._context, self._disk
-        config, identity, peers = context.config, context.journal.identity, context.peers
-        view, progress = self._membership.view(), context.transfers.progress
+        disk = self._disk
+        config, identity, peers = self._env.config, self._storage.journal.identity, self._cluster.peers
+        view, progress = self._membership.view(), self._activity.transfers.progress
         write_ready = self.ready("write")
         return NodeState(
             config.me,
@@ -119,41 +207,41 @@ class NodeStatus:
             view.since_ms,
             view.waits_for,
             self._scrub.last_repair,
-            maintenance=context.report.maintenance,
+            maintenance=self._activity.report.maintenance,
             hook_key=self._delivery.key_fingerprint,
             hook_targets=config.hook_targets,
             open_to_network=config.access == "open" and not config.is_local,
             ssh=self.ssh.word,
             host_keys=self._host_keys.public if self._host_keys else (),
-            levels=context.journal.levels.current,
+            levels=self._storage.journal.levels.current,
             repositories=progress.voting if progress.version else None,
             without_quorum=progress.without_quorum,
-            unrestored=context.fence.restoring,
+            unrestored=self._storage.fence.restoring,
             history_whole=self._backfill.complete,
-            clock_skew_s=clock_skew_s(peers, context.clock),
+            clock_skew_s=clock_skew_s(peers, self._env.clock),
             lfs_missing=self._reconciler.missing,
             lfs_store=config.lfs_store or "",
             lfs_store_problem=self._bucket.problem if self._bucket else "",
             on_fallback=peers.on_fallback,
-            region=context.nodes.region if len(context.nodes.regions) > 1 else "",
+            region=self._cluster.nodes.region if len(self._cluster.nodes.regions) > 1 else "",
             read_replicas=progress.read_replicas,
             behind_s=self.behind_s,
             cluster_id=peers.identity.id,
-            other_clusters=tuple(peers.identity.conflicts(context.clock.now()).items()),
+            other_clusters=tuple(peers.identity.conflicts(self._env.clock.now()).items()),
             stopping=self.stopping,
         )
 
     def _identity_problem(self) -> str:
-        identity = self._context.peers.identity
-        conflicts = identity.conflicts(self._context.clock.now())
+        identity = self._cluster.peers.identity
+        conflicts = identity.conflicts(self._env.clock.now())
         others = ", ".join(f"{peer} to {other}" for peer, other in conflicts.items())
         return f"two clusters were founded: this node belongs to {identity.id}, but {others}" if others else identity.problem
 
     def _problem(self, write_ready: bool) -> str:
         """Returns the worst problem. The others follow from it, or can wait."""
-        context, refusal = self._context, self._context.fence.refusal
-        transport = context.peers.transport
-        if context.journal.gone:
+        refusal = self._storage.fence.refusal
+        transport = self._cluster.peers.transport
+        if self._storage.journal.gone:
             return refusal
         if self._disk.problem:
             return self._disk.problem
@@ -168,18 +256,19 @@ class NodeStatus:
             of = f"of the voters of {REGISTER}" if self._partial else "nodes"
             quorum = f"a write needs {self._quorum} {of}, {self._in_reach} are reachable"
             return f"{quorum}; {broker}" if broker else quorum
-        if context.fence.restoring:
+        if self._storage.fence.restoring:
             return f"this node has rejoined, and waits for {self._membership.view().waits_for}"
-        if broker and context.peers.on_fallback:
+        if broker and self._cluster.peers.on_fallback:
             broker += "; messages go over HTTP"
-        if self._partial and (count := context.transfers.progress.without_quorum):
+        if self._partial and (count := self._activity.transfers.progress.without_quorum):
             return (
-                context.alarms.last(context.catalog.lists) or f"no quorum is reachable for {count} of this node's repositories"
+                self._activity.alarms.last(self._cluster.catalog.lists)
+                or f"no quorum is reachable for {count} of this node's repositories"
             )
         certificate = self._certificate.problem if self._certificate else ""
         bucket = f"lfs_store is not used: {self._bucket.problem}" if self._bucket and self._bucket.problem else ""
         return (
-            context.alarms.last(context.catalog.lists)
+            self._activity.alarms.last(self._cluster.catalog.lists)
             or self._access.problem
             or self.ssh.problem
             or certificate

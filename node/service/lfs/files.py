@@ -1,4 +1,4 @@
-"""Implements ``ports.LargeFiles``. An upload is a change, like a push: its bytes go to a quorum or a bucket before the vote."""
+"""Serves large files. An upload is a change, like a push: its bytes go to a quorum or a bucket before the vote."""
 
 import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator, Collection, Mapping, Sequence
@@ -16,7 +16,8 @@ from node.protocol.model.ids import RepoId
 from node.protocol.model.lfs import LargeFile, LfsUpdate
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.register import Register
-from node.replica.context import Context
+from node.replica.parts import ClusterView, Environment, Storage
+from node.replica.transfer.file_copies import FileCopies
 from node.replica.transfer.relay import NoQuorum, Relays
 from node.service.access.authorizer import Access
 from node.service.disk import Disk
@@ -38,7 +39,10 @@ class LargeFileService:
 
     def __init__(
         self,
-        context: Context,
+        env: Environment,
+        storage: Storage,
+        cluster: ClusterView,
+        files: FileCopies,
         relays: Relays,
         bucket: Bucket | None,
         disk: Disk,
@@ -47,7 +51,7 @@ class LargeFileService:
         quotas: QuotaService,
     ) -> None:
         self._quotas = quotas
-        self._context = context
+        self._env, self._storage, self._cluster, self._files = env, storage, cluster, files
         self._relays = relays
         self._bucket = bucket
         self._disk = disk
@@ -80,11 +84,11 @@ class LargeFileService:
 
     async def _lost(self, files: set[LargeFile]) -> set[LargeFile]:
         remote = {file for file in files if file.upload and self._bucket is not None}
-        lost = {file for file in files - remote if file in self._context.files.lost}
+        lost = {file for file in files - remote if file in self._files.lost}
         return lost if self._bucket is None else lost | await in_bucket.missing(self._bucket, remote)
 
     def _refusal(self, register: Register, file: LargeFile, coming_bytes: int = 0) -> NodeError | None:
-        config, new = self._context.config, file.sha256 not in register.files
+        config, new = self._env.config, file.sha256 not in register.files
         if file.size_bytes > config.lfs_file_bytes_max:
             return FileTooLarge(f"a large file may have at most {config.lfs_file_bytes_max:,} bytes (lfs_file_bytes_max)")
         total = register.files.size_bytes + coming_bytes + file.size_bytes
@@ -96,21 +100,26 @@ class LargeFileService:
         if self._disk.failed:
             return DiskFailed(self._disk.failed)
         needed = 0 if self._bucket else coming_bytes + file.size_bytes
-        if self._context.store.free_bytes() - needed < config.free_bytes_min:
+        if self._storage.store.free_bytes() - needed < config.free_bytes_min:
             return DiskFull("disk full: this node has no room for the file; tell an admin")
         return None
 
     async def upload(self, register: Register, file: LargeFile, pieces: AsyncIterator[bytes], *, by: Credential) -> Outcome:
-        """Store a file and commit it. The client's write access is checked again after the last byte has arrived."""
-        context, name = self._context, RepositoryName.parse(register.name)
+        """Stores a large file. If the outcome is committed, a quorum has the file on disk, or the bucket has it. The client's
+        write access is checked again after the last byte has arrived.
+
+        Raises, and then the repository does not have it:
+            FileRefused, DiskRefused, BucketFailed, Busy, ReadUnavailable. An exception of ``pieces`` is passed on.
+        """
+        name = RepositoryName.parse(register.name)
         admit = partial(self._access.require, by, Right.WRITE, name.key)
-        who, txn = await admit(), context.entropy.txn_id()
+        who, txn = await admit(), self._env.entropy.txn_id()
         # Limit uploads by account: a client can hold a turn indefinitely, and can create any number of repositories and tokens.
         account = RepoId(name.key if self._access.open else who.holder.partition("/")[0])
         if refusal := self._refusal(register, file):
             raise refusal
         added_bytes = 0 if file.sha256 in register.files else file.size_bytes
-        with await self._quotas.reserve(register.repository, added_bytes), context.store.files.kept([file]):
+        with await self._quotas.reserve(register.repository, added_bytes), self._storage.store.files.kept([file]):
             try:
                 async with self.limiter.turn(account):
                     if obstacle := self._relays.obstacle(register):
@@ -118,19 +127,25 @@ class LargeFileService:
                     if self._bucket is None:
                         await self._relays.on_quorum(register, file, txn, pieces)
                     else:
-                        await in_bucket.put(self._bucket, file := replace(file, upload=txn), pieces, context.config)
+                        await in_bucket.put(self._bucket, file := replace(file, upload=txn), pieces, self._env.config)
             except NoQuorum as error:
-                return Outcome(OutcomeKind.ABORTED, txn, context.config.write_quorum, reason=str(error), sent=False)
-            request = Request(txn, who.name, context.config.me, context.clock.wall_ms(), lfs=LfsUpdate(adds=(file,)))
+                return Outcome(OutcomeKind.ABORTED, txn, self._env.config.write_quorum, reason=str(error), sent=False)
+            request = Request(txn, who.name, self._env.config.me, self._env.clock.wall_ms(), lfs=LfsUpdate(adds=(file,)))
             return await self._writes.submit(ChangeKind.UPLOAD, name, request, admit, after=register.deleted_at_version)
 
     def download(self, file: LargeFile, offset: int) -> AsyncGenerator[bytes, None]:
-        return in_bucket.read(self._bucket, file, offset) if file.upload else self._context.files.read(file, offset)
+        """Streams a file that the caller found in a register that its client may read (L3). Reading it raises ``NodeError``."""
+        return in_bucket.read(self._bucket, file, offset) if file.upload else self._files.read(file, offset)
 
     async def unneeded(self, prefix: str, *, delete: bool) -> Sequence[LargeFile]:
+        """Returns the bucket's files with this prefix that no node lists. It needs an answer from every node.
+
+        Raises:
+            ReadUnavailable, BucketFailed, FileRefused.
+        """
         if self._bucket is None:
             raise FileRefused("this node has no lfs_store: nodes remove large files from their disks by themselves")
-        found = await in_bucket.unneeded(self._context, self._bucket, prefix)
+        found = await in_bucket.unneeded(self._env, self._storage, self._cluster, self._bucket, prefix)
         for file in found if delete else ():
             await self._bucket.delete(file)
         return found

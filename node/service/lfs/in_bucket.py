@@ -9,12 +9,13 @@ import structlog
 
 from node.config import Config
 from node.peers.clocks import ClockQuorum
+from node.peers.nodes import Nodes
 from node.ports.errors import BucketFailed, BucketUnavailable, FileRefused, ReadUnavailable, TransportError
 from node.ports.large_files import Bucket
 from node.protocol.messages import UploadPage, Uploads
 from node.protocol.model.ids import NodeId
 from node.protocol.model.lfs import LargeFile
-from node.replica.context import Context
+from node.replica.parts import ClusterView, Environment, Storage
 from node.replica.transfer.file_copies import gathered
 
 UNNAMED_MS = 86_400_000
@@ -105,36 +106,36 @@ async def _checked(file: LargeFile, pieces: AsyncIterator[bytes]) -> AsyncIterat
         raise FileRefused("the content does not match its SHA-256")
 
 
-async def named(context: Context, prefix: str) -> UploadPage:
+async def named(config: Config, storage: Storage, nodes: Nodes, prefix: str) -> UploadPage:
     """The uploads whose files this node's journal names. Raises ``NodeError``."""
-    journal, before = context.journal, _generation(context, prefix)
+    journal, before = storage.journal, _generation(config, storage, prefix)
     found = await journal.integrity.named_files(prefix)
     uploads = tuple({file.upload for file in (*found.listed, *found.accepted) if file.upload})
-    generation = f"{before} {_generation(context, prefix)}"
-    return UploadPage(uploads, context.nodes.version, generation) if context.nodes.listed else UploadPage(uploads)
+    generation = f"{before} {_generation(config, storage, prefix)}"
+    return UploadPage(uploads, nodes.version, generation) if nodes.listed else UploadPage(uploads)
 
 
-def _generation(context: Context, prefix: str) -> str:
-    context.fence.check()
-    if context.fence.restoring:
-        raise ReadUnavailable(f"{context.config.me} is still restoring its repositories")
-    epoch = context.journal.epochs.epoch
-    return f"{epoch.incarnation}.{epoch.boot}.{epoch.boot_id}.{context.journal.files_removed.get(prefix, 0)}"
+def _generation(config: Config, storage: Storage, prefix: str) -> str:
+    storage.fence.check()
+    if storage.fence.restoring:
+        raise ReadUnavailable(f"{config.me} is still restoring its repositories")
+    epoch = storage.journal.epochs.epoch
+    return f"{epoch.incarnation}.{epoch.boot}.{epoch.boot_id}.{storage.journal.files_removed.get(prefix, 0)}"
 
 
-async def unneeded(context: Context, bucket: Bucket, prefix: str) -> list[LargeFile]:
+async def unneeded(env: Environment, storage: Storage, cluster: ClusterView, bucket: Bucket, prefix: str) -> list[LargeFile]:
     """Return the old bucket files that no node lists. All nodes are queried twice, because a fork or a move can take a file to
     a node that has already answered.
 
     Between the two rounds, some node lists each needed file. It still does in the second round, or its generation has changed.
     """
-    now_ms = await ClockQuorum(context.peers, context.clock).now_ms()
+    now_ms = await ClockQuorum(cluster.peers, env.clock).now_ms()
     old = [file async for file in bucket.older(prefix, now_ms - UNNAMED_MS)]
     before = None
     for _ in range(ROUNDS_MAX):
         if not old:
             return []
-        version, pages = context.nodes.version, await _query_all(context, prefix)
+        version, pages = cluster.nodes.version, await _query_all(env.config, storage, cluster, prefix)
         needed = {upload for page in pages.values() for upload in page.named}
         old = [file for file in old if file.upload not in needed]
         state = {node: (page.nodes_version, page.generation) for node, page in pages.items()}
@@ -144,11 +145,11 @@ async def unneeded(context: Context, bucket: Bucket, prefix: str) -> list[LargeF
     raise ReadUnavailable("large files or nodes keep changing, so nothing was pruned; try again later")
 
 
-async def _query_all(context: Context, prefix: str) -> dict[NodeId, UploadPage]:
-    pages = {context.config.me: await named(context, prefix)}
-    for peer in context.nodes.others:
+async def _query_all(config: Config, storage: Storage, cluster: ClusterView, prefix: str) -> dict[NodeId, UploadPage]:
+    pages = {config.me: await named(config, storage, cluster.nodes, prefix)}
+    for peer in cluster.nodes.others:
         try:
-            pages[peer] = await context.peers.request(peer, Uploads(prefix), timeout_s=QUERY_TIMEOUT_S)
+            pages[peer] = await cluster.peers.request(peer, Uploads(prefix), timeout_s=QUERY_TIMEOUT_S)
         except TransportError as error:
             raise ReadUnavailable(f"every node must report which files it needs, but {peer} did not: {error}") from error
     return pages

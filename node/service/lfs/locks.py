@@ -1,47 +1,48 @@
-"""Implements ``ports.Locks``. A lock is part of the repository's value, so only one of two concurrent requests gets it."""
+"""Serves Git LFS locks. A lock is part of the repository's value, so only one of two concurrent requests gets it."""
 
 from functools import partial
 
 from node.access.rules import Credential, Decision, Right, Ruling, Who, holder_of_locks
 from node.ports.errors import AccessRefused
-from node.ports.service import Consistency
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.model.change import ChangeKind, Request
 from node.protocol.model.lfs import LfsUpdate, Lock
 from node.protocol.model.names import RepositoryName
-from node.replica.context import Context
+from node.replica.parts import Environment
 from node.service.access.authorizer import Access
-from node.service.read.reads import Reads
+from node.service.read.reads import Consistency, Reads
 from node.service.write.writes import Writes
 
 
 class LockService:
-    def __init__(self, context: Context, reads: Reads, writes: Writes, access: Access) -> None:
-        self._context = context
+    def __init__(self, env: Environment, reads: Reads, writes: Writes, access: Access) -> None:
+        self._env = env
         self._reads = reads
         self._writes = writes
         self._access = access
 
     async def lock(self, name: RepositoryName, path: str, *, by: Credential) -> tuple[Outcome, Lock | None]:
-        context, admit = self._context, partial(self._admit, by, Right.WRITE, name)
-        who, txn, at_ms = await admit(), context.entropy.txn_id(), context.clock.wall_ms()
+        """Locks a path. Returns the outcome with the new lock, or REJECTED with the conflicting lock."""
+        admit = partial(self._admit, by, Right.WRITE, name)
+        who, txn, at_ms = await admit(), self._env.entropy.txn_id(), self._env.clock.wall_ms()
         lock = Lock(txn, path, holder_of_locks(who), at_ms)
-        request = Request(txn, who.name, context.config.me, at_ms, lfs=LfsUpdate(locks=lock))
+        request = Request(txn, who.name, self._env.config.me, at_ms, lfs=LfsUpdate(locks=lock))
         outcome = await self._writes.submit(ChangeKind.LOCK, name, request, admit)
         if outcome.kind is OutcomeKind.REJECTED:
             return outcome, (await self._reads.read(name, Consistency.LINEARIZABLE)).locks.get(path)
         return outcome, lock
 
     async def unlock(self, name: RepositoryName, lock: Lock, *, by: Credential, force: bool) -> Outcome:
-        context, who = self._context, await self._access.require(by, Right.WRITE, name.key)
+        """Removes a lock. Another user's lock requires ``force`` and ``ADMIN``. The outcome is REJECTED if the lock is gone."""
+        who = await self._access.require(by, Right.WRITE, name.key)
         own = lock.holder == holder_of_locks(who)
         if not own and not force:
             reason = f"{lock.holder} has locked {lock.path}: ask them, or an admin can use --force"
             raise AccessRefused(Decision(Ruling.FORBIDDEN, who, reason))
         admit = partial(self._admit, by, Right.WRITE if own else Right.ADMIN, name)
         await admit()
-        txn, at_ms = context.entropy.txn_id(), context.clock.wall_ms()
-        request = Request(txn, who.name, context.config.me, at_ms, lfs=LfsUpdate(unlocks=lock))
+        txn, at_ms = self._env.entropy.txn_id(), self._env.clock.wall_ms()
+        request = Request(txn, who.name, self._env.config.me, at_ms, lfs=LfsUpdate(unlocks=lock))
         return await self._writes.submit(ChangeKind.LOCK, name, request, admit)
 
     async def _admit(self, by: Credential, right: Right, name: RepositoryName) -> Who:

@@ -1,4 +1,4 @@
-"""Implements ``ports.Bundles``: a repository's default branch and tags as one file, named by its checksum.
+"""A bundle is a repository's default branch and tags as one file, named by its checksum. The caller checks rights.
 
 Bundles are cached in anonymous files, so a restart drops them and nothing needs cleaning up. A node builds one at a time.
 A bundle is withdrawn when the branch is rewound, one of its tags changes, a sweep begins, or the repository is repaired or
@@ -16,13 +16,14 @@ import structlog
 from node.common.bounded_dict import BoundedDict
 from node.common.tasks import Tasks
 from node.maintenance.repair.read_repair import ReadRepair
-from node.ports.contents import Contents
+from node.peers.nodes import Nodes
 from node.ports.errors import DiskFull, DiskRefused, NodeError
-from node.ports.objects import Spool, Stored
+from node.ports.objects import ObjectStore, Spool, Stored
 from node.protocol.model.ids import NodeId, Oid, RefName, RepoId
 from node.protocol.model.register import Register
-from node.replica.context import Context
+from node.replica.parts import Environment
 from node.replica.registry import Registry
+from node.service.read.contents import RepositoryContents
 
 DEMAND_S = 3600.0
 """The second clone within this time starts a bundle, and a bundle that no clone has asked for in this time is dropped."""
@@ -45,7 +46,7 @@ log = structlog.get_logger()
 
 
 class SpooledBundle:
-    """Implements ``ports.Bundle``. Its file is closed once it has been dropped and its last reader has finished."""
+    """A bundle, whose bytes never change. Its file is closed once it has been dropped and its last reader has finished."""
 
     def __init__(self, register: Register, refs: Mapping[RefName, Oid], spool: Spool, era: object, now: float) -> None:
         self.repository, self.head, self.refs = register.repository, register.head, refs
@@ -75,6 +76,7 @@ class SpooledBundle:
         self.size_bytes += len(content)
 
     async def read(self, first: int, end: int) -> AsyncGenerator[bytes | Stored, None]:
+        """Streams a range of bytes. Raises ``StorageError``, including as soon as the bundle has been dropped."""
         self._readers += 1
         try:
             for at in range(first, end, READ_BYTES):
@@ -97,9 +99,17 @@ class SpooledBundle:
 class BundleCache:
     """Builds, caches and withdraws this node's bundles. ``close`` drops them all."""
 
-    def __init__(self, context: Context, registry: Registry, contents: Contents, read_repair: ReadRepair) -> None:
-        self._context = context
-        self._clock = context.clock
+    def __init__(
+        self,
+        env: Environment,
+        store: ObjectStore,
+        nodes: Nodes,
+        registry: Registry,
+        contents: RepositoryContents,
+        read_repair: ReadRepair,
+    ) -> None:
+        self._config, self._store, self._nodes = env.config, store, nodes
+        self._clock = env.clock
         self._registry = registry
         self._contents = contents
         self._read_repair = read_repair
@@ -112,12 +122,15 @@ class BundleCache:
         self._again_at = BoundedDict[RepoId, float](REMEMBERED_MAX)
 
     def keeper_tag(self, repository: RepoId) -> str:
-        return _tag(repository, self._context.config.me)
+        """Returns the tag that identifies this node in a URL. Anonymous clients do not learn the names of nodes."""
+        return _tag(repository, self._config.me)
 
     def keeper(self, repository: RepoId, tag: str) -> NodeId | None:
-        return next((node for node in self._context.nodes.others if _tag(repository, node) == tag), None)
+        """The other node with this tag."""
+        return next((node for node in self._nodes.others if _tag(repository, node) == tag), None)
 
     async def for_clone(self, repository: RepoId) -> SpooledBundle | None:
+        """Counts a clone. That may start a new bundle, for which it waits a limited time."""
         now = self._clock.now()
         often = now - self._cloned_at.get(repository, now - DEMAND_S) < DEMAND_S
         self._cloned_at[repository] = now
@@ -183,11 +196,11 @@ class BundleCache:
         if (tip := moved.pop(bundle.head, None)) is None or moved:
             return False
         await self._contents.folder(register)
-        return await self._context.store.reader.contains(register.name, register.name, tip.oid, bundle.refs[bundle.head])
+        return await self._store.reader.contains(register.name, register.name, tip.oid, bundle.refs[bundle.head])
 
     async def _build(self, register: Register) -> None:
         began_at = self._clock.now()
-        bundle = SpooledBundle(register, _refs_of(register), self._context.store.spool(), self._era(register), began_at)
+        bundle = SpooledBundle(register, _refs_of(register), self._store.spool(), self._era(register), began_at)
         try:
             if bundle.refs:
                 await self._write(register, bundle)
@@ -210,7 +223,7 @@ class BundleCache:
         await self._contents.folder(register)
         lines = ["# v2 git bundle", *(f"{oid} {name}" for name, oid in bundle.refs.items()), "", ""]
         held = bytearray("\n".join(lines).encode())
-        pack = self._context.store.reader.pack_between(register.name, register.name, list(bundle.refs.values()), ())
+        pack = self._store.reader.pack_between(register.name, register.name, list(bundle.refs.values()), ())
         async with aclosing(pack):
             async for piece in pack:
                 held += piece
@@ -221,7 +234,7 @@ class BundleCache:
 
     async def _append(self, bundle: SpooledBundle, held: bytearray) -> None:
         """Append ``held`` to the bundle. To make room, drop the least recently requested bundles."""
-        config, size_bytes = self._context.config, bundle.size_bytes + len(held)
+        config, size_bytes = self._config, bundle.size_bytes + len(held)
         if size_bytes > config.bundles_bytes_max or self._disk_is_short():
             raise DiskFull("it exceeds bundles_bytes_max, or the disk is short of space")
         while (
@@ -234,8 +247,8 @@ class BundleCache:
 
     def _disk_is_short(self) -> bool:
         """Whether space is too low for bundles. The margin ensures that bundles are dropped before pushes are refused."""
-        config = self._context.config
-        return self._context.store.free_bytes() < config.free_bytes_min + config.pack_bytes_max
+        config = self._config
+        return self._store.free_bytes() < config.free_bytes_min + config.pack_bytes_max
 
     async def _expire(self) -> None:
         while self._bundles:

@@ -1,42 +1,62 @@
-"""Implements ``ports.Contents``: folders for the processes that render pages, and files and archives for downloads."""
+"""Folders for the processes that render pages, and files and archives for downloads. The caller checks rights."""
 
 from collections.abc import AsyncGenerator
 from contextlib import aclosing
+from dataclasses import dataclass
+from pathlib import Path
 
 from node.maintenance.repair.read_repair import HEAL_S, ReadRepair
-from node.ports.contents import Folder
 from node.ports.errors import FetchFailed, FetchRefused, ReadUnavailable, RepositoryAbsent
 from node.ports.object_reader import Export, RemoteArchive
 from node.ports.objects import Stored
-from node.ports.service import Waiting
 from node.protocol.model.register import Register
-from node.replica.context import Context
+from node.replica.parts import ClusterView, Environment, Storage
 from node.replica.registry import Registry
 from node.service.read.directory import Directory
+from node.service.read.shared_answer import Waiting
 from node.service.read.shared_fetches import Fetches
+
+
+@dataclass(frozen=True, slots=True)
+class Folder:
+    """A repository on this disk."""
+
+    path: Path
+    copy: tuple[int, ...]
+    """Changes when the repository is deleted, repaired or swept, because earlier reads may then be wrong or gone."""
 
 
 class RepositoryContents:
     """Gives read access to the contents of this node's repositories."""
 
-    def __init__(self, context: Context, registry: Registry, read_repair: ReadRepair, fetches: Fetches) -> None:
-        self._context = context
+    def __init__(
+        self,
+        env: Environment,
+        storage: Storage,
+        cluster: ClusterView,
+        registry: Registry,
+        read_repair: ReadRepair,
+        fetches: Fetches,
+    ) -> None:
+        self._store, self._peers = storage.store, cluster.peers
         self._registry = registry
         self._read_repair = read_repair
         self._fetches = fetches
-        self.latest = Directory(context, registry).latest
+        self.latest = Directory(env, storage, cluster, registry).latest
 
     @property
     def alone_s(self) -> float:
-        return self._context.peers.without_home_s
+        """How long this node has gone without an answer from a majority."""
+        return self._peers.without_home_s
 
     async def folder(self, register: Register) -> Folder:
+        """Returns the folder once git can read this value, or a later one, in it. Raises ``ReadRefused``."""
         replica = await self._registry.get(register.repository)
         if not await replica.write_out(register.position.version, HEAL_S, patient=True):
             raise ReadUnavailable(f"this node cannot write the files of {register.name} now; try again, or ask another node")
         await self._read_repair.ensure_intact(register, lately=True)
         await self.check(register)
-        return Folder(self._context.store.path(register.name), await self._copy(register))
+        return Folder(self._store.path(register.name), await self._copy(register))
 
     async def _copy(self, register: Register) -> tuple[int, ...]:
         replica = await self._registry.get(register.repository)
@@ -44,15 +64,18 @@ class RepositoryContents:
         return register.deleted_at_version, repairs, register.marked, int(await replica.is_swept())
 
     async def check(self, register: Register) -> None:
+        """Raises ``RepositoryAbsent`` if the repository has since been deleted: git may have read another one's data."""
         if (await self._registry.get(register.repository)).register.deleted_at_version != register.deleted_at_version:
             raise RepositoryAbsent(f"repository {register.name} was deleted meanwhile")
 
     def doubt(self, register: Register, sign: str) -> None:
+        """Reports that git could not read the folder, so that the node checks for damage."""
         self._read_repair.doubt(register, sign)
 
     async def export(
         self, register: Register, export: Export | RemoteArchive, *, client: str = ""
     ) -> AsyncGenerator[bytes | Stored, None]:
+        """Streams an export with back-pressure, queued like a fetch. Reading it raises what ``upload_pack`` does."""
         key = register.repository, await self._copy(register), export
         async with aclosing(self._fetches.fetch(key, lambda: self._pieces(register, export), client=client)) as answer:
             async for piece in answer:
@@ -62,7 +85,7 @@ class RepositoryContents:
     async def _pieces(self, register: Register, export: Export | RemoteArchive) -> AsyncGenerator[bytes, None]:
         await self.folder(register)
         try:
-            async with aclosing(self._context.store.reader.export(register.name, export)) as pieces:
+            async with aclosing(self._store.reader.export(register.name, export)) as pieces:
                 async for piece in pieces:
                     yield piece
         except FetchFailed as broke:

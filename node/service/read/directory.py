@@ -16,7 +16,7 @@ from node.protocol.location_queries import LOCATIONS_MAX, Latest, LatestPage, Lo
 from node.protocol.model.ids import NodeId, RepoId
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.register import Register
-from node.replica.context import Context
+from node.replica.parts import ClusterView, Environment, Storage
 from node.replica.reads import Reader
 from node.replica.registry import Registry
 
@@ -37,21 +37,22 @@ class _Feed:
 class Directory:
     """Lists and locates the cluster's repositories, for this node's clients and peers."""
 
-    def __init__(self, context: Context, registry: Registry) -> None:
-        self._context = context
-        self._catalog = context.catalog
+    def __init__(self, env: Environment, storage: Storage, cluster: ClusterView, registry: Registry) -> None:
+        self._config, self._storage, self._cluster = env.config, storage, cluster
+        self._catalog = cluster.catalog
         self._registry = registry
-        self._reader = Reader(context)
+        self._reader = Reader(env, cluster)
 
     async def repositories(self, after: str, limit: int, wanted: Callable[[RepoId], bool] = bool) -> Sequence[Register]:
-        """Implements ``ports.Service``: returns a page of the cluster's repositories, by name."""
+        """Returns a page of repositories sorted by current name, without refs. Version 0 means that none of its voters answers.
+        Repositories that are not ``wanted`` may be skipped."""
         self._registry.check()
         if not self._catalog.complete:
-            return await self._context.journal.repositories(after, limit)
+            return await self._storage.journal.repositories(after, limit)
         found: list[Register] = []
         while len(found) < limit and (names := self._names(after, max(limit, ROWS))):
             lists, ids = self._catalog.lists, [repository for _, repository in names if wanted(repository)]
-            locations = await self._context.locator.find_all(ids)
+            locations = await self._cluster.locator.find_all(ids)
             for repository in ids:
                 listed = Register(repository, lists.founders, exists=True, name=lists.name_of(repository))
                 if (known := locations.get(repository)) is None:
@@ -67,8 +68,9 @@ class Directory:
         return sorted(self._catalog.names(after, limit) + own)[:limit]
 
     async def where(self, name: RepositoryName) -> tuple[Location, Sequence[NodeId], Sequence[NodeId]]:
-        """Implements ``ports.Service``. Without a majority it accepts one voter's answer, since operators need it most then."""
-        catalog, locator = self._catalog, self._context.locator
+        """Returns the voters in force, those that placement wants, and the read replicas. Without a majority it accepts one
+        voter's answer, since operators need it most then. Raises ``ReadRefused``."""
+        catalog, locator = self._catalog, self._cluster.locator
         await catalog.confirm(name)
         try:
             found = await locator.find(name.key, fresh=True)
@@ -81,10 +83,10 @@ class Directory:
         return replace(found, name=catalog.lists.name_of(name.key, found.name)), sorted(target), catalog.read_replicas(name.key)
 
     async def latest(self) -> AsyncGenerator[Changed, None]:
-        """Implements ``ports.Contents``: yields the most recently changed repositories, from the journals of all live nodes."""
-        context, seen = self._context, set[RepoId]()
-        others = context.peers.others - context.peers.silent if self._catalog.complete else ()
-        feeds = [_Feed(node, Latest(None, ROWS)) for node in (context.config.me, *others)]
+        """Yields the repositories in the journals of all live nodes, most recently changed first, with their present names."""
+        seen = set[RepoId]()
+        others = self._cluster.peers.others - self._cluster.peers.silent if self._catalog.complete else ()
+        feeds = [_Feed(node, Latest(None, ROWS)) for node in (self._config.me, *others)]
         await asyncio.gather(*map(self._refill, feeds))
         while feeds := [feed for feed in feeds if feed.rows]:
             feed = max(feeds, key=lambda each: each.rows[0].at_ms)
@@ -100,7 +102,7 @@ class Directory:
         if question is None:
             return
         with suppress(TransportError):
-            own, ask = feed.node == self._context.config.me, self._context.peers.request
+            own, ask = feed.node == self._config.me, self._cluster.peers.request
             page = await (self.latest_page(question) if own else ask(feed.node, question, timeout_s=QUERY_TIMEOUT_S))
             assert isinstance(page, LatestPage)
             feed.rows.extend(map(Changed._make, page.rows))
@@ -114,11 +116,11 @@ class Directory:
 
     async def latest_page(self, question: Latest) -> LatestPage:
         self._registry.check()
-        return LatestPage(tuple(await self._context.journal.latest(question.before, question.limit)))
+        return LatestPage(tuple(await self._storage.journal.latest(question.before, question.limit)))
 
     async def locations(self, question: Locate) -> Locations:
         self._registry.check()
-        wanted = [repository for repository in question.repositories if not self._context.fence.unrestored(repository)]
+        wanted = [repository for repository in question.repositories if not self._storage.fence.unrestored(repository)]
         rows = await self._rows(wanted) if len(wanted) > 1 and not question.fresh else {}
         found = []
         for repository in wanted:
@@ -126,7 +128,7 @@ class Directory:
                 row = None if self._registry.peek(repository) else rows.get(repository)
                 found.append(_location(row or await self._read(repository, question.fresh)))
         if question.sizes:
-            sizes = await self._context.journal.sizes([each.repository for each in found])
+            sizes = await self._storage.journal.sizes([each.repository for each in found])
             found = [replace(each, size_bytes=sizes[each.repository]) for each in found]
         return Locations(tuple(found))
 
@@ -137,7 +139,7 @@ class Directory:
         for repository in sorted(repositories):
             if repository > reached:
                 just_before = f"{repository[:-1]}{chr(ord(repository[-1]) - 1)}\x7f"
-                if not (page := await self._context.journal.repositories(just_before, ROWS)):
+                if not (page := await self._storage.journal.repositories(just_before, ROWS)):
                     break
                 rows.update((row.repository, row) for row in page)
                 reached = page[-1].repository
@@ -145,7 +147,7 @@ class Directory:
 
     async def _read(self, repository: RepoId, fresh: bool) -> Register:
         replica = await self._registry.get(repository)
-        if self._context.config.me not in replica.register.voters.nodes:
+        if self._config.me not in replica.register.voters.nodes:
             return Register(repository, replica.voters)
         if not replica.votes:
             raise ReadUnavailable("this node is still copying the repository")

@@ -3,33 +3,57 @@ many run at once."""
 
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
-from dataclasses import replace
+from dataclasses import dataclass, replace
+from enum import Enum
 
 from node.catalog.repositories import Resolved
 from node.common.concurrency_limiter import ConcurrencyLimiter
 from node.maintenance.repair.read_repair import ReadRepair
 from node.ports.errors import NodeError, ReadRefused, ReadUnavailable, RepositoryAbsent
-from node.ports.service import Bounded, Consistency, ReadConsistency
 from node.protocol.model.ids import ORIGIN
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.register import Register
-from node.replica.context import Context
 from node.replica.host import ReplicaHost
+from node.replica.parts import ClusterView, Environment
 from node.replica.reads import Reader
 from node.replica.registry import Registry
+
+
+class Consistency(Enum):
+    """How fresh a read is."""
+
+    LINEARIZABLE = "linearizable"
+    """Sees every acknowledged change; needs a majority."""
+    LOCAL = "local"
+    """Sees what this node has applied. It never waits, may be out of date, and is labeled as such."""
+
+
+@dataclass(slots=True)
+class Bounded:
+    """The consistency of one request: it sees every change that was acknowledged ``max_age_s`` before it arrived."""
+
+    max_age_s: float
+    age_s: float = 0.0
+    """An upper bound on the age of the answer, which the read sets."""
+
+    @property
+    def value(self) -> str:
+        return f"bounded={self.max_age_s:g}"
+
+
+ReadConsistency = Consistency | Bounded
 
 
 class Reads:
     """Serves one node's reads."""
 
-    def __init__(self, context: Context, registry: Registry, read_repair: ReadRepair) -> None:
-        self._context = context
+    def __init__(self, env: Environment, cluster: ClusterView, registry: Registry, read_repair: ReadRepair) -> None:
         self._registry = registry
-        self._catalog = context.catalog
-        self._locator = context.locator
-        self._reader = Reader(context)
+        self._catalog = cluster.catalog
+        self._locator = cluster.locator
+        self._reader = Reader(env, cluster)
         self._read_repair = read_repair
-        config = context.config
+        config = env.config
         self.limiter = ConcurrencyLimiter(
             "reads",
             at_once=config.reads_max,
@@ -41,11 +65,23 @@ class Reads:
     async def read(
         self, name: RepositoryName, consistency: ReadConsistency, at_least: int = 0, *, client: str = ""
     ) -> Register:
-        """Implements ``ports.Service``: returns the repository's value at the requested consistency."""
+        """The committed value. Its refs may be served at once; its objects are on this disk. ``at_least`` is a version that the
+        reader has already seen: with any consistency, the read waits for it, or is refused. ``client``, here and below, is for
+        fair turns when many wait: ``client_of(who.name)``, or an anonymous client's address.
+
+        Raises:
+            RepositoryAbsent, ReadUnavailable, VersionNotReached, Busy.
+        """
         return await self._confirmed(name, consistency, lambda: self._read(name, consistency, at_least, client), at_least)
 
     async def require_exists(self, name: RepositoryName, consistency: ReadConsistency, *, client: str = "") -> Register:
-        """Implements ``ports.Service``: checks that the repository exists, asking peers only if this node cannot confirm it."""
+        """Returns what this node has applied, for an answer that shows only that the repository exists. Peers are queried only
+        if it does not exist on this node and ``consistency`` needs certainty.
+
+        Raises:
+            RepositoryAbsent, Busy.
+            ReadUnavailable: at once, if a read of this consistency would certainly be refused.
+        """
         return await self._confirmed(name, consistency, lambda: self._check_exists(name, consistency, client))
 
     async def _confirmed(
@@ -116,7 +152,7 @@ class Reads:
     async def _check_exists(self, name: RepositoryName, consistency: ReadConsistency, client: str) -> Register:
         replica = await self._registry.get(name.key)
         linearizable = not self._needs_no_question(replica, consistency)
-        if not (replica.votes or (replica.has_copy and self._context.keeps_read_replica(name.key))):
+        if not (replica.votes or (replica.has_copy and self._catalog.keeps_read_replica(name.key))):
             at = await self._locator.find(name.key, fresh=linearizable)
             return _existing(name, Register(name.key, at.voters, at.position, at.exists, at.name, at.head))
         try:

@@ -15,13 +15,13 @@ import math
 from bisect import bisect_right
 from collections.abc import AsyncIterator, Callable, Hashable
 from contextlib import suppress
+from dataclasses import dataclass
 from operator import attrgetter, itemgetter
 
 import structlog
 
 from node.ports.errors import DiskRefused, TooSlow
 from node.ports.objects import Spool, Stored
-from node.ports.service import Waiting
 from node.ports.system import Clock
 
 MEMORY_BYTES = 1024**2
@@ -49,6 +49,14 @@ NOTICE_S = 5.0
 """How often a reader is notified that it is still waiting for its turn."""
 
 log = structlog.get_logger(__name__)
+
+
+@dataclass(frozen=True, slots=True)
+class Waiting:
+    """A progress notice, sent periodically while a fetch is queued."""
+
+    before: int
+    """Number of fetches ahead of it."""
 
 
 class SharedAnswer:

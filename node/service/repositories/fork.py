@@ -10,16 +10,14 @@ Forking requires ``WRITE`` on the parent, because packs also hold unreachable co
 
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from contextlib import AsyncExitStack
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from typing import Any
 
 from node.access.rules import Credential, Right, Who, client_of
 from node.catalog.repositories import Resolved
 from node.common.concurrency_limiter import ConcurrencyLimiter
+from node.peers.catalog import Catalog
 from node.ports.errors import ReadUnavailable, RepositoryAbsent
-from node.ports.lfs import Forked
-from node.ports.routing import require_local
-from node.ports.service import Consistency
 from node.protocol.consensus.batch import CHANGE_BYTES_MAX, UPDATE_BYTES
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.messages import INLINE_TOTAL_BYTES_MAX
@@ -29,12 +27,13 @@ from node.protocol.model.lfs import FILES_PER_REQUEST_MAX, LfsUpdate
 from node.protocol.model.names import NODE_PREFIXES, RepositoryName
 from node.protocol.model.register import Register
 from node.protocol.repack import size_of
-from node.replica.context import Context
+from node.replica.parts import Environment, Storage
 from node.replica.registry import Registry
 from node.replica.transfer.distribute import Distributor
 from node.service.access.authorizer import Access
-from node.service.read.reads import Reads
+from node.service.read.reads import Consistency, Reads
 from node.service.repositories.names import NameService
+from node.service.routing import require_local
 from node.service.write.quotas import QuotaService, stored_bytes
 from node.service.write.writes import Writes
 
@@ -47,6 +46,16 @@ _ALONE = INLINE_TOTAL_BYTES_MAX + 1
 """An ``inline_bytes`` value so large that no other request shares the change."""
 
 
+@dataclass(frozen=True, slots=True)
+class Forked:
+    """The result of a fork. The figures are valid only if ``outcome``, that of its last change, is committed."""
+
+    outcome: Outcome
+    parent: Register
+    copied_bytes: int = 0
+    """The size of the packs that could not be linked, summed over all nodes."""
+
+
 class _NotCommitted(Exception):
     def __init__(self, outcome: Outcome) -> None:
         self.outcome = outcome
@@ -57,7 +66,9 @@ class Forks:
 
     def __init__(
         self,
-        context: Context,
+        env: Environment,
+        storage: Storage,
+        catalog: Catalog,
         registry: Registry,
         distributor: Distributor,
         reads: Reads,
@@ -66,7 +77,8 @@ class Forks:
         names: NameService,
         quotas: QuotaService,
     ) -> None:
-        self.context, self.registry, self.distributor, self.reads, self.writes = context, registry, distributor, reads, writes
+        self._env, self._storage, self._catalog = env, storage, catalog
+        self.registry, self.distributor, self.reads, self.writes = registry, distributor, reads, writes
         self._access = access
         self._names = names
         self._quotas = quotas
@@ -75,12 +87,13 @@ class Forks:
         )
 
     async def fork(self, source: RepositoryName, name: RepositoryName, *, by: Credential, key: str | None) -> Forked:
-        """Implements ``ports.Service``: forks ``source`` as ``name``, or resumes an unfinished fork."""
+        """Forks ``source`` as ``name``, or resumes an unfinished fork. REJECTED if another repository has that name. Also
+        raises ``ReadRefused``."""
 
         async def admit() -> Who:
             archived = self._access.snapshot.repository(source.key).archived  # if so, no client has WRITE
             await self._access.require(by, Right.ADMIN if archived else Right.WRITE, source)
-            if self.context.catalog.enabled and not isinstance(name, Resolved):
+            if self._catalog.enabled and not isinstance(name, Resolved):
                 return await self._names.admit_name(by, name)
             return await self._access.require(by, Right.ADMIN, name.key)
 
@@ -90,7 +103,7 @@ class Forks:
             parent = await self.reads.read(source, Consistency.LINEARIZABLE)
             if len(parent.packs) > PACKS_PER_REQUEST_MAX:
                 raise ReadUnavailable(f"{source} has too many packs for a fork; try again after the next repack")
-            if await self.context.store.files.lacking([each.file for each in parent.files.values() if not each.file.upload]):
+            if await self._storage.store.files.lacking([each.file for each in parent.files.values() if not each.file.upload]):
                 raise ReadUnavailable(f"this node lacks large files of {source}; ask another node, or see: gitquorum doctor")
             if self._quotas.limits(name.owner_id):  # an earlier try may have stored a part
                 lacking_bytes = max(0, stored_bytes(parent) - await self._quotas.count(name.key))
@@ -98,7 +111,7 @@ class Forks:
             created = await self._names.create(name, by=by, head=parent.head, key=key, parent=parent)
             if created.kind in (OutcomeKind.ABORTED, OutcomeKind.UNKNOWN):
                 return Forked(created, parent)
-            name = self.context.catalog.lists.resolve(name)
+            name = self._catalog.lists.resolve(name)
             if created.kind is OutcomeKind.REJECTED and not (await self.registry.get(name.key)).votes:
                 return Forked(created, parent)  # a fork of this parent would be stored here
             for _ in range(TRIES):
@@ -109,7 +122,7 @@ class Forks:
                     reason = "it exists, and was changed by others before the fork was complete"
                     taken = replace(created, kind=OutcomeKind.REJECTED, reason=reason)
                     return Forked(taken if created.kind is OutcomeKind.COMMITTED else created, parent)
-                filling = _Filling(self, parent, fork, admit)
+                filling = _Filling(self._env, self, parent, fork, admit)
                 try:
                     return Forked(await filling.run() or created, parent, filling.copied_bytes)
                 except _NotCommitted as error:
@@ -128,7 +141,7 @@ class Forks:
         except RepositoryAbsent:  # it was deleted meanwhile
             return None, False
         since, head, finished = fork.deleted_at_version, None, False
-        while since < fork.position.version and (page := await self.context.journal.history(name.key, since, 16)):
+        while since < fork.position.version and (page := await self._storage.journal.history(name.key, since, 16)):
             for request in (each for entry in page if entry.change.kind not in MAINTENANCE for each in entry.change.requests):
                 if request.parent != parent.repository:
                     return None, finished
@@ -141,10 +154,12 @@ class Forks:
 class _Filling:
     """One attempt to add to ``fork`` whatever it still lacks from ``parent``. It never moves an existing ref."""
 
-    def __init__(self, forks: Forks, parent: Register, fork: Register, admit: Callable[[], Awaitable[Who]]) -> None:
+    def __init__(
+        self, env: Environment, forks: Forks, parent: Register, fork: Register, admit: Callable[[], Awaitable[Who]]
+    ) -> None:
         self.copied_bytes = 0
         self._forks = forks
-        self._context = forks.context
+        self._env = env
         self._parent = parent
         self._fork = fork
         self._name = RepositoryName.parse(fork.name)
@@ -195,10 +210,10 @@ class _Filling:
             self._fail(problem)
 
     async def _submit(self, kind: ChangeKind, **parts: Any) -> Outcome:
-        context, fork = self._context, self._fork
-        actor, txn, at_ms = (await self._admit()).name, context.entropy.txn_id(), context.clock.wall_ms()
+        fork = self._fork
+        actor, txn, at_ms = (await self._admit()).name, self._env.entropy.txn_id(), self._env.clock.wall_ms()
         parts |= {"marked": fork.marked, "dropped": fork.dropped, "parent": self._parent.repository}
-        request = Request(txn, actor, context.config.me, at_ms, **parts)
+        request = Request(txn, actor, self._env.config.me, at_ms, **parts)
         outcome = await self._forks.writes.submit(
             kind, self._name, request, self._admit, atomic=True, inline_bytes=_ALONE, after=fork.deleted_at_version
         )
@@ -207,9 +222,8 @@ class _Filling:
         return outcome
 
     def _fail(self, reason: str) -> None:
-        context = self._context
         raise _NotCommitted(
-            Outcome(OutcomeKind.ABORTED, context.entropy.txn_id(), context.config.write_quorum, reason=reason, sent=False)
+            Outcome(OutcomeKind.ABORTED, self._env.entropy.txn_id(), self._env.config.write_quorum, reason=reason, sent=False)
         )
 
 

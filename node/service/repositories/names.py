@@ -1,4 +1,4 @@
-"""Creates, renames, deletes and undeletes repositories through the list (``ports.Names``).
+"""Creates, renames, deletes and undeletes repositories through the list.
 
 A creation writes its entry, then the repository (N1, N2). Everything else writes a transition to the list, which decides it,
 and answers once ``transitions.py`` has finished it (N5).
@@ -18,24 +18,24 @@ from node.catalog import repository_edits as naming
 from node.catalog.repositories import TRASH_DAYS, Listing, Lists, State, requested_name
 from node.catalog.repository_edits import NameTaken, Tags
 from node.ports.errors import AccessRefused, Busy, NodeError, ReadRefused, ReadUnavailable, RepositoryAbsent
-from node.ports.routing import require_local
-from node.ports.service import Consistency
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.model.change import ChangeKind
 from node.protocol.model.ids import RefName, RepoId
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.register import Register
-from node.replica.context import Context
+from node.replica.parts import ClusterView, Environment
 from node.service.access.authorizer import Access
 from node.service.admin.access_edits import AccessEdits
 from node.service.admin.lists import ListWriter, NotWritten
-from node.service.read.reads import Reads
+from node.service.read.reads import Consistency, Reads
 from node.service.repositories.transitions import Transitions
+from node.service.routing import require_local
 from node.service.write.quotas import QuotaService
 from node.service.write.writes import Writes
 
 NAMESAKES_MAX = 8
 """How many earlier repositories of a name are searched for an ``Idempotency-Key``."""
+TRASH_DAYS_MAX = 3650
 
 
 class NameService:
@@ -43,7 +43,8 @@ class NameService:
 
     def __init__(
         self,
-        context: Context,
+        env: Environment,
+        cluster: ClusterView,
         access: Access,
         reads: Reads,
         writes: Writes,
@@ -51,9 +52,9 @@ class NameService:
         writer: ListWriter,
         quotas: QuotaService,
     ) -> None:
-        self.transitions = Transitions(context, writes, writer)
-        self._context = context
-        self._catalog = context.catalog
+        self.transitions = Transitions(env, cluster, writes, writer)
+        self._env, self._cluster = env, cluster
+        self._catalog = cluster.catalog
         self._access = access
         self._reads = reads
         self._writes = writes
@@ -71,11 +72,12 @@ class NameService:
         parent: Register | None = None,
         home: str = "",
     ) -> Outcome:
-        """See ``ports.Service``."""
+        """Creates a repository, or returns REJECTED if it exists. If it was created with the same ``key``, returns the original
+        outcome again. Raises ``RecordRefused`` if ``home`` names no region."""
         admit, source = partial(self.admit_name, by, name), parent.repository if parent else ""
         await self._access.require(by, Right.ADMIN, name.owner_id)
         if home:
-            self._context.nodes.check_region(home)
+            self._cluster.nodes.check_region(home)
         try:
             await self._writer.prepare()
             if not self._catalog.enabled:
@@ -102,9 +104,9 @@ class NameService:
             await self._writer.adopt(name.key)
         reuse, former = True, catalog.get(catalog.id_of(name.key))
         home = catalog.home_of(parent.repository) if parent else home
-        home = "" if home == self._context.nodes.home else home
+        home = "" if home == self._cluster.nodes.home else home
         if parent and former and former.state not in ("live", "abandoned"):
-            reuse = (await self._context.locator.find(catalog.id_of(name.key))).voters.nodes == parent.voters.nodes
+            reuse = (await self._cluster.locator.find(catalog.id_of(name.key))).voters.nodes == parent.voters.nodes
 
         def reserve(access: Snapshot) -> Tags:
             if access.lists.holder(name.key):
@@ -114,12 +116,12 @@ class NameService:
             listing = Listing(
                 voters.nodes, placed_by=placed_by if parent or name.key in access.lists.entries else "", home=home
             )
-            return naming.created(access, name, listing, self._context.entropy.txn_id()[-8:], reuse=reuse)
+            return naming.created(access, name, listing, self._env.entropy.txn_id()[-8:], reuse=reuse)
 
         return reserve
 
     async def delete(self, name: RepositoryName, *, by: Credential, key: str | None, permanent: bool = False) -> Outcome:
-        """See ``ports.Service``."""
+        """Deletes a repository. It goes to the trash, if the cluster has one and the deletion is not ``permanent``."""
         admit = partial(self._access.require, by, Right.ADMIN, name)
         who = await admit()
         actor = who.name
@@ -137,7 +139,7 @@ class NameService:
             if not self._catalog.enabled and (permanent or not self._writer.wants_trash):
                 with self._writer.unlisted():
                     return await self._edits.delete(name, by=by, key=key)
-            await self._catalog.enable(actor)
+            await self._writer.enable(actor)
             if key is not None:
                 await self._catalog.refresh()
             if done := await self._done_before(ChangeKind.DELETE, requested_name(name), key):
@@ -152,6 +154,8 @@ class NameService:
     async def rename(
         self, name: RepositoryName, new: RepositoryName, *, by: Credential, keep_access: bool = False
     ) -> Outcome | None:
+        """Renames a repository, which requires ``ADMIN`` on both owners. Returns ``None`` if it already has that name."""
+
         async def admit() -> Who:
             await self._access.require(by, Right.ADMIN, name)
             await self.admit_name(by, RepositoryName.parse(self._catalog.name_of(name.key)))
@@ -166,13 +170,14 @@ class NameService:
         await self._check_exists(name)
         if not self._catalog.enabled and new.key != name.key and await self._edits.exists(new):
             raise NameTaken(new)
-        await self._catalog.enable(actor)
+        await self._writer.enable(actor)
         with await self._quotas.reserve_transfer(name.key, new.owner_id):
             return await self._transition(name.key, actor, edit, admit)
 
     # ------------------------------------------------------------ the trash
 
     async def trash(self, by: Credential, after: str, limit: int) -> Sequence[tuple[RepoId, Listing]]:
+        """Returns the repositories that the caller may undelete, by id."""
         who = await self._access.require(by, Right.FETCH, SELF)
         await self._access.refresh()
         access, ids = self._access.snapshot, self._catalog.trash.copy()
@@ -181,6 +186,8 @@ class NameService:
         return [(each, listing) for each in found if (listing := access.lists.get(each))]
 
     async def undelete(self, repository: RepoId, new: RepositoryName | None, *, by: Credential) -> Outcome:
+        """Restores a repository from the trash under its last name, unless ``new`` is given."""
+
         async def admit() -> Who:
             who = await self._admit_trash(by, repository)
             return await self.admit_name(by, new) if new else who
@@ -195,6 +202,8 @@ class NameService:
             return await self._decided(repository, actor, edit, admit)
 
     async def purge(self, repository: RepoId, *, by: Credential) -> Outcome:
+        """Erases a repository in the trash."""
+
         def edit(access: Snapshot) -> Tags:
             listing = _listing(access.lists, RepositoryName.parse(repository), "trash")
             return naming.deleted(access, repository, self.transitions.step("erased", listing, actor))
@@ -204,9 +213,10 @@ class NameService:
         return await self._decided(repository, actor, edit, admit)
 
     async def set_trash_days(self, days: int, *, by: Credential) -> None:
+        """Sets how long later deletions stay in the trash. Raises ``ReadUnavailable`` if the write fails."""
         actor = (await self._access.require(by, Right.ADMIN)).name
-        await self._catalog.enable(actor)
-        await self._catalog.update(actor, lambda lists: {} if lists.trash_days == days else {TRASH_DAYS: b"%d" % days})
+        await self._writer.enable(actor)
+        await self._writer.update(actor, lambda lists: {} if lists.trash_days == days else {TRASH_DAYS: b"%d" % days})
 
     # ------------------------------------------------------------ shared steps
 
@@ -221,11 +231,11 @@ class NameService:
     async def _check_exists(self, name: RepositoryName) -> None:
         """Checks that it exists and that its voters can commit a label, without which the change would stay unfinished."""
         await self._reads.require_exists(name, Consistency.LINEARIZABLE)
-        if not (found := await self._context.locator.find(name.key, fresh=True)).exists:
+        if not (found := await self._cluster.locator.find(name.key, fresh=True)).exists:
             raise RepositoryAbsent(f"repository {requested_name(name)} does not exist")
-        down = sorted(self._context.peers.heartbeats.unanswering.intersection(found.voters.nodes))
+        down = sorted(self._cluster.peers.heartbeats.unanswering.intersection(found.voters.nodes))
         live = max(len(found.voters.nodes) - len(down), found.voters.majority)  # a majority has just answered
-        if live < (quorum := self._context.quorum(name.key, found.voters)):
+        if live < (quorum := self._cluster.nodes.quorum(name.key, found.voters)):
             raise ReadUnavailable(f"quorum not reachable ({live}/{quorum}): {', '.join(down)} unreachable; nothing was sent")
 
     async def _decided(
@@ -270,7 +280,7 @@ class NameService:
     def _failed(self, kind: OutcomeKind, error: NodeError) -> Outcome:
         if isinstance(error, NotWritten) and error.outcome.kind is kind:
             return error.outcome
-        return Outcome(kind, self._context.entropy.txn_id(), self._context.config.write_quorum, reason=str(error), sent=False)
+        return Outcome(kind, self._env.entropy.txn_id(), self._env.config.write_quorum, reason=str(error), sent=False)
 
 
 def _listing(lists: Lists, name: RepositoryName, state: State) -> Listing:

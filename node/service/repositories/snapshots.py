@@ -6,8 +6,6 @@ from contextlib import suppress
 from node.access.records import REGISTER, SYSTEM
 from node.ports.errors import ReadUnavailable, StorageError, TransportError
 from node.ports.journal import Held
-from node.ports.service import Consistency
-from node.ports.snapshots import LISTED, Copy, CopyPage, Signers
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.levels import LOWEST
 from node.protocol.messages import SUMMARY_PAGE, History, HistoryEntry, Summaries, Summary, SummaryPage
@@ -16,9 +14,11 @@ from node.protocol.model.ids import ORIGIN, NodeId, RepoId
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.register import Register
 from node.protocol.recovery.snapshot import Snapshot
-from node.replica.context import Context
+from node.replica.parts import ClusterView, Environment, Storage
 from node.replica.registry import Registry
-from node.service.read.reads import Reads
+from node.replica.transfer.moves import Transfers
+from node.service.read.reads import Consistency, Reads
+from node.service.repositories.snapshot_reports import LISTED, Copy, CopyPage, Signers
 from node.service.write.writes import Writes, always
 
 QUERY_TIMEOUT_S = 2.0
@@ -26,23 +26,33 @@ COPIES_PAGE = 1000
 
 
 class NodeSnapshots:
-    """Implements ``ports.Snapshots`` from this node's journal and repositories."""
+    """Serves what a backup reads of this node's journal and repositories. The caller checks rights."""
 
-    def __init__(self, context: Context, registry: Registry, reads: Reads, writes: Writes) -> None:
-        self._context = context
+    def __init__(
+        self,
+        env: Environment,
+        storage: Storage,
+        cluster: ClusterView,
+        transfers: Transfers,
+        registry: Registry,
+        reads: Reads,
+        writes: Writes,
+    ) -> None:
+        self._env, self._storage, self._cluster, self._transfers = env, storage, cluster, transfers
         self._registry = registry
         self._reads = reads
         self._writes = writes
 
     @property
     def signers(self) -> Signers:
-        records = self._context.nodes.records
+        records = self._cluster.nodes.records
         return Signers(
-            self._context.config.cluster, {node: (*each.public_keys, *each.retired_keys) for node, each in records.items()}
+            self._env.config.cluster, {node: (*each.public_keys, *each.retired_keys) for node, each in records.items()}
         )
 
     async def copies(self, after: str, *, name: str = "", fresh: bool = False) -> CopyPage | None:
-        context, catalog = self._context, self._context.catalog
+        """Returns a page by id, or only the copy of ``name``; ``None`` if there is no list. Only ``fresh`` needs a majority."""
+        catalog = self._cluster.catalog
         self._registry.check()
         await (self._refresh() if fresh else catalog.source.load())
         if not catalog.complete:
@@ -54,43 +64,47 @@ class NodeSnapshots:
             if (listing := catalog.get(key)) or key == REGISTER.key:
                 state, first = (listing.state, listing.voters) if listing else ("live", catalog.founders)
                 position, voters = (rows[key].position, rows[key].voters) if key in rows else (ORIGIN, None)
-                gaps = context.fence.unrestored(key), key in context.transfers.unfilled
+                gaps = self._storage.fence.unrestored(key), key in self._transfers.unfilled
                 found.append(Copy(key, catalog.name_of(key), state, position, voters or first, *gaps))
         return CopyPage(tuple(found), ids[-1] if len(ids) == COPIES_PAGE else None)
 
     async def _rows(self, ids: Sequence[RepoId]) -> dict[RepoId, Held]:
         """Returns the journal's rows from the first to the last of these sorted ids."""
         rows, after = dict[RepoId, Held](), ids[0][:-1] if ids else ""
-        while ids and after < ids[-1] and (page := await self._context.journal.held(after, COPIES_PAGE)):
+        while ids and after < ids[-1] and (page := await self._storage.journal.held(after, COPIES_PAGE)):
             rows.update((row.repository, row) for row in page)
             after = page[-1].repository
         return rows
 
     async def _refresh(self) -> None:
         """Refreshes the lists, because this node may have missed a new repository, or that the lists were enabled."""
-        if self._context.journal.levels.current.sending > LOWEST:
-            await self._context.catalog.refresh()
+        if self._storage.journal.levels.current.sending > LOWEST:
+            await self._cluster.catalog.refresh()
 
     async def stored(self, repository: RepoId) -> Register:
+        """This node's own copy, whether or not it votes."""
         return (await self._registry.get(repository)).register
 
     async def known(self, node: NodeId, since: int) -> SummaryPage:
-        journal, catalog = self._context.journal, self._context.catalog
+        """The ids in the list of repositories, without positions; if there is no list, those in one member's journal. Deleted
+        ones are included. Raises ``ReadUnavailable``."""
+        journal, catalog = self._storage.journal, self._cluster.catalog
         self._registry.check()
         await self._refresh()
         if catalog.complete:  # ids never leave the list (N1), so paging by offset may repeat one, and skips none
             ids, reached = catalog.ids_at(since, SUMMARY_PAGE - (not since))
             listed = tuple(Summary(each, ORIGIN) for each in (ids if since else (REGISTER.key, *ids)))
             return SummaryPage(LISTED, reached, listed)
-        if node == self._context.config.me:
+        if node == self._env.config.me:
             sequence, summaries = await journal.summaries(since, SUMMARY_PAGE)
             return SummaryPage(journal.identity.journal, sequence, tuple(summaries))
         try:
-            return await self._context.peers.request(node, Summaries(since), timeout_s=QUERY_TIMEOUT_S)
+            return await self._cluster.peers.request(node, Summaries(since), timeout_s=QUERY_TIMEOUT_S)
         except TransportError as error:
             raise ReadUnavailable(f"{node} does not list its repositories: {error}") from error
 
     async def present(self, repository: RepoId, *, local: bool = False) -> Register:
+        """A linearizable read, or with ``local`` this node's copy. Raises ``ReadRefused``."""
         return await self._reads.read(
             RepositoryName.parse(repository), Consistency.LOCAL if local else Consistency.LINEARIZABLE
         )
@@ -99,7 +113,7 @@ class NodeSnapshots:
         """Returns a certified snapshot. If this node lacks the certificate (V2), the node that decided the change has it."""
         register = await self._with_value(register)
         repository, version = register.repository, register.position.version
-        for node in (self._context.config.me, *register.voters.others(self._context.config.me)):
+        for node in (self._env.config.me, *register.voters.others(self._env.config.me)):
             with suppress(TransportError):
                 for entry in await self._entries(node, repository, version):
                     if entry.certificate is not None and entry.change.position == register.position:
@@ -109,24 +123,24 @@ class NodeSnapshots:
 
     async def _with_value(self, register: Register) -> Register:
         """Commits an empty update if the last change is from release c5eb477, which has no ``value`` to prove a snapshot."""
-        context = self._context
-        last = await self._entries(context.config.me, register.repository, register.position.version)
+        last = await self._entries(self._env.config.me, register.repository, register.position.version)
         if not last or last[0].change.value:
             return register
 
-        request = Request(context.entropy.txn_id(), SYSTEM, context.config.me, context.clock.wall_ms())
+        request = Request(self._env.entropy.txn_id(), SYSTEM, self._env.config.me, self._env.clock.wall_ms())
         outcome = await self._writes.submit(ChangeKind.UPDATE, RepositoryName.parse(register.name), request, always)
         if outcome.kind is not OutcomeKind.COMMITTED:
             raise ReadUnavailable(f"its first backup after the upgrade needs one write, which failed: {outcome.reason}")
         return await self.present(register.repository)
 
     async def _entries(self, node: NodeId, repository: RepoId, version: int) -> tuple[HistoryEntry, ...]:
-        if node == self._context.config.me:
-            return await self._context.journal.history(repository, version - 1, 1)
+        if node == self._env.config.me:
+            return await self._storage.journal.history(repository, version - 1, 1)
         question = History(repository, version - 1, 1, with_packs=False)
-        return (await self._context.peers.request(node, question, timeout_s=QUERY_TIMEOUT_S)).entries
+        return (await self._cluster.peers.request(node, question, timeout_s=QUERY_TIMEOUT_S)).entries
 
     async def pack(self, repository: RepoId, name: str) -> AsyncIterator[bytes] | None:
+        """Streams the pack, then its index. Returns ``None`` if the repository no longer lists it."""
         register = (await self._registry.get(repository)).register
         if register.packs.get(name) is None:  # the snapshot may have come from another voter
             register = await self.present(repository)
@@ -135,8 +149,8 @@ class NodeSnapshots:
 
     async def _bytes(self, register: Register, pack: PackRef) -> AsyncIterator[bytes]:
         """Streams a pack and its index. On failure the stream is truncated, which the client detects by size and checksum."""
-        store = self._context.store
-        if inline := next(iter(store.inline([pack])), None) or await self._context.journal.inline_pack(pack):
+        store = self._storage.store
+        if inline := next(iter(store.inline([pack])), None) or await self._storage.journal.inline_pack(pack):
             yield inline.pack + inline.index
             return
         try:
@@ -150,4 +164,4 @@ class NodeSnapshots:
                     if (close := getattr(stream, "aclose", None)) is not None:
                         await close()
         except StorageError as error:
-            self._context.damage_signs.add(register, f"{pack.name} cannot be read: {error}")
+            self._storage.damage_signs.add(register, f"{pack.name} cannot be read: {error}")

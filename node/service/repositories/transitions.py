@@ -23,7 +23,7 @@ from node.protocol.model.ids import RepoId
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.quorum import VoterSet
 from node.protocol.model.register import preferred
-from node.replica.context import Context
+from node.replica.parts import ClusterView, Environment
 from node.service.admin.lists import TRIES, ListWriter
 from node.service.write.writes import Admit, Writes, always
 
@@ -38,15 +38,15 @@ log = structlog.get_logger()
 class Transitions:
     """Finishes the transitions that this node starts, and those that other nodes have abandoned."""
 
-    def __init__(self, context: Context, writes: Writes, writer: ListWriter) -> None:
-        self._context = context
-        self._catalog = context.catalog
+    def __init__(self, env: Environment, cluster: ClusterView, writes: Writes, writer: ListWriter) -> None:
+        self._env, self._cluster = env, cluster
+        self._catalog = cluster.catalog
         self._writes = writes
         self._writer = writer
 
     def step(self, action: Action, before: Listing, actor: str, key: str | None = None) -> Transition:
         """Returns a transition that is based on the current version of the list."""
-        return Transition(action, before.name, actor, self._context.peers.heartbeats.wall_ms(), self._catalog.version, key)
+        return Transition(action, before.name, actor, self._cluster.peers.heartbeats.wall_ms(), self._catalog.version, key)
 
     async def change(self, actor: str, edit: Callable[[Snapshot], Tags], admit: Admit = always) -> Outcome | None:
         """Calls ``ListWriter.change``, after finishing any earlier transition that blocks it."""
@@ -78,15 +78,14 @@ class Transitions:
     async def _erase(self, repository: RepoId, listing: Listing, step: Transition) -> Outcome | None:
         """Deletes the repository. Its ID may be reused afterwards, so the deletion names the previous deletion, which is read
         while the list still says ``erasing``. A delayed duplicate is then rejected (N6)."""
-        found = await self._context.locator.find(repository, fresh=True)
+        found = await self._cluster.locator.find(repository, fresh=True)
         await self._catalog.refresh()
         if not found.exists or self._catalog.get(repository) != listing:
             return None
         return await self._submit(ChangeKind.DELETE, repository, self._request(step), after=found.deleted_at_version)
 
     def _request(self, step: Transition) -> Request:
-        context = self._context
-        return Request(context.entropy.txn_id(), step.by, context.config.me, context.clock.wall_ms(), key=step.key)
+        return Request(self._env.entropy.txn_id(), step.by, self._env.config.me, self._env.clock.wall_ms(), key=step.key)
 
     async def _submit(
         self, kind: ChangeKind, repository: RepoId, request: Request, *, listed: int | None = None, after: int | None = None
@@ -110,12 +109,12 @@ class Transitions:
                 for repository, listing in before.items():
                     if catalog.get(repository) == listing:
                         await self._attend(repository)
-            now_ms = self._context.peers.heartbeats.wall_ms()
+            now_ms = self._cluster.peers.heartbeats.wall_ms()
             for repository in [each for each, until_ms in catalog.trash.items() if until_ms <= now_ms]:
                 await self._attend(repository)
 
     async def _attend(self, repository: RepoId) -> None:
-        me, peers = self._context.config.me, self._context.peers
+        me, peers = self._env.config.me, self._cluster.peers
         alive = {me, *peers.others} - peers.suspected
         if preferred(repository, VoterSet.of(alive), alive) != me:
             return
@@ -127,6 +126,6 @@ class Transitions:
 
     def _expired(self, repository: RepoId, access: Snapshot) -> Tags:
         listing = access.lists.get(repository)
-        if listing is None or listing.state != "trash" or listing.until_ms > self._context.peers.heartbeats.wall_ms():
+        if listing is None or listing.state != "trash" or listing.until_ms > self._cluster.peers.heartbeats.wall_ms():
             return {}
         return {} if listing.outposts else naming.deleted(access, repository, self.step("erased", listing, SYSTEM))

@@ -3,10 +3,10 @@
 from collections import Counter
 from collections.abc import Sequence
 
-from node.ports.service import Command
 from node.protocol.model.change import UPDATES_PER_REQUEST_MAX, RefUpdate
 from node.protocol.model.ids import RefName
 from node.protocol.model.names import NODE_PREFIXES, NameRefused, check_deletable_ref, check_ref_level, check_writable_ref
+from node.service.write.command import Command
 from node.service.write.protection import Refusals
 
 

@@ -13,33 +13,42 @@ from node.access.records import REGISTER, Name
 from node.access.rules import SELF, Credential, Right, Ruling, client_of
 from node.common.concurrency_limiter import ConcurrencyLimiter
 from node.ports.errors import AccessRefused
-from node.ports.journal import TransactionRecord
-from node.ports.routing import require_local
+from node.ports.journal import Journal, TransactionRecord
 from node.protocol.consensus.outcome import Base, OutcomeKind
 from node.protocol.model.ids import NodeId, Position, TxnId
-from node.replica.context import Context
+from node.replica.parts import ClusterView, Environment
 from node.replica.registry import Registry
 from node.replica.transactions.lookup import Records, Shown
 from node.replica.transactions.recorder import from_history
 from node.replica.transactions.settling import Fate, Settling
 from node.service.access.authorizer import Access
+from node.service.routing import require_local
 
 
 class Outcomes:
     """Serves this node's transaction lookups. They share the concurrency limit of reads."""
 
     def __init__(
-        self, context: Context, registry: Registry, records: Records, access: Access, limiter: ConcurrencyLimiter
+        self,
+        env: Environment,
+        journal: Journal,
+        cluster: ClusterView,
+        registry: Registry,
+        records: Records,
+        access: Access,
+        limiter: ConcurrencyLimiter,
     ) -> None:
-        self._journal = context.journal
+        self._journal = journal
         self._registry = registry
         self._records = records
         self._access = access
         self._limiter = limiter
-        self._settling = Settling(context)
+        self._settling = Settling(env, journal, cluster)
 
     async def transaction(self, txn: TxnId, *, by: Credential, earlier: bool = False) -> TransactionRecord | None:
-        """Implements ``ports.Service``: returns a transaction's record, if the client may see it."""
+        """Returns a record from this node or any peer; a settled one wins over an unknown one. Only its sender and the
+        repository's readers see it, by this node's current rights. ``earlier`` is as in ``Inspector.history``, but a deletion
+        itself and what was never written are not hidden. Looking up a hidden record takes the same steps as a missing one."""
         self._registry.check()
         record = await self._records.find(txn, partial(self._shown, by, earlier=earlier))
         if record is not None:  # only a voter has the history, and knows if it belongs to a deleted repository of that name
@@ -57,7 +66,14 @@ class Outcomes:
         return await self._records.follows(record, (await self._registry.get(record.repository)).register.deleted_at_version)
 
     async def at(self, txn: TxnId, base: Base, *, by: Credential) -> TransactionRecord | None:
-        """Implements ``ports.Service``: determines a transaction's outcome from its base."""
+        """Returns the outcome and position for a client that got ``unknown`` with this base, even if no node has a record.
+        Without a majority it may stay unknown. Returns ``None`` if ``by`` may not read that repository, or the id belongs to
+        another one. An id of another repository that is hidden from ``by`` counts as unused.
+
+        Raises:
+            AccessRefused: this node does not know the rights.
+            VersionNotReached, Busy, NotAMember.
+        """
 
         async def counts(record: TransactionRecord) -> bool:
             return record.repository == base.repository or await self._shown(by, record)

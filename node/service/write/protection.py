@@ -10,13 +10,13 @@ from node.access.protect import refused
 from node.access.rules import CLUSTER, Decision, Ruling, Who, client_of, right_of
 from node.catalog.repositories import Outpost, Resolved
 from node.common.concurrency_limiter import ConcurrencyLimiter
+from node.config import Config
 from node.ports.errors import AccessRefused
 from node.ports.objects import Quarantine
 from node.protocol.model.change import RefUpdate
 from node.protocol.model.ids import RefName
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.outpost_refs import conflict_ref, is_kept
-from node.replica.context import Context
 from node.replica.registry import Registry
 from node.service.access.authorizer import Access
 from node.service.write.revalidation import Revalidation
@@ -44,9 +44,8 @@ class ProtectionVerdict(NamedTuple):
 class Protector:
     """Applies branch protection and ``pre_receive`` to this node's pushes."""
 
-    def __init__(self, context: Context, registry: Registry, access: Access) -> None:
-        self._open = context.config.access == "open"
-        config = context.config
+    def __init__(self, config: Config, registry: Registry, access: Access) -> None:
+        self._open = config.access == "open"
         self._program = config.pre_receive
         self._judged = ConcurrencyLimiter(
             "pushes judged by pre_receive",

@@ -25,10 +25,9 @@ from node.access.rules import Credential
 from node.catalog.repositories import Resolved
 from node.maintenance.housekeeping.gc_roots import STORED_PREFIX
 from node.maintenance.repair.read_repair import ReadRepair
+from node.peers.catalog import Catalog
 from node.ports.errors import AccessRefused, Busy, DiskFailed, DiskRefused, NodeError, PackRefused, QuotaExceeded
 from node.ports.objects import EMPTY_PACK, Quarantine
-from node.ports.routing import current
-from node.ports.service import Command
 from node.ports.system import Clock
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.messages import INLINE_PACK_BYTES_MAX
@@ -38,8 +37,8 @@ from node.protocol.model.names import RepositoryName
 from node.protocol.model.register import MARKED_MEANWHILE, Register
 from node.protocol.repack import size_of
 from node.protocol.unset import UNSET, Unset
-from node.replica.context import Context
 from node.replica.host import ReplicaHost
+from node.replica.parts import Environment, Storage
 from node.replica.registry import Registry
 from node.replica.transactions.times import Stopwatch
 from node.replica.transfer.distribute import Distributor
@@ -47,6 +46,7 @@ from node.service.access.authorizer import Access
 from node.service.disk import Disk
 from node.service.read.reads import Reads
 from node.service.write.bad_refs import select
+from node.service.write.command import Command
 from node.service.write.lfs_pointers import OPTION, lacking_files
 from node.service.write.protection import Protector, Refusals
 from node.service.write.pusher import ClientPusher, Pusher
@@ -62,7 +62,7 @@ ACCESS_VERSION_LEVEL = 3
 
 @dataclass(frozen=True, slots=True)
 class PushRequest:
-    """What the client sent. ``ports.Service.push`` describes the fields."""
+    """What the client sent. ``Pushes.push`` describes the fields."""
 
     name: RepositoryName
     commands: Sequence[Command]
@@ -114,7 +114,9 @@ class Pushes:
 
     def __init__(
         self,
-        context: Context,
+        env: Environment,
+        storage: Storage,
+        catalog: Catalog,
         registry: Registry,
         distributor: Distributor,
         disk: Disk,
@@ -126,8 +128,8 @@ class Pushes:
     ) -> None:
         self._quotas = quotas
         self._access = access
-        self.protector = Protector(context, registry, access)
-        self._context = context
+        self.protector = Protector(env.config, registry, access)
+        self._env, self._storage, self._catalog = env, storage, catalog
         self._registry = registry
         self._reads = reads
         self._writes = writes
@@ -149,24 +151,36 @@ class Pushes:
         say: Callable[[str], None] = lambda text: None,
         key: str | None = None,
         stores: Oid | None = None,
+        txn: TxnId | None = None,
     ) -> Outcome:
-        """See ``ports.Service``."""
+        """Handles a push, from the first byte of its pack to its outcome. ``pack`` might not be read to its end; a client that
+        sends none has an ``EMPTY_PACK``. ``shallow`` are the commits at which its history is cut. ``options`` are those of
+        ``git push -o``. ``progress`` gets periodic status lines, and ``say`` the output of ``Config.pre_receive``. ``key`` is
+        recorded for ``pushed_with``. A push without commands ``stores`` an object of its pack, which then lasts as if a ref to
+        it had just been deleted (K3). ``txn`` is the ID that a forwarding node chose, so that it can report it if this node
+        stops answering.
+
+        Raises, and then nothing was written:
+            PackRefused: in git's own words.
+            DiskRefused: this node's disk has no room, or has failed.
+            AccessRefused: ``by`` may not push here.
+            Busy: too many pushes are under way.
+            ReadUnavailable: this node's copy is damaged and cannot be repaired in time, or this node is no member now.
+            An exception of ``pack`` is passed on.
+        """
         pusher = ClientPusher(self._access, self.protector, name, by, say)
         await pusher.admit()
         version: int | Unset = UNSET
-        if isinstance(name, Resolved) and name.outpost and self._context.journal.levels.current.active >= ACCESS_VERSION_LEVEL:
-            version = self._context.catalog.version  # no await lies between the decision and this line
-        txn = None
-        if (routed := current()) is not None:
-            txn, routed.txn = routed.txn, None
+        if isinstance(name, Resolved) and name.outpost and self._storage.journal.levels.current.active >= ACCESS_VERSION_LEVEL:
+            version = self._catalog.version  # no await lies between the decision and this line
         request = PushRequest(name, commands, pack, atomic, shallow, options, progress, key, stores, version)
         return await self.run(request, pusher, txn)
 
     async def run(self, request: PushRequest, pusher: Pusher, txn: TxnId | None = None) -> Outcome:
         """Runs a push whose ``pusher`` has been admitted once."""
-        forwarded, txn = txn is not None, txn or self._context.entropy.txn_id()
+        forwarded, txn = txn is not None, txn or self._env.entropy.txn_id()
         client = type(pusher) is ClientPusher
-        updates, refusals = select(request.commands, self._context.journal.levels.current.active, client=client)
+        updates, refusals = select(request.commands, self._storage.journal.levels.current.active, client=client)
         if not (updates or request.stores) or (request.atomic and refusals):
             return _rejected(txn, refusals)
 
@@ -199,7 +213,7 @@ class Pushes:
 
     async def _receive(self, push: _Push) -> Quarantine:
         """Receives the pack. A small one is kept so that git can recheck it; before a large one, this node catches up."""
-        pack, clock = push.request.pack, self._context.clock
+        pack, clock = push.request.pack, self._env.clock
         start, small = await _beginning(pack)
         push.watch.since = clock.now()
         if not small:
@@ -221,7 +235,7 @@ class Pushes:
         push.checked_against(register)
         if replica.register.exists:
             name = RepositoryName.parse(replica.register.name)  # the folder has the case that the creator chose
-        return await self._context.store.receive(
+        return await self._storage.store.receive(
             name, push.txn, start, rest, shallow, urgent=name == REGISTER, write_out=partial(self._write_out, push)
         )
 
@@ -274,8 +288,8 @@ class Pushes:
             outcome = await self._submit(push, quarantine)
             if outcome.kind is not OutcomeKind.REJECTED or outcome.reason != MARKED_MEANWHILE:
                 break
-            push.unswept, push.txn = True, push.txn if push.forwarded else self._context.entropy.txn_id()
-            push.watch = Stopwatch("judge", self._context.clock.now())
+            push.unswept, push.txn = True, push.txn if push.forwarded else self._env.entropy.txn_id()
+            push.watch = Stopwatch("judge", self._env.clock.now())
         return replace(outcome, rejections=(*push.refusals.items(), *outcome.rejections)) if push.refusals else outcome
 
     async def _complete(self, push: _Push, quarantine: Quarantine) -> None:
@@ -294,13 +308,13 @@ class Pushes:
         name, atomic, watch = push.request.name, push.request.atomic, push.watch
         key = push.request.key
         # Voters compare the mark only for a request with packs or updates, and older nodes would not find this root.
-        if push.request.stores and quarantine.packs and self._context.journal.levels.current.active >= 2:
+        if push.request.stores and quarantine.packs and self._storage.journal.levels.current.active >= 2:
             key = STORED_PREFIX + push.request.stores
         request = Request(
             push.txn,
             push.pusher.actor,
-            self._context.config.me,
-            self._context.clock.wall_ms(),
+            self._env.config.me,
+            self._env.clock.wall_ms(),
             tuple(push.updates),
             packs=quarantine.packs,
             key=key,
@@ -308,7 +322,7 @@ class Pushes:
             dropped=push.dropped,
             access_version=push.request.access_version,
         )
-        watch.enter("stage", self._context.clock.now())
+        watch.enter("stage", self._env.clock.now())
         small = {pack.sha256: pack for pack in quarantine.inline}
         large = tuple(pack for pack in request.packs if pack.sha256 not in small)
         problem = ""
@@ -316,13 +330,13 @@ class Pushes:
             if large and (stale := await self._writes.stale(name, request, atomic, watch)):
                 return stale
             await quarantine.promote()
-            await self._context.store.stage_inline([(pack, small[pack.sha256]) for pack in request.packs if pack not in large])
+            await self._storage.store.stage_inline([(pack, small[pack.sha256]) for pack in request.packs if pack not in large])
             if large:
                 register = (await self._registry.get(name.key)).register
                 problem = await self._distributor.on_peers(register, large, push.request.progress)
             if not problem:
                 size = sum(len(pack.pack) + len(pack.index) for pack in small.values())
-                watch.enter("queue", self._context.clock.now())
+                watch.enter("queue", self._env.clock.now())
                 return await self._writes.submit(
                     ChangeKind.UPDATE,
                     name,
@@ -338,7 +352,7 @@ class Pushes:
             raise
         except NodeError as error:
             problem = str(error)
-        return Outcome(OutcomeKind.ABORTED, request.txn, self._context.config.write_quorum, reason=problem, sent=False)
+        return Outcome(OutcomeKind.ABORTED, request.txn, self._env.config.write_quorum, reason=problem, sent=False)
 
 
 class _Arriving(AsyncIterator[bytes]):

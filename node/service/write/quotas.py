@@ -13,21 +13,29 @@ from collections.abc import Iterator, Mapping
 from contextlib import AbstractContextManager, contextmanager
 from dataclasses import dataclass, field
 from math import inf
+from typing import NamedTuple
 
 from node.access.records import SYSTEM, quota_of
 from node.common.text.sizes import size_text
 from node.ports.errors import QuotaExceeded, ReadUnavailable
-from node.ports.quotas import QuotaUsage
+from node.ports.system import Clock
 from node.protocol.model.ids import RepoId
 from node.protocol.model.register import Register
 from node.protocol.repack import size_of
-from node.replica.context import Context
+from node.replica.parts import ClusterView, Storage
 from node.service.access.authorizer import Access
 
 COUNT_AGE_S_MAX = 1.0
 REST_TIMES = 10
 """A slow count is reused for this many times as long as it took."""
 PAGE = 500
+
+
+class QuotaUsage(NamedTuple):
+    """``limit_bytes`` is ``None`` without a quota."""
+
+    used_bytes: int
+    limit_bytes: int | None
 
 
 @dataclass(slots=True)
@@ -49,10 +57,10 @@ class _Tally:
 
 
 class QuotaService:
-    """Implements ``ports.Quotas``, and enforces quotas on this node's writes."""
+    """Reports usage, and enforces quotas on this node's writes. The caller checks the right to see the usage."""
 
-    def __init__(self, context: Context, access: Access) -> None:
-        self._context = context
+    def __init__(self, clock: Clock, storage: Storage, cluster: ClusterView, access: Access) -> None:
+        self._clock, self._storage, self._cluster = clock, storage, cluster
         self._access = access
         self._tallies = defaultdict[str, _Tally](_Tally)
         """The usage under each name for which a cluster admin has set a quota."""
@@ -77,20 +85,21 @@ class QuotaService:
                 raise QuotaExceeded(refusal)
 
     async def usage(self, name: str) -> QuotaUsage:
+        """Returns the usage of a repository, given by its id, or of an owner. Raises ``NodeError``."""
         await self._access.try_refresh()
         name = self._access.snapshot.lists.subject(name)
         return QuotaUsage(await self.count(name, exact=True), quota_of(self._access.snapshot.records.get(name)))
 
     async def reserve_transfer(self, repository: RepoId, owner: str) -> AbstractContextManager[None]:
         """Like ``reserve``, for a repository that passes to this owner."""
-        moves = self.limits(owner) and not self._context.catalog.name_of(repository).lower().startswith(f"{owner}/")
+        moves = self.limits(owner) and not self._cluster.catalog.name_of(repository).lower().startswith(f"{owner}/")
         return await self.reserve(owner, await self._sum([repository], exact=True) if moves else 0)
 
     async def count(self, name: str, *, exact: bool = False) -> int:
         """The bytes of an owner, or of the repository that has this name. Unless ``exact``, a repository whose voters are all
         unreachable counts as empty: it must not block writes to the others."""
-        self._context.fence.check()
-        catalog, prefix = self._context.catalog, f"{name}/"
+        self._storage.fence.check()
+        catalog, prefix = self._cluster.catalog, f"{name}/"
         if not catalog.complete:
             return await self._count_here(name)
         if "/" in name:
@@ -104,9 +113,9 @@ class QuotaService:
 
     async def _sum(self, ids: list[RepoId], *, exact: bool) -> int:
         """Sum the repositories' sizes. Each counts as the largest of its home and its outposts, among those that answer."""
-        catalog = self._context.catalog
+        catalog = self._cluster.catalog
         outposts = [outpost.id for each in map(catalog.get, ids) if each for outpost in each.outposts]
-        found = await self._context.locator.find_all([*ids, *outposts], sizes=True)
+        found = await self._cluster.locator.find_all([*ids, *outposts], sizes=True)
         if exact and not found.keys() >= set(ids):
             raise ReadUnavailable("the usage is unknown, because no voter of a repository answers")
         sizes = defaultdict[RepoId, int](int)
@@ -117,7 +126,7 @@ class QuotaService:
 
     async def _count_here(self, name: str) -> int:
         """Count from this node's journal. Until the list of repositories is complete, every node stores all of them."""
-        journal, total, after = self._context.journal, 0, f"{name}/"
+        journal, total, after = self._storage.journal, 0, f"{name}/"
         if "/" in name:
             return sum((await journal.sizes([RepoId(name)])).values())
         while page := [
@@ -139,7 +148,7 @@ class QuotaService:
         return ""
 
     async def _recount(self, name: str, *, fresh: bool) -> None:
-        tally, clock = self._tallies[name], self._context.clock
+        tally, clock = self._tallies[name], self._clock
         unless_after = clock.now() - (0 if fresh else max(COUNT_AGE_S_MAX, REST_TIMES * tally.took_s))
         async with tally.counting:
             if tally.counted_at <= unless_after:

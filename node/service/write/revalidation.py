@@ -12,11 +12,10 @@ import structlog
 
 from node.maintenance.repair.read_repair import ReadRepair
 from node.ports.errors import Busy, ReadUnavailable, RepositoryAbsent
-from node.ports.service import Consistency
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.register import Register
 from node.replica.host import ReplicaHost
-from node.service.read.reads import Reads
+from node.service.read.reads import Consistency, Reads
 
 CATCH_UP_S = 1.0
 """How long one push waits, in all, for this node to catch up."""

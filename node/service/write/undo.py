@@ -11,12 +11,14 @@ from dataclasses import dataclass
 from node.access.rules import Credential
 from node.ports.errors import PackRefused, RepositoryAbsent
 from node.ports.objects import EMPTY_PACK
-from node.ports.service import Command, Service
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.model.change import Change, RefUpdate, Request
+from node.protocol.model.ids import TxnId
 from node.protocol.model.names import HIDDEN_PREFIX, RepositoryName
 from node.protocol.model.register import Register
-from node.service.write.push import as_stream
+from node.service.read.inspector import Inspector
+from node.service.write.command import Command
+from node.service.write.push import Pushes, as_stream
 
 VERSIONS_PER_READ = 128
 VERSIONS_MAX, UPDATES_MAX = 4096, 50_000
@@ -38,7 +40,7 @@ class ReflogEntry:
 
 
 async def reflog(
-    service: Service, register: Register, ref: str, until: int, limit: int
+    inspector: Inspector, register: Register, ref: str, until: int, limit: int
 ) -> tuple[list[ReflogEntry], int | None]:
     """Returns the updates up to version ``until``, newest first, and the ``until`` of the next page.
 
@@ -51,7 +53,7 @@ async def reflog(
     size, searched = VERSIONS_PER_READ, 0
     while until > stop and len(entries) < limit and searched < UPDATES_MAX:
         size = min(size, until - stop)
-        changes = [entry.change for entry in await service.history(name, until - size, size)]
+        changes = [entry.change for entry in await inspector.history(name, until - size, size)]
         if not changes or changes[0].base.version != until - size:
             raise RepositoryAbsent(f"repository {name} has just been deleted")
         if len(changes) < size:  # the journal limits the bytes of one read
@@ -79,8 +81,10 @@ def _entries_of(change: Change, ref: str) -> Iterator[ReflogEntry]:
                 yield ReflogEntry(change.base.version + 1, request, update)
 
 
-async def restore_ref(service: Service, name: RepositoryName, update: RefUpdate, by: Credential) -> Outcome:
-    """Returns a committed, aborted or unknown outcome. Raises ``NotRestored``, and what ``Service.push`` raises."""
+async def restore_ref(
+    pushes: Pushes, name: RepositoryName, update: RefUpdate, by: Credential, txn: TxnId | None = None
+) -> Outcome:
+    """Returns a committed, aborted or unknown outcome. Raises ``NotRestored``, and what ``Pushes.push`` raises."""
     if update.deletes:
         raise NotRestored("there is no former value to restore")
     output = ""
@@ -90,8 +94,8 @@ async def restore_ref(service: Service, name: RepositoryName, update: RefUpdate,
         output = (output + text)[:HOOK_OUTPUT_MAX]
 
     try:
-        outcome = await service.push(
-            name, [Command(update.ref, update.old, update.new)], as_stream(EMPTY_PACK), by=by, say=keep
+        outcome = await pushes.push(
+            name, [Command(update.ref, update.old, update.new)], as_stream(EMPTY_PACK), by=by, say=keep, txn=txn
         )
     except PackRefused as error:
         raise NotRestored(str(error)) from error

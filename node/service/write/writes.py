@@ -14,8 +14,6 @@ from node.maintenance.housekeeping.garbage_collection import obstacle_to_sweep
 from node.maintenance.housekeeping.gc_roots import oldest_kept
 from node.maintenance.repair.read_repair import ReadRepair
 from node.ports.errors import AccessRefused, Busy, HistorySkipped, NodeError, ReadRefused, RepositoryAbsent
-from node.ports.routing import current
-from node.ports.service import Consistency
 from node.protocol.consensus.batch import Pending, form
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.consensus.proposal import refusal
@@ -24,13 +22,15 @@ from node.protocol.model.change import ChangeKind, Request
 from node.protocol.model.ids import RefName
 from node.protocol.model.names import RepositoryName, check_name_level
 from node.protocol.model.register import LABELED_MEANWHILE
-from node.replica.context import Context
+from node.replica.parts import ClusterView, Environment, Storage
 from node.replica.registry import Registry
 from node.replica.transactions.lookup import Records
+from node.replica.transactions.recorder import Transactions
 from node.replica.transactions.times import Stopwatch
 from node.service.access.authorizer import Access
 from node.service.disk import Disk
-from node.service.read.reads import Reads
+from node.service.read.reads import Consistency, Reads
+from node.service.routing import current
 
 Admit = Callable[[], Awaitable[object]]
 """Raises ``AccessRefused`` unless this change is allowed now."""
@@ -48,7 +48,10 @@ class Writes:
 
     def __init__(
         self,
-        context: Context,
+        env: Environment,
+        storage: Storage,
+        cluster: ClusterView,
+        transactions: Transactions,
         registry: Registry,
         records: Records,
         disk: Disk,
@@ -56,7 +59,7 @@ class Writes:
         reads: Reads,
         access: Access,
     ) -> None:
-        self._context = context
+        self._env, self._storage, self._cluster, self._transactions = env, storage, cluster, transactions
         self._access = access
         self._registry = registry
         self._reads = reads
@@ -64,7 +67,7 @@ class Writes:
         self._disk = disk
         self._read_repair = read_repair
         self._batcher = Batcher()
-        config = context.config
+        config = env.config
         self.limiter = ConcurrencyLimiter(
             "writes",
             at_once=config.writes_max,
@@ -83,7 +86,7 @@ class Writes:
         after: int | None = None,
         parent: str = "",
     ) -> Outcome:
-        """Implements ``ports.Service.create``. ``Submitted`` documents ``after``."""
+        """Creates a repository, or returns REJECTED if it exists. ``Submitted`` documents ``after``."""
 
         async def admit() -> Who:
             await self._access.require(by, Right.ADMIN, name.owner_id)
@@ -96,28 +99,34 @@ class Writes:
         return await self._alone(ChangeKind.DELETE, name, (await admit()).name, admit, key)
 
     async def set_head(self, name: RepositoryName, head: RefName, *, by: Credential) -> Outcome:
+        """Change the default branch. REJECTED if that branch does not exist. ``head`` is a valid name."""
         admit = partial(self._access.require, by, Right.ADMIN, name.key)
         return await self._alone(ChangeKind.UPDATE, name, (await admit()).name, admit, head=head)
 
     async def mark(self, name: RepositoryName, *, by: Credential, now: bool) -> Outcome:
-        """Submits the mark that starts a garbage collection (K3)."""
-        context, admit = self._context, partial(self._access.require, by, Right.ADMIN, name.key)
+        """Submits the mark that starts a garbage collection (K3), which the nodes finish. ``now`` keeps only what refs reach
+        now. Also raises ``ReadRefused``."""
+        admit = partial(self._access.require, by, Right.ADMIN, name.key)
         actor = (await admit()).name
         register = await self._reads.read(name, Consistency.LINEARIZABLE)
-        txn = context.entropy.txn_id()
-        if obstacle := obstacle_to_sweep(context, register):
+        txn = self._env.entropy.txn_id()
+        if obstacle := obstacle_to_sweep(self._env.config, self._storage.store, register):
             return Outcome(OutcomeKind.REJECTED, txn, reason=obstacle, sent=False)
         try:
-            keeps_from = register.position.version if now else await oldest_kept(context, register)
+            keeps_from = (
+                register.position.version
+                if now
+                else await oldest_kept(self._env, self._storage.journal, self._cluster.peers, register)
+            )
             if now:
-                await context.peers.transport.renew_copies(empty=True)
-            at_ms = context.clock.wall_ms()
-            request = Request(txn, actor, context.config.me, at_ms, marked=register.marked, keeps_from=keeps_from)
+                await self._cluster.peers.transport.renew_copies(empty=True)
+            at_ms = self._env.clock.wall_ms()
+            request = Request(txn, actor, self._env.config.me, at_ms, marked=register.marked, keeps_from=keeps_from)
             return await self.submit(ChangeKind.MARK, name, request, admit, after=register.deleted_at_version)
         except (Busy, AccessRefused):
             raise
         except NodeError as error:
-            return Outcome(OutcomeKind.ABORTED, txn, context.config.write_quorum, reason=str(error), sent=False)
+            return Outcome(OutcomeKind.ABORTED, txn, self._env.config.write_quorum, reason=str(error), sent=False)
 
     async def deleted_at(self, name: RepositoryName) -> int:
         """Returns the version of the last deletion known to this node, or 0."""
@@ -138,26 +147,24 @@ class Writes:
         after: int | None = None,
         parent: str = "",
     ) -> Outcome:
-        txn = self._context.entropy.txn_id()
+        txn = self._env.entropy.txn_id()
         try:
             self._registry.check()
             if key is not None and (done := await self.done_before(kind, name, key)) is not None:
                 return done
-            request = Request(
-                txn, actor, self._context.config.me, self._context.clock.wall_ms(), head=head, key=key, parent=parent
-            )
+            request = Request(txn, actor, self._env.config.me, self._env.clock.wall_ms(), head=head, key=key, parent=parent)
             outcome = await self.submit(kind, name, request, admit, after=after)
             if key is not None and outcome.kind is OutcomeKind.REJECTED:
                 return await self.done_before(kind, name, key) or outcome
         except (Busy, AccessRefused):
             raise
         except NodeError as error:
-            return Outcome(OutcomeKind.ABORTED, txn, self._context.config.write_quorum, reason=str(error), sent=False)
+            return Outcome(OutcomeKind.ABORTED, txn, self._env.config.write_quorum, reason=str(error), sent=False)
         return outcome
 
     async def done_before(self, kind: ChangeKind, name: RepositoryName, key: str) -> Outcome | None:
         """Returns the original outcome for a repeated ``Idempotency-Key``, whichever node decided it."""
-        entry = await self._context.journal.find_key(name.key, key)
+        entry = await self._storage.journal.find_key(name.key, key)
         if entry is None:
             return None
         txn = next(request.txn for request in entry.change.requests if request.key == key)
@@ -170,7 +177,7 @@ class Writes:
         return Outcome(
             OutcomeKind.COMMITTED,
             txn,
-            certificate.quorum if certificate else self._context.quorum(name.key, voters),
+            certificate.quorum if certificate else self._cluster.nodes.quorum(name.key, voters),
             len(voters.nodes),
             votes,
             position=entry.change.position,
@@ -181,8 +188,9 @@ class Writes:
     # ------------------------------------------------------------ shared with pushes
 
     async def pushed_with(self, name: RepositoryName, key: str, version: int) -> Outcome | None:
-        """Returns the outcome of the push with this idempotency key, if any. Raises ``HistorySkipped``."""
-        journal = self._context.journal
+        """Returns the committed push with this key, or ``None`` if there is none up to ``version``. Raises
+        ``HistorySkipped``."""
+        journal = self._storage.journal
         written, skipped = await journal.history(name.key, version - 1, 1), await journal.skipped(name.key)
         done = await self.done_before(ChangeKind.UPDATE, name, key)
         if done is None and (skipped or not written):
@@ -190,7 +198,7 @@ class Writes:
         return done
 
     def check(self, name: RepositoryName) -> None:
-        """Raises ``Busy`` if the queue of writes is full."""
+        """Raises ``Busy`` if the queue of writes is full. It is called when a client lists refs before a push."""
         self.limiter.check(name.key)
 
     async def submit(
@@ -209,14 +217,14 @@ class Writes:
     ) -> Outcome:
         """Waits for a slot, then calls ``admit``, since the client may have lost the right while waiting. ``watch`` times the
         phases of a push, and is in the phase ``queue``. A ``NodeError`` means that nothing was submitted."""
-        config, catalog = self._context.config, self._context.catalog
-        watch = watch or Stopwatch("queue", self._context.clock.now())
+        config, catalog = self._env.config, self._cluster.catalog
+        watch = watch or Stopwatch("queue", self._env.clock.now())
         await self._read_repair.wait_in_service(name.key)
         replica = await self._registry.get(name.key)
         register = replica.register
         if kind is ChangeKind.CREATE:
-            check_name_level(name.key, self._context.journal.levels.current.active)
-        if config.me not in register.voters.nodes and not self._context.nodes.listed:
+            check_name_level(name.key, self._storage.journal.levels.current.active)
+        if config.me not in register.voters.nodes and not self._cluster.nodes.listed:
             return Outcome(OutcomeKind.ABORTED, request.txn, reason="this node is not a voter of this repository", sent=False)
         if problem := self._disk.refuses(name.key, kind):
             return Outcome(OutcomeKind.ABORTED, request.txn, config.write_quorum, reason=problem, sent=False)
@@ -228,12 +236,12 @@ class Writes:
                     if stale:
                         await catalog.refresh()
                         if not ((routed := current()) and routed.via):  # a forwarding node may name the first id
-                            request = replace(request, txn=self._context.entropy.txn_id())
+                            request = replace(request, txn=self._env.entropy.txn_id())
                     if admit is not always:
                         listed = await catalog.confirm(name, register.labeled) if catalog.enabled else catalog.version
                     await admit()
                     # The deadline starts here: a queued request has not been sent to any voter.
-                    deadline_at = self._context.clock.now() + config.timing.of(request).prepare_s
+                    deadline_at = self._env.clock.now() + config.timing.of(request).prepare_s
                     # No longer than this: the request holds a slot that others need, and its authorization grows stale.
                     patient_until = deadline_at + config.prepare_timeout_s
                     replica = await self._registry.get(name.key)  # again: it may have been closed while the request waited
@@ -245,13 +253,12 @@ class Writes:
                 return Outcome(OutcomeKind.REJECTED, request.txn, reason="repository does not exist", sent=False)
             finally:
                 self._batcher.ended(batch)
-        return replace(outcome, reason=self._context.peers.explain(outcome.reason)) if outcome.reason else outcome
+        return replace(outcome, reason=self._cluster.peers.explain(outcome.reason)) if outcome.reason else outcome
 
     async def stale(self, name: RepositoryName, request: Request, atomic: bool, watch: Stopwatch) -> Outcome | None:
         """Returns the rejection of a large push that conflicts with the committed state, or ``None``. A rejected pack is not
         copied to any node. This node may be behind, so a majority has to confirm the conflict."""
-        context = self._context
-        pending = Pending.of(Submitted(ChangeKind.UPDATE, request, context.clock.now(), atomic))
+        pending = Pending.of(Submitted(ChangeKind.UPDATE, request, self._env.clock.now(), atomic))
         if form((await self._registry.get(name.key)).register, [pending]).included:
             return None
         try:
@@ -263,7 +270,7 @@ class Writes:
         if batch.included:
             return None
         (_, reason), *_ = batch.rejected
-        outcome = refusal(OutcomeKind.REJECTED, pending, reason, register.voters, context.config.write_quorum)
-        context.transactions.begin(name.key, ChangeKind.UPDATE, request, watch)
-        context.transactions.end(request.txn, outcome)
+        outcome = refusal(OutcomeKind.REJECTED, pending, reason, register.voters, self._env.config.write_quorum)
+        self._transactions.begin(name.key, ChangeKind.UPDATE, request, watch)
+        self._transactions.end(request.txn, outcome)
         return outcome

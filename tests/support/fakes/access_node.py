@@ -33,8 +33,7 @@ class AccessNode(Server):
         self._numbers = count(1)
 
     def record(self, name: str) -> dict[str, Any]:
-        found: dict[str, Any] = msgspec.to_builtins(self.snapshot.records[name])
-        return found
+        return msgspec.to_builtins(self.snapshot.records[name])
 
     def _answer(self, asked: Asked) -> Answer:
         parts = urlsplit(asked.path)

@@ -13,10 +13,11 @@ from node.access.edit import HookAbsent, new_hook
 from node.access.hooks import Format, Hook, hook_name
 from node.access.rules import Credential
 from node.access.snapshot import Snapshot
-from node.ports.hooks import HookState, NewHook, Reception
+from node.ports.hooks import Reception
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.messages import HookMark
 from node.protocol.model.ids import TxnId
+from node.service.admin.hooks import HookState, NewHook
 
 KEY = b"k" * 32
 HANGS = 0
@@ -35,8 +36,7 @@ class Posted:
 
     @property
     def data(self) -> dict[str, Any]:
-        found: dict[str, Any] = json.loads(self.body)["data"]
-        return found
+        return json.loads(self.body)["data"]
 
 
 class FakeReceiver:
@@ -93,7 +93,7 @@ class MemoryMarks:
 
 
 class FakeHooks:
-    """Implements ``ports.Hooks`` for tests of the REST API. It always has exactly one hook, ``ci``."""
+    """Replaces ``HookService`` for tests of the REST API. It always has exactly one hook, ``ci``."""
 
     _CI = Hook("https://ci.example.org/events", ("alice/*",), "alice", 0)
     _DONE = Outcome(OutcomeKind.COMMITTED, TxnId("tx-1"), 2)

@@ -1,8 +1,7 @@
-"""An in-memory ``ports.Service`` for REST tests. It has real registers and changes, but no peers and no disk, and the test
+"""An in-memory ``Service`` for REST tests. It has real registers and changes, but no peers and no disk, and the test
 chooses the quorum's outcome. Tests of smart HTTP use a real node (``git_node.py``).
 
-It obeys the port's contract (idempotency keys, absent repositories, chained positions), so the API behaves the same with it as
-with a real node.
+Like a real node, it handles idempotency keys, absent repositories and chained positions.
 """
 
 from collections.abc import Mapping, Sequence
@@ -20,23 +19,10 @@ from node.access.rules import Credential, Right, Ruling
 from node.access.tokens import Token, sha256_of
 from node.catalog.node_edits import NodeChangeRefused
 from node.config import Config, Member
+from node.membership.upgrade import MemberLevels, UpgradeState
+from node.peers.heartbeats import PeerState
 from node.ports.errors import ReadUnavailable, RepositoryAbsent, VersionNotReached
 from node.ports.journal import TransactionRecord
-from node.ports.levels import MemberLevels, UpgradeState
-from node.ports.lfs import Forked
-from node.ports.nodes import ClusterReport
-from node.ports.quotas import QuotaUsage
-from node.ports.recovery import RecoveryRefused, Stored, StoredPage
-from node.ports.service import (
-    AccessControl,
-    AccessLogPage,
-    Consistency,
-    NewToken,
-    NodeState,
-    PeerState,
-    ReplicaView,
-    TokenRequest,
-)
 from node.protocol.consensus.outcome import Base, Outcome, OutcomeKind, VoterReport
 from node.protocol.levels import FINAL
 from node.protocol.location_queries import Location
@@ -47,6 +33,15 @@ from node.protocol.model.ids import Ballot, NodeId, Position, RefName, RepoId, T
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.quorum import VoterSet
 from node.protocol.model.register import Register
+from node.recovery.reports import RecoveryRefused, Stored, StoredPage
+from node.service.admin.access_edits import NewToken, TokenRequest
+from node.service.admin.access_log import AccessLogPage
+from node.service.cluster.nodes import ClusterReport
+from node.service.cluster.status import NodeState
+from node.service.read.inspector import ReplicaView
+from node.service.read.reads import Consistency
+from node.service.repositories.fork import Forked
+from node.service.write.quotas import QuotaUsage
 from tests.support.fakes.hooks import FakeHooks
 from tests.support.values.access import FakeAccess
 
@@ -112,20 +107,8 @@ class FakeUpgrades:
         return await self.survey()
 
 
-class FakeNames:
-    """Implements ``ports.Names`` as if every requested change had already been made."""
-
-    async def trash(self, by, after, limit):
-        return []
-
-    async def rename(self, *_, **__):
-        return None
-
-    undelete = purge = set_trash_days = rename
-
-
 class FakeOutposts:
-    """Implements ``ports.Outposts`` for a cluster without outposts."""
+    """Replaces ``OutpostService`` for a cluster without outposts."""
 
     def of(self, *_):
         return []
@@ -138,7 +121,8 @@ class FakeOutposts:
 
 @dataclass
 class FakeService:
-    """The fake service. ``fate`` is the outcome of the next writes, and ``reads_fail`` simulates a lost majority."""
+    """The fake service. ``fate`` is the outcome of the next writes, and ``reads_fail`` simulates a lost majority.
+    It plays most of the services itself."""
 
     fate: OutcomeKind = OutcomeKind.COMMITTED
     reads_fail: bool = False
@@ -153,21 +137,31 @@ class FakeService:
     records: dict[TxnId, TransactionRecord] = field(default_factory=dict)
     outcomes_at: dict[tuple[TxnId, Base], TransactionRecord] = field(default_factory=dict)
     access_changes: list[RecordChange] = field(default_factory=list)
-    access: AccessControl = field(default_factory=lambda: FakeAccess())
+    access: FakeAccess = field(default_factory=lambda: FakeAccess())
     nodes: FakeNodes = field(default_factory=FakeNodes)
     recovery: FakeRecovery = field(default_factory=FakeRecovery)
     upgrade: FakeUpgrades = field(default_factory=FakeUpgrades)
     quotas: "FakeQuotas" = field(default_factory=lambda: FakeQuotas())
     hooks: FakeHooks = field(default_factory=FakeHooks)
     outposts: FakeOutposts = field(default_factory=FakeOutposts)
-    names: FakeNames = field(default_factory=FakeNames)
     _numbers: "count[int]" = field(default_factory=lambda: count(1))
+
+    status = reads = directory = inspector = writes = pushes = outcomes = property(lambda self: self)
+    names = forks = edits = access_log = status
+
+    async def trash(self, by, after, limit):
+        return []
+
+    async def rename(self, *_, **__):
+        return None
+
+    undelete = purge = set_trash_days = rename
 
     def state(self) -> NodeState:
         peers = tuple(PeerState(node, f"http://127.0.0.1:300{node[-1]}", "alive", last_seen_s=0.1) for node in (SECOND, THIRD))
         return self.node or NodeState(ME, "test", 1, 2, VOTERS.nodes, peers, "direct", True, "no broker", True, True)
 
-    async def edit_access(self, by: Credential, patch: Mapping[str, object]) -> Outcome | None:
+    async def edit(self, by: Credential, patch: Mapping[str, object]) -> Outcome | None:
         self._called("edit access")
         changed = edited(self.access.snapshot, patch)
         if changed and self.fate is OutcomeKind.COMMITTED:
@@ -177,7 +171,7 @@ class FakeService:
             )
         return self._outcome(self.fate, "quorum not reached (1/2): node-2 no answer") if changed else None
 
-    async def access_log(self, since: int, limit: int, consistency: Consistency, at_least: int = 0) -> AccessLogPage:
+    async def page(self, since: int, limit: int, consistency: Consistency, at_least: int = 0) -> AccessLogPage:
         self._called(f"access log {consistency.value}")
         found = [each for each in self.access_changes if each.version > since]
         shown = [each for each in found if each.version <= since + limit]
@@ -188,7 +182,7 @@ class FakeService:
         old = tokens_of(self.access.snapshot.records.get(check_name(wish.holder)))
         if wish.name in old and not wish.rotate:
             raise TokenExists(f"{wish.holder} has a token {wish.name} already")
-        outcome = await self.edit_access(by, {wish.holder: {"tokens": {wish.name: asdict(token)}}})
+        outcome = await self.edit(by, {wish.holder: {"tokens": {wish.name: asdict(token)}}})
         return NewToken("gqt_secret", f"{wish.holder}/{wish.name}", token, outcome or self._outcome(self.fate))
 
     async def create(
@@ -279,7 +273,7 @@ class FakeService:
             return record
         return record if record.position.version >= self._register(record.repository).deleted_at_version else None
 
-    async def outcome_at(self, txn: TxnId, base: Base, *, by: Credential) -> TransactionRecord | None:
+    async def at(self, txn: TxnId, base: Base, *, by: Credential) -> TransactionRecord | None:
         self._called(f"outcome of {txn} at {base.repository} {base.version}")
         return self.outcomes_at.get((txn, base))
 

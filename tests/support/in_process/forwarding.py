@@ -12,13 +12,14 @@ from api.server.server import listen, serve
 from api.ssh.call import SshContext
 from api.web.app import Web
 from node.protocol.model.names import RepositoryName
-from tests.support.in_process.runtime import A, B, C, Cluster, until
-from tests.support.in_process.site import OPERATOR, Site
+from tests.support.in_process.runtime import OPERATOR, A, B, C, InProcessCluster
+from tests.support.in_process.site import WebSite
+from tests.support.waiting import until
 
 NODES = (A, B, C, "node-4")
 
 
-class ForwardingSite(Site):
+class ForwardingSite(WebSite):
     def __init__(self, cluster, folder):
         self.ssh_contexts = {}
         self.servers = {}
@@ -67,7 +68,9 @@ class ForwardingSite(Site):
 
     async def places(self, name):
         """Returns the node without a copy, and the voters in the order in which it tries them."""
-        location, *_ = await self.service.where(await self.service.access.resolve(RepositoryName.parse(name), OPERATOR))
+        location, *_ = await self.service.directory.where(
+            await self.service.access.resolve(RepositoryName.parse(name), OPERATOR)
+        )
         outsider = min(set(self.cluster.nodes) - set(location.voters.nodes))
         return outsider, self.service.routing._locator.ranked(location.repository, location.voters.nodes)
 
@@ -80,7 +83,9 @@ class ForwardingSite(Site):
 async def forwarding_site(folder, nodes=NODES, **settings):
     async with AsyncExitStack() as stack:
         sockets = {node: stack.enter_context(listen("127.0.0.1", 0)) for node in nodes}
-        cluster = Cluster(nodes, disks=folder / "nodes", **{"access": "tokens", "replicas": 3, "trash_days": 7, **settings})
+        cluster = InProcessCluster(
+            nodes, disks=folder / "nodes", **{"access": "tokens", "replicas": 3, "trash_days": 7, **settings}
+        )
         cluster.members = tuple(
             each.model_copy(update={"url": f"http://127.0.0.1:{sockets[each.id].getsockname()[1]}"}) for each in cluster.members
         )

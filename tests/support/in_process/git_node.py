@@ -5,18 +5,22 @@ import os
 import subprocess
 from collections.abc import AsyncGenerator, AsyncIterator, Mapping
 from contextlib import aclosing, asynccontextmanager
+from functools import partial
 from pathlib import Path
 from typing import Any
 
 from node.access.rules import Credential
 from node.config import Config
-from node.ports.service import AccessControl, Command, Consistency, UploadPackRequest, Waiting
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.model.ids import ZERO_OID, Oid, Position, RefName
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.register import Register
+from node.service.read.reads import Consistency
+from node.service.read.shared_answer import Waiting
+from node.service.read.upload_pack import UploadPackRequest
+from node.service.write.command import Command
 from tests.support.in_process.insides import transactions
-from tests.support.in_process.runtime import A, Cluster, stream
+from tests.support.in_process.runtime import A, InProcessCluster, stream
 
 
 def git(*arguments: str, cwd: Path | None = None, env: Mapping[str, str] | None = None, stdin: bytes = b"") -> bytes:
@@ -27,9 +31,9 @@ def git(*arguments: str, cwd: Path | None = None, env: Mapping[str, str] | None 
 
 
 class GitNode:
-    """Implements ``ports.Service``: methods that are not defined here are passed on to the real node."""
+    """Stands in for a real node's ``Service``. It records the calls that serve git, and can make them fail."""
 
-    def __init__(self, cluster: Cluster) -> None:
+    def __init__(self, cluster: InProcessCluster) -> None:
         self.cluster = cluster
         self.calls: list[str] = []
         self.asked: dict[str, dict[str, Any]] = {}
@@ -41,6 +45,13 @@ class GitNode:
         self.queue: tuple[int, ...] = ()
         """The queue positions that a fetch is sent before it starts."""
         self.fetches_closed = 0
+        self.reads = _Recorded(self, "reads", read=self.read)
+        self.fetches = _Recorded(self, "fetches", upload_pack=self.upload_pack)
+        self.writes = _Recorded(self, "writes", set_head=self.set_head)
+        self.pushes = _Recorded(self, "pushes", push=self.push)
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self.cluster[A].service, name)
 
     @property
     def config(self) -> Config:
@@ -54,12 +65,12 @@ class GitNode:
     async def make(self, name: str, *, head: str = "refs/heads/main") -> Path:
         """Creates a repository and returns its path."""
         operator = Credential(operator=A)
-        await self.cluster[A].service.create(RepositoryName.parse(name), by=operator, head=RefName(head), key=None)
+        await self.cluster[A].service.names.create(RepositoryName.parse(name), by=operator, head=RefName(head), key=None)
         await self.place(name)
         return self.bare(name)
 
     async def position(self, name: str) -> Position:
-        register: Register = await self.cluster[A].service.read(RepositoryName.parse(name), Consistency.LOCAL)
+        register: Register = await self.cluster[A].service.reads.read(RepositoryName.parse(name), Consistency.LOCAL)
         return register.position
 
     async def mirror(self, client: Path, name: str) -> None:
@@ -67,7 +78,7 @@ class GitNode:
         lines = git("for-each-ref", "--format=%(objectname) %(refname)", cwd=client).decode().splitlines()
         commands = [Command(ref, ZERO_OID, Oid(oid)) for oid, ref in (line.split(" ") for line in lines)]
         pack = git("pack-objects", "--quiet", "--all", "--revs", "--stdout", cwd=client)
-        outcome = await self.cluster[A].service.push(RepositoryName.parse(name), commands, stream(pack), by=Credential())
+        outcome = await self.cluster[A].service.pushes.push(RepositoryName.parse(name), commands, stream(pack), by=Credential())
         assert outcome.kind is OutcomeKind.COMMITTED, outcome
         await self.place(name)
         async with asyncio.timeout(30):
@@ -79,18 +90,17 @@ class GitNode:
         await (await self.cluster[A].replica(RepositoryName.parse(name))).write_out()
 
     async def push(self, name: RepositoryName, *args: Any, **kwargs: Any) -> Outcome:
-        outcome: Outcome = await self.__getattr__("push")(name, *args, **kwargs)
+        outcome = await self.pushes.call("push", name, *args, **kwargs)
         await self.place(str(name))
         return outcome
 
     async def set_head(self, name: RepositoryName, *args: Any, **kwargs: Any) -> Outcome:
-        outcome: Outcome = await self.__getattr__("set_head")(name, *args, **kwargs)
+        outcome = await self.writes.call("set_head", name, *args, **kwargs)
         await self.place(str(name))
         return outcome
 
     def bare(self, name: str) -> Path:
-        path: Path = self.cluster[A].store.path(name)
-        return path
+        return self.cluster[A].store.path(name)
 
     def quarantines(self) -> list[str]:
         """Lists the quarantines of pushes, but not those of idle, prestarted processes."""
@@ -102,32 +112,10 @@ class GitNode:
         if call in self.fails:
             raise self.fails[call]
 
-    @property
-    def access(self) -> AccessControl:
-        access: AccessControl = self.cluster[A].service.access
-        return access
-
-    @property
-    def snapshots(self):
-        return self.cluster[A].service.snapshots
-
-    @property
-    def hooks(self):
-        return self.cluster[A].service.hooks
-
-    def __getattr__(self, name: str) -> Any:
-        def call(*args: Any, **kwargs: Any) -> Any:
-            self.asked[name] = kwargs
-            self._note(name)
-            return getattr(self.cluster[A].service, name)(*args, **kwargs)
-
-        return call
-
     async def read(self, name: RepositoryName, consistency: Consistency, at_least: int = 0, *, client: str = "") -> Register:
         self.consistencies.append(consistency)
         self._note("read")
-        register: Register = await self.cluster[A].service.read(name, consistency, at_least, client=client)
-        return register
+        return await self.cluster[A].service.reads.read(name, consistency, at_least, client=client)
 
     async def upload_pack(
         self, register: Register, wanted: UploadPackRequest, *, client: str = ""
@@ -135,7 +123,7 @@ class GitNode:
         for before in self.queue:
             yield Waiting(before)
         self._note("upload_pack")
-        async with aclosing(self.cluster[A].service.upload_pack(register, wanted, client=client)) as pieces:
+        async with aclosing(self.cluster[A].service.fetches.upload_pack(register, wanted, client=client)) as pieces:
             try:
                 async for piece in pieces:
                     yield piece
@@ -143,7 +131,22 @@ class GitNode:
                 self.fetches_closed += 1
 
 
+class _Recorded:
+    """One service of a ``GitNode``. Methods that are not ``replaced`` are passed on to the real one."""
+
+    def __init__(self, node: GitNode, service: str, **replaced: Any) -> None:
+        vars(self).update(replaced, _node=node, _service=service)
+
+    def __getattr__(self, method: str) -> Any:
+        return partial(self.call, method)
+
+    def call(self, method: str, *args: Any, **kwargs: Any) -> Any:
+        self._node.asked[method] = kwargs
+        self._node._note(method)
+        return getattr(getattr(self._node.cluster[A].service, self._service), method)(*args, **kwargs)
+
+
 @asynccontextmanager
 async def git_node(folder: Path, **settings: Any) -> AsyncIterator[GitNode]:
-    async with Cluster((A,), disks=folder / "nodes", **settings) as cluster:
+    async with InProcessCluster((A,), disks=folder / "nodes", **settings) as cluster:
         yield GitNode(cluster)

@@ -17,7 +17,6 @@ from node.maintenance.repair.repairer import Repair
 from node.peers.breaker import Breakers
 from node.peers.peers import Peers
 from node.protocol.model.ids import RepoId, TxnId
-from node.replica.context import Context
 from node.replica.host import ReplicaHost
 from node.replica.registry import Registry
 from node.runtime import Runtime
@@ -30,10 +29,6 @@ from tests.support.fakes.journal import MemoryJournal
 T = TypeVar("T")
 
 # ---------------------------------------------------------------- a node
-
-
-def context(runtime: Runtime) -> Context:
-    return runtime._context
 
 
 def registry(runtime: Runtime) -> Registry:
@@ -59,16 +54,16 @@ def loaded(runtime: Runtime) -> Sized:
 
 
 def peers(runtime: Runtime) -> Peers:
-    return runtime._context.peers
+    return runtime.cluster.peers
 
 
 def breakers(runtime: Runtime) -> Breakers:
-    return runtime._context.peers._breakers
+    return runtime.cluster.peers._breakers
 
 
 def late_answers(runtime: Runtime) -> Sized:
     """Returns the majority queries that no caller is waiting for any more."""
-    return runtime._context.majority._late
+    return runtime.cluster.majority._late
 
 
 def followed(runtime: Runtime) -> Iterable[Any]:

@@ -3,13 +3,13 @@
 from contextlib import asynccontextmanager
 
 from node.protocol.levels import INITIAL, UNAWARE
-from tests.support.in_process.runtime import C, Cluster
+from tests.support.in_process.runtime import C, InProcessCluster
 
 
 @asynccontextmanager
 async def at_level_1(*, upgraded=True, **settings):
     """Node C reports no levels when the cluster is founded. If ``upgraded``, it supports the highest level afterwards."""
-    cluster = Cluster(**settings)
+    cluster = InProcessCluster(**settings)
     cluster[C].journal.levels.current = UNAWARE
     async with cluster:
         if upgraded:

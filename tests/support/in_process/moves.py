@@ -2,12 +2,13 @@
 
 from collections import Counter
 
-from node.ports.nodes import NodeUpdate
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.model.ids import NodeId
+from node.service.cluster.nodes import NodeUpdate
 from tests.support.fakes.fakes import LATENCY_S
-from tests.support.in_process.insides import context, rows
-from tests.support.in_process.runtime import NAME, A, Cluster, until
+from tests.support.in_process.insides import rows
+from tests.support.in_process.runtime import NAME, A, InProcessCluster
+from tests.support.waiting import until
 
 LARGE = b"x" * 100_000
 
@@ -16,7 +17,7 @@ def node_ids(count):
     return tuple(NodeId(f"node-{number}") for number in range(1, count + 1))
 
 
-class Placed(Cluster):
+class Placed(InProcessCluster):
     """``first``, ``second`` and ``leaver`` vote on the repository, and ``first`` moves it. ``spare`` has no copy."""
 
     def __init__(self, count=4, **settings):
@@ -24,9 +25,9 @@ class Placed(Cluster):
 
     async def __aenter__(self):
         await super().__aenter__()
-        await self.until(lambda: all(context(self[node].runtime).catalog.complete for node in self.nodes))
+        await self.wait_for(lambda: all(self[node].runtime.cluster.catalog.complete for node in self.nodes))
         assert (await self.create()).kind is OutcomeKind.COMMITTED
-        voters = context(self[A].runtime).locator.ranked(NAME.key, self.voters().nodes)
+        voters = self[A].runtime.cluster.locator.ranked(NAME.key, self.voters().nodes)
         self.first, self.second, self.leaver, self.spare, *_ = *voters, *sorted(set(self.nodes) - set(voters)), None
         assert (await self.push(self.first, 1, content=LARGE)).kind is OutcomeKind.COMMITTED
         return self
@@ -35,13 +36,13 @@ class Placed(Cluster):
         """Returns the newest voter set in the journals of the nodes ``on``, by default of all nodes."""
         found = [rows(self[node].journal).get(name.key) for node in on or self.nodes]
         sets = [row.register.voters for row in found if row and row.register]
-        return max(sets, key=lambda each: each.number) if sets else context(self[A].runtime).catalog.get(name.key).voters
+        return max(sets, key=lambda each: each.number) if sets else self[A].runtime.cluster.catalog.get(name.key).voters
 
     def holders(self, name=NAME):
         return {node for node, box in self.boxes.items() if box.up and str(name) in box.store.repositories}
 
     def progress(self, node):
-        return context(self[node].runtime).transfers.progress
+        return self[node].runtime.activity.transfers.progress
 
     def lose(self, which):
         """Loses the messages for which ``which(sender, to, message)`` holds. Returns their count by kind."""
@@ -59,14 +60,14 @@ class Placed(Cluster):
     def heal(self):
         self.lose(lambda *_: False)
 
-    async def until(self, claim, timeout_s=200.0):
+    async def wait_for(self, claim, timeout_s=200.0):
         await until(claim, timeout_s, 0.05)
 
     async def begin_move(self):
         await self.drain(self.leaver, self.first)
 
     async def moved(self, name=NAME):
-        await self.until(lambda: self.holders(name) == {self.first, self.second, self.spare})
+        await self.wait_for(lambda: self.holders(name) == {self.first, self.second, self.spare})
 
     async def move_back(self):
         await self[self.first].service.nodes.update("operator", self.leaver, NodeUpdate(draining=False))

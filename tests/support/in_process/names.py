@@ -8,14 +8,14 @@ from collections import Counter
 
 from structlog.testing import capture_logs
 
-from node.access.rules import Credential, Right
+from node.access.rules import Right
 from node.catalog.repository_edits import NameTaken
-from node.ports.service import Command, Consistency
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.model.names import RepositoryName
-from tests.support.in_process.runtime import MAIN, A, Cluster, number, oid, simulated, stream
+from node.service.read.reads import Consistency
+from node.service.write.command import Command
+from tests.support.in_process.runtime import MAIN, OPERATOR, A, InProcessCluster, number, oid, simulated, stream
 
-OPERATOR = Credential(operator=A)
 parse = RepositoryName.parse
 
 
@@ -33,25 +33,25 @@ class Client:
         return await self.service.access.resolve(parse(name), self.by)
 
     async def create(self, name, key=None):
-        return await self.service.create(parse(name), by=self.by, head=None, key=key)
+        return await self.service.names.create(parse(name), by=self.by, head=None, key=key)
 
     async def rename(self, name, new, **options):
         return await self.service.names.rename(await self.resolve(name), parse(new), by=self.by, **options)
 
     async def delete(self, name, key=None, **options):
-        return await self.service.delete(await self.resolve(name), by=self.by, key=key, **options)
+        return await self.service.names.delete(await self.resolve(name), by=self.by, key=key, **options)
 
     async def undelete(self, repository, new=None):
         return await self.service.names.undelete(repository, new and parse(new), by=self.by)
 
     async def push(self, name, new, old=0):
         commands = [Command(MAIN, oid(old), oid(new))]
-        return await self.service.push(await self.resolve(name), commands, stream(b""), by=self.by)
+        return await self.service.pushes.push(await self.resolve(name), commands, stream(b""), by=self.by)
 
     async def main(self, name):
         found = await self.resolve(name)
         await self.service.access.require(self.by, Right.FETCH, found)
-        refs = (await self.service.read(found, Consistency.LINEARIZABLE)).refs
+        refs = (await self.service.reads.read(found, Consistency.LINEARIZABLE)).refs
         return number(refs[MAIN].oid) if refs else 0
 
 
@@ -63,7 +63,7 @@ def committed(outcome):
 async def race(rounds, seed):
     """Two nodes create, rename or undelete to one name at once, with random delays. Returns who beat whom how often."""
     chance, wins = random.Random(seed), Counter()
-    async with Cluster(trash_days=7) as cluster:
+    async with InProcessCluster(trash_days=7) as cluster:
         cluster.network.rule = lambda *_: chance.uniform(0.0002, 0.003)
         for n in range(rounds):
             ways, name = chance.choices(("create", "rename", "undelete"), (2, 2, 1), k=2), f"acme/prize-{n}"

@@ -9,16 +9,16 @@ from structlog.testing import capture_logs
 from node.outposts import scheduler
 from node.outposts.reconciler import Reconciler
 from node.ports.errors import ReadUnavailable
-from node.ports.nodes import NodeUpdate, PlacementUpdate
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.outpost_refs import is_receipt, is_unsent, subject_of, visible
+from node.service.cluster.nodes import NodeUpdate, PlacementUpdate
 from tests.support.asgi import ask
 from tests.support.cluster.harness import git
 from tests.support.in_process.forwarding import forwarding_site
-from tests.support.in_process.insides import context, registry
+from tests.support.in_process.insides import registry
 from tests.support.in_process.moves import node_ids
-from tests.support.in_process.runtime import A, until
-from tests.support.in_process.site import OPERATOR
+from tests.support.in_process.runtime import OPERATOR, A
+from tests.support.waiting import until
 
 WEB = "acme/web"
 MAIN = "refs/heads/main"
@@ -44,7 +44,7 @@ class Clone:
         return (await self.git("push", "origin", *(refs or ["HEAD"]), ok=ok)).err
 
 
-class World:
+class OutpostRegions:
     def __init__(self, site, regions, logs):
         self.site, self.cluster, self.logs = site, site.cluster, logs
         self.regions = dict(zip(site.cluster.nodes, regions, strict=True))
@@ -55,21 +55,21 @@ class World:
 
     @property
     def lists(self):
-        return context(self.cluster[A].runtime).catalog.lists
+        return self.cluster[A].runtime.cluster.catalog.lists
 
     def outpost(self, region="eu"):
         return self.lists.get(WEB).outpost_in(region)
 
     def leader(self, region="eu"):
         """The node that reconciles that outpost."""
-        here, key = context(self.cluster[self.nodes(region)[0]].runtime), self.outpost(region).id
+        here, key = self.cluster[self.nodes(region)[0]].runtime.cluster, self.outpost(region).id
         return here.locator.first(key, here.catalog.wanted(key))
 
     async def add_outpost(self, region="eu", writes="always", policy=None):
         name = await self.site.service.access.resolve(RepositoryName.parse(WEB), OPERATOR)
         await self.site.service.outposts.configure(name, region, by=OPERATOR, writes=writes, policy=policy)
-        views = [context(self.cluster[node].runtime).catalog for node in self.regions]
-        await self.until(lambda: self.outpost(region).state == "active" and len({view.version for view in views}) == 1)
+        views = [self.cluster[node].runtime.cluster.catalog for node in self.regions]
+        await self.wait_for(lambda: self.outpost(region).state == "active" and len({view.version for view in views}) == 1)
 
     async def clone(self, who, node):
         url = f"{self.site.url(node)}/{WEB}.git".replace("//", f"//x:{self.tokens[who]}@")
@@ -85,7 +85,7 @@ class World:
     def register(self, region="us"):
         """Returns the applied register of a voter at home, or of that region's outpost."""
         key = WEB if region == "us" else self.outpost(region).id
-        node = context(self.cluster[A].runtime).catalog.wanted(key)[0] if region == "us" else self.leader(region)
+        node = self.cluster[A].runtime.cluster.catalog.wanted(key)[0] if region == "us" else self.leader(region)
         return registry(self.cluster[node].runtime).peek(key).applied_register
 
     def refs(self, region="us"):
@@ -104,7 +104,7 @@ class World:
         def is_equal(region):
             return self.idle(region) and self.refs() == self.refs(region) and not self.unsent(region)
 
-        await self.until(lambda: all(map(is_equal, regions or ["eu"])))
+        await self.wait_for(lambda: all(map(is_equal, regions or ["eu"])))
         return self.refs()
 
     @contextmanager
@@ -113,7 +113,7 @@ class World:
         require_home = Reconciler._require_home
 
         def unless_paused(reconciler):
-            if reconciler._context.nodes.region == region:
+            if reconciler._cluster.nodes.region == region:
                 raise ReadUnavailable("paused")
             require_home(reconciler)
 
@@ -123,17 +123,19 @@ class World:
     async def cut(self, region="eu"):
         far, near = self.nodes(region), [node for node in self.regions if self.regions[node] != region]
         self.cluster.network.cut |= {frozenset((one, other)) for one in far for other in near}
-        await self.until(lambda: all(context(self.cluster[node].runtime).outposts.check_cut_off() >= set(near) for node in far))
+        await self.wait_for(
+            lambda: all(self.cluster[node].runtime.cluster.outposts.check_cut_off() >= set(near) for node in far)
+        )
 
     def heal(self, region="eu"):
         self.cluster.network.cut = {pair for pair in self.cluster.network.cut if pair.isdisjoint(self.nodes(region))}
 
-    async def until(self, claim):
+    async def wait_for(self, claim):
         try:
             await until(claim, 40, 0.02)
         except TimeoutError:
             said = [each for each in self.logs if each["log_level"] in ("warning", "error")]
-            reports = [context(box.runtime).outposts.own for box in self.cluster.boxes.values() if box.up]
+            reports = [box.runtime.cluster.outposts.own for box in self.cluster.boxes.values() if box.up]
             raise AssertionError((reports, said[-5:])) from None
 
 
@@ -142,13 +144,13 @@ async def world(folder, regions=("us", "eu"), **settings):
     """``ada`` is a cluster admin, and ``bob`` may write. ``WEB`` has one commit."""
     with capture_logs() as logs, patch.multiple(scheduler, TICK_S=0.02, RETRY_S=0.2, RETRY_S_MAX=0.4):
         async with forwarding_site(folder, node_ids(len(regions)), **{"replicas": 1, **QUICK, **settings}) as site:
-            made, home = World(site, regions, logs), site.service
+            made, home = OutpostRegions(site, regions, logs), site.service
             await home.nodes.set_placement("operator", PlacementUpdate(home="us"))
             for node, region in made.regions.items():
                 if region != "us":
                     await home.nodes.update("operator", node, NodeUpdate(region=region))
             services = [site.cluster[node].service for node in made.regions]
-            await made.until(lambda: all(list(each.access.voters.nodes) == made.nodes("us") for each in services))
+            await made.wait_for(lambda: all(list(each.access.voters.nodes) == made.nodes("us") for each in services))
             for who in ("ada", "bob"):
                 made.tokens[who] = (await site.account(who, admin=who == "ada")).token
             await site.edit({"acme": {"kind": "group", "members": {"bob": "write"}}})

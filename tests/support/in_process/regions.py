@@ -1,9 +1,8 @@
 """Three nodes at home and two in another region, in one process, with a link between them that a test can cut."""
 
-from node.ports.nodes import PlacementUpdate
 from node.protocol.consensus.outcome import OutcomeKind
+from node.service.cluster.nodes import PlacementUpdate
 from tests.support.fakes.fakes import LATENCY_S
-from tests.support.in_process.insides import context
 from tests.support.in_process.moves import Placed
 from tests.support.in_process.runtime import NAME, A
 
@@ -33,7 +32,7 @@ class Regions(Placed):
         return self.round_trip_s / 2 if self.linked else None
 
     def read_replicas(self, name=NAME):
-        return context(self[A].runtime).catalog.read_replicas(name.key)
+        return self[A].runtime.cluster.catalog.read_replicas(name.key)
 
     async def place(self, **update):
         await self[A].service.nodes.set_placement("operator", PlacementUpdate(**update))

@@ -5,13 +5,13 @@ from dataclasses import replace
 from pathlib import Path
 
 from node.access.rules import Credential
-from node.ports.service import Command
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.model.change import Change, ChangeKind, PackRef
 from node.protocol.model.ids import ZERO_OID, NodeId, RefName
 from node.protocol.model.register import Register
+from node.service.write.command import Command
 from node.storage.git.store import DiskObjects
-from tests.support.in_process.runtime import Cluster, stream
+from tests.support.in_process.runtime import InProcessCluster, stream
 from tests.support.values.git import MAIN, NAME, Thing, created, history, pack_of, pushed, request
 
 
@@ -43,8 +43,8 @@ def files_of(register: Register) -> set[str]:
     return {name + suffix for name in register.packs for suffix in (".pack", ".idx")}
 
 
-async def push(cluster: Cluster, node: NodeId, ref: str, old: Thing | None, things: list[Thing]) -> None:
+async def push(cluster: InProcessCluster, node: NodeId, ref: str, old: Thing | None, things: list[Thing]) -> None:
     """Moves ``ref`` to the last of ``things``, or deletes it if ``things`` is empty."""
     command = Command(RefName(ref), old.oid if old else ZERO_OID, things[-1].oid if things else ZERO_OID)
-    outcome = await cluster[node].service.push(NAME, [command], stream(pack_of(*things)), by=Credential())
+    outcome = await cluster[node].service.pushes.push(NAME, [command], stream(pack_of(*things)), by=Credential())
     assert outcome.kind is OutcomeKind.COMMITTED, outcome

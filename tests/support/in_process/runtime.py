@@ -26,14 +26,15 @@ from node.membership.recall import recall
 from node.peers.epochs import SeenEpochs
 from node.ports.errors import StorageError
 from node.ports.hooks import HookEdges
-from node.ports.nodes import NodeUpdate
-from node.ports.service import Command, Consistency
 from node.protocol.consensus.outcome import Outcome
 from node.protocol.model.ids import ZERO_OID, NodeId, Oid, RefName, TxnId
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.register import Register
 from node.replica.host import ReplicaHost
 from node.runtime import Runtime
+from node.service.cluster.nodes import NodeUpdate
+from node.service.read.reads import Consistency
+from node.service.write.command import Command
 from node.storage.git.process import GitLimits
 from node.storage.git.store import DiskObjects
 from node.storage.lfs.bucket import S3Bucket
@@ -42,10 +43,12 @@ from tests.support.fakes.hooks import KEY, FakeReceiver, FakeReceivers, MemoryMa
 from tests.support.fakes.journal import MemoryJournal
 from tests.support.in_process.insides import registry
 from tests.support.in_process.stalls import ignore_stalls
+from tests.support.waiting import until
 
 A, B, C = NodeId("node-1"), NodeId("node-2"), NodeId("node-3")
 NAME = RepositoryName("alice", "project")
 MAIN = RefName("refs/heads/main")
+OPERATOR = Credential(operator=A)
 
 SIMULATED_S_MAX = 36_000.0
 
@@ -129,7 +132,7 @@ class MemoryFolder:
 class Box:
     """One machine: a disk that outlives the processes on it, and the process that runs now."""
 
-    def __init__(self, cluster: "Cluster", node: NodeId) -> None:
+    def __init__(self, cluster: "InProcessCluster", node: NodeId) -> None:
         self.node = node
         self.clock = LoopClock()
         self.journal = MemoryJournal(node)
@@ -230,7 +233,7 @@ class Box:
         return await registry(self.runtime).get(name.key)
 
 
-class Cluster:
+class InProcessCluster:
     """Three nodes (or more), and what a test does to them."""
 
     def __init__(self, nodes: tuple[NodeId, ...] = (A, B, C), *, disks: Path | None = None, **settings: Any) -> None:
@@ -263,13 +266,13 @@ class Cluster:
     def __getitem__(self, node: NodeId) -> Box:
         return self.boxes[node]
 
-    async def __aenter__(self) -> "Cluster":
+    async def __aenter__(self) -> "InProcessCluster":
         if self.disks:
             ignore_stalls()
         for box in self.boxes.values():
             await box.start()
         if self.disks:
-            await until(lambda: all(box.service.state().write_ready for box in self.boxes.values()))
+            await until(lambda: all(box.service.status.state().write_ready for box in self.boxes.values()))
         else:
             await asyncio.sleep(1.0)
         return self
@@ -309,12 +312,10 @@ class Cluster:
     # ------------------------------------------------------------ what clients do
 
     async def create(self, node: NodeId = A, name: RepositoryName = NAME, key: str | None = None) -> Outcome:
-        outcome: Outcome = await self[node].service.create(name, by=Credential(), head=None, key=key)
-        return outcome
+        return await self[node].service.names.create(name, by=Credential(), head=None, key=key)
 
     async def delete(self, node: NodeId = A, name: RepositoryName = NAME, key: str | None = None) -> Outcome:
-        outcome: Outcome = await self[node].service.delete(name, by=Credential(), key=key)
-        return outcome
+        return await self[node].service.names.delete(name, by=Credential(), key=key)
 
     async def push(
         self,
@@ -329,8 +330,7 @@ class Cluster:
     ) -> Outcome:
         """Move ``ref`` from object number ``old`` (0: it is new) to number ``new`` (0: it goes)."""
         commands = [Command(ref, oid(old), oid(new))]
-        outcome: Outcome = await self[node].service.push(name, commands, stream(content), by=Credential(), progress=progress)
-        return outcome
+        return await self[node].service.pushes.push(name, commands, stream(content), by=Credential(), progress=progress)
 
     async def read(
         self,
@@ -339,8 +339,7 @@ class Cluster:
         consistency: Consistency = Consistency.LINEARIZABLE,
         at_least: int = 0,
     ) -> Register:
-        register: Register = await self[node].service.read(name, consistency, at_least)
-        return register
+        return await self[node].service.reads.read(name, consistency, at_least)
 
     async def main(self, node: NodeId, consistency: Consistency = Consistency.LINEARIZABLE, at_least: int = 0) -> int:
         """The object number that a read of ``MAIN`` shows."""
@@ -368,13 +367,6 @@ def oid(value: int) -> Oid:
 
 def number(value: Oid) -> int:
     return int(value, 16)
-
-
-async def until(claim: Callable[[], bool], timeout_s: float = 30.0, every_s: float = 0.0005) -> None:
-    """Wait until something is so."""
-    async with asyncio.timeout(timeout_s):
-        while not claim():  # noqa: ASYNC110  (there is nobody who could tell)
-            await asyncio.sleep(every_s)
 
 
 async def stream(content: bytes) -> AsyncIterator[bytes]:

@@ -12,16 +12,17 @@ from api.app import create_app
 from api.git.smart_http import SmartHttp
 from api.web.app import Web
 from node.access.rules import Credential
-from node.ports.service import Command, Consistency, TokenRequest
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.model.ids import ZERO_OID, NodeId, Oid
 from node.protocol.model.names import RepositoryName
+from node.service.admin.access_edits import TokenRequest
+from node.service.read.reads import Consistency
+from node.service.write.command import Command
 from node.workers.pool import Workers
 from tests.support.asgi import Answer, ask
 from tests.support.in_process.git_node import git
-from tests.support.in_process.runtime import A, Cluster, stream
+from tests.support.in_process.runtime import OPERATOR, A, InProcessCluster, stream
 
-OPERATOR = Credential(operator=A)
 HOST = "127.0.0.1:3001"
 BROWSER = {"Host": HOST, "Accept": "text/html,*/*;q=0.8"}
 
@@ -62,8 +63,8 @@ def words(answer: Answer) -> str:
     return " ".join(unescape(re.sub(r"<[^>]*>", "", re.sub(r"</t[dh]>", " ", main))).split())
 
 
-class Site:
-    def __init__(self, cluster: Cluster, folder: Path) -> None:
+class WebSite:
+    def __init__(self, cluster: InProcessCluster, folder: Path) -> None:
         self.cluster, self.folder = cluster, folder
         self.service = cluster[A].service
         self.workers = {node: Workers(cluster[node].store.git_environment, nice=0) for node in cluster.nodes}
@@ -81,21 +82,21 @@ class Site:
 
     async def edit(self, patch: Mapping[str, object]) -> None:
         """Edits access records as an operator."""
-        outcome = await self.service.edit_access(OPERATOR, patch)
+        outcome = await self.service.edits.edit(OPERATOR, patch)
         assert outcome is None or outcome.kind is OutcomeKind.COMMITTED, outcome
         await self.service.access.try_refresh()
 
     async def account(self, name: str, *, admin: bool = False, may: str = "all", token: str = "browser") -> Visitor:
         """Creates an account, and returns a visitor who is signed in to it."""
         await self.edit({name: {"kind": "user", "admin": admin}})
-        made = await self.service.create_token(OPERATOR, TokenRequest(name, token, may, None, False))
+        made = await self.service.edits.create_token(OPERATOR, TokenRequest(name, token, may, None, False))
         visitor = Visitor(self.apps[A], token=made.secret)
         assert (await visitor.post("/-/sign-in", {"token": made.secret})).status == 303
         return visitor
 
     async def create(self, name: str, files: Files | None = None, **record: object) -> str:
         """Creates a repository, whose owner must exist. Returns the first commit if there are files."""
-        outcome = await self.service.create(RepositoryName.parse(name), by=OPERATOR, head=None, key=None)
+        outcome = await self.service.names.create(RepositoryName.parse(name), by=OPERATOR, head=None, key=None)
         assert outcome.kind is OutcomeKind.COMMITTED, outcome
         if record:
             await self.edit({name.lower(): record})
@@ -125,13 +126,13 @@ class Site:
     async def push(self, name: str, by: Credential = OPERATOR) -> Outcome:
         """Pushes every ref of the client that differs from the server's."""
         client, repository = self.client(name), RepositoryName.parse(name)
-        old = {ref: found.oid for ref, found in (await self.service.read(repository, Consistency.LOCAL)).refs.items()}
+        old = {ref: found.oid for ref, found in (await self.service.reads.read(repository, Consistency.LOCAL)).refs.items()}
         lines = git("for-each-ref", "--format=%(refname) %(objectname)", cwd=client).decode().splitlines()
         new = {ref: Oid(oid) for ref, oid in map(str.split, lines) if old.get(ref) != oid}
         wanted = "".join([*(f"{oid}\n" for oid in new.values()), *(f"^{oid}\n" for oid in old.values())])
         pack = git("pack-objects", "--quiet", "--revs", "--stdout", cwd=client, stdin=wanted.encode())
         commands = [Command(ref, old.get(ref, ZERO_OID), oid) for ref, oid in new.items()]
-        outcome: Outcome = await self.service.push(repository, commands, stream(pack), by=by)
+        outcome = await self.service.pushes.push(repository, commands, stream(pack), by=by)
         assert outcome.kind is OutcomeKind.COMMITTED, outcome
         return outcome
 
@@ -145,10 +146,13 @@ def _data(content: str | bytes) -> bytes:
 
 
 @asynccontextmanager
-async def site(folder: Path, nodes: tuple[NodeId, ...] = (A,), **settings: Any) -> AsyncIterator[Site]:
+async def site(folder: Path, nodes: tuple[NodeId, ...] = (A,), **settings: Any) -> AsyncIterator[WebSite]:
     """Yields a site that requires tokens, unless the settings say otherwise."""
-    async with Cluster(nodes, disks=folder / "nodes", **{"access": "tokens", **settings}) as cluster, AsyncExitStack() as stack:
-        made = Site(cluster, folder)
+    async with (
+        InProcessCluster(nodes, disks=folder / "nodes", **{"access": "tokens", **settings}) as cluster,
+        AsyncExitStack() as stack,
+    ):
+        made = WebSite(cluster, folder)
         for workers in made.workers.values():
             stack.push_async_callback(workers.close)
         yield made

@@ -1,8 +1,9 @@
 """A real node's SSH listener in the test's process, with real child processes, and a scriptable client."""
 
 import asyncio
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -15,20 +16,18 @@ from api.request_log import RequestLog
 from api.ssh.call import SshContext
 from api.ssh.listener import SshListener
 from node.crypto.host_keys import HostKeys, new_pair
-from node.ports.service import SshState
+from node.service.cluster.status import SshState
 from tests.support.cluster.harness import Ran, free_port_range, git
 from tests.support.in_process.runtime import A
-from tests.support.in_process.site import Site, site
+from tests.support.in_process.site import WebSite, site
 from tests.support.values.ssh import new_key, ssh_command
+from tests.support.waiting import until
 
 PATIENCE_S = 60.0
 WEB = "ada/web"
 
-
-async def until(condition: Callable[[], object]) -> None:
-    async with asyncio.timeout(PATIENCE_S):
-        while not condition():  # noqa: ASYNC110 - other processes bring it about
-            await asyncio.sleep(0.01)
+wait_for = partial(until, timeout_s=PATIENCE_S, every_s=0.01)
+"""Polls less often and for longer, since other processes bring the condition about."""
 
 
 def children() -> list[psutil.Process]:
@@ -43,7 +42,7 @@ def children() -> list[psutil.Process]:
 class SshSite:
     """ada and bob have the keys ``ada`` and ``bob`` in the folder. ada has a repository with one commit."""
 
-    def __init__(self, made: Site) -> None:
+    def __init__(self, made: WebSite) -> None:
         self.site, self.folder, self.config = made, made.folder, made.cluster.config(A)
         self.serves, self.state, self.request_log = True, SshState(), RequestLog()
         self.config.ssh_host_keys.touch(0o600)
@@ -88,5 +87,5 @@ async def ssh_site(folder: Path, **settings: Any) -> AsyncIterator[SshSite]:
             await here.add_key(name, name)
         here.tip = await made.create(WEB, {"README": "hello\n"})
         async with here.listener.open():
-            await until(lambda: here.state.word == "open")
+            await wait_for(lambda: here.state.word == "open")
             yield here

@@ -1,4 +1,4 @@
-"""The ``gitquorum`` command and REST calls, against a ``Site`` on a loopback port."""
+"""The ``gitquorum`` command and REST calls, against a ``WebSite`` on a loopback port."""
 
 import asyncio
 import shlex

@@ -15,8 +15,8 @@ from node.access.ssh_keys import fingerprint_of_line, public_key
 from node.crypto.host_keys import new_pair
 from node.protocol.consensus.outcome import Outcome
 from node.protocol.model.ids import RepoId
-from tests.support.in_process.runtime import A, B, C
-from tests.support.in_process.site import OPERATOR, site
+from tests.support.in_process.runtime import OPERATOR, A, B, C
+from tests.support.in_process.site import site
 from tests.support.values.access import NOW, access, user
 from tests.support.values.ssh import need, new_key, public_line
 
@@ -91,7 +91,7 @@ async def test_only_one_of_three_concurrent_additions_of_a_key_succeeds(tmp_path
     holders = {A: "ada", B: "bob", C: "eve"}
     async with site(tmp_path, (A, B, C)) as made:
         await made.edit({name: {"kind": "user"} for name in holders.values()})
-        edits = [made.cluster[node].service.edit_access(OPERATOR, {name: DESK}) for node, name in holders.items()]
+        edits = [made.cluster[node].service.edits.edit(OPERATOR, {name: DESK}) for node, name in holders.items()]
         results = await asyncio.gather(*edits, return_exceptions=True)
         assert sorted(isinstance(each, Outcome) for each in results) == [False, False, True], results
         await made.service.access.try_refresh()

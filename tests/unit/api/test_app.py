@@ -8,7 +8,7 @@ import pytest
 
 from api.app import create_app
 from api.git.problems import GIT_KINDS
-from api.problems import KINDS, problem
+from api.problems import KINDS, Problem, problem
 from api.replicate import ENVELOPE_BYTES_MAX
 from api.request_log import RequestLog
 from api.rest.idempotency import Content, KeyMemory
@@ -192,6 +192,8 @@ def test_the_number_of_remembered_keys_is_bounded() -> None:
     for n in range(10):
         memory.check(f"k{n}", Content(ChangeKind.CREATE, RepoId(f"a/{n}")))
     memory.check("k0", Content(ChangeKind.CREATE, RepoId("a/other")))  # k0 was evicted, so it can be reused
+    with pytest.raises(Problem):
+        memory.check("k9", Content(ChangeKind.CREATE, RepoId("a/other")))
 
 
 # ---------------------------------------------------------------- smart HTTP and the direct endpoint

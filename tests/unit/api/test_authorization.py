@@ -235,7 +235,7 @@ async def test_git_paths_admit_exactly_the_expected_callers(
 ) -> None:
     app = app_of(service, tmp_path)
     assert GIT.keys() == {"git-upload-pack", "git-receive-pack"}
-    service.check_push = lambda name: None  # type: ignore[attr-defined]
+    service.writes.check = lambda name: None  # type: ignore[attr-defined]
     for who, secret in COLUMNS.items():
         word = b64encode(f"any:{secret}".encode()).decode() if scheme == "basic" else secret
         headers = [("Authorization", f"{scheme} {word}")] if secret else []
@@ -346,8 +346,7 @@ async def test_rest_refuses_malformed_and_conflicting_credentials(
 async def log_of(service: FakeService, folder: Path, secret: str, query: str = "") -> list[dict[str, Any]]:
     headers = [("Authorization", f"Bearer {secret}")]
     answer = json.loads((await ask(app_of(service, folder), "GET", f"/access/log{query}", headers=headers)).body)
-    changes: list[dict[str, Any]] = answer["changes"]
-    return changes
+    return answer["changes"]
 
 
 async def test_the_access_log_shows_only_records_that_its_reader_may_edit(service: FakeService, tmp_path: Path) -> None:
@@ -464,7 +463,7 @@ async def test_a_transaction_lookup_is_503_if_access_cannot_be_decided(
         return Decision(Ruling.UNKNOWN, ANONYMOUS, "this node cannot ask the others")
 
     app = app_of(service, tmp_path)
-    outcome = await service.create(RepositoryName("acme", "new"), by=Credential(), head=None, key=None)
+    outcome = await service.names.create(RepositoryName("acme", "new"), by=Credential(), head=None, key=None)
     monkeypatch.setattr(service.access, "decide", unsure)
     answer = await ask(app, "GET", f"/transactions/{outcome.txn}", headers={"Authorization": "Bearer ada-all"})
     assert answer.status == 503
@@ -483,8 +482,8 @@ async def test_a_node_that_does_not_know_the_rights_is_not_ready(service: FakeSe
 async def test_a_push_warns_in_the_last_14_days_of_its_token(
     service: FakeService, tmp_path: Path, day: int, warned: bool
 ) -> None:
-    committed = await service.create(RepositoryName("late", "web"), by=Credential(), head=None, key=None)
-    service.push = AsyncMock(return_value=committed)
+    committed = await service.names.create(RepositoryName("late", "web"), by=Credential(), head=None, key=None)
+    service.pushes.push = AsyncMock(return_value=committed)
     service.access = earlier = FakeAccess(WORLD)
     earlier.now = datetime(2027, 5, day, tzinfo=UTC)
     body = pkt(f"{'1' * 40} {'0' * 40} refs/heads/x\0report-status side-band-64k quiet".encode()) + FLUSH_PKT

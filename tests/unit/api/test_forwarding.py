@@ -16,16 +16,17 @@ from api.ssh.listener import SshListener
 from node.access import operators
 from node.command.drill.push import CAPABILITIES, ZERO, Fate, commit, meaning
 from node.crypto.host_keys import HostKeys, new_pair
-from node.ports.service import TokenRequest
 from node.protocol.messages import History
+from node.service import routing
 from node.service.access import authorizer as access
-from node.service.cluster import routing
+from node.service.admin.access_edits import TokenRequest
 from tests.support.asgi import ask
 from tests.support.cluster.harness import free_port_range, git
 from tests.support.in_process.forwarding import NODES, forwarding_site
-from tests.support.in_process.runtime import until
-from tests.support.in_process.site import OPERATOR, Visitor
+from tests.support.in_process.runtime import OPERATOR
+from tests.support.in_process.site import Visitor
 from tests.support.values.ssh import need, new_key, ssh_command
+from tests.support.waiting import until
 from tests.unit.api.test_authorization import ACCOUNT, HIDDEN, NO, OK, PATHS, READERS, TABLE, WRITERS
 
 WEB = "acme/web"
@@ -203,7 +204,7 @@ async def test_a_voter_that_is_cut_off_leaves_forwarded_requests_to_the_others(s
     with monkeypatch.context() as patch:
         patch.setattr(routing, "FRESH_BEATS", 0)  # as in an idle cluster, whose heartbeats have not noticed the cut
         assert (await call(site, "GET", f"/repos/{WEB}/refs")).status == 200
-    await until(lambda: second in site.cluster[first].runtime._context.peers.silent, every_s=0.02)
+    await until(lambda: second in site.cluster[first].runtime.cluster.peers.silent, every_s=0.02)
     site.forwarded.clear()
     assert await requests_of_every_kind(site, "one") == ({200}, Fate.ACKNOWLEDGED)
     assert site.forwarded == [first, second] * 7
@@ -213,7 +214,7 @@ async def test_a_voter_that_is_cut_off_leaves_forwarded_requests_to_the_others(s
 async def test_the_last_voter_still_serves_local_reads_and_explains_a_failed_push(site):
     last, *others = site.voters
     site.cluster.network.down.update(others)
-    peers = [site.cluster[node].runtime._context.peers for node in (last, site.outsider)]
+    peers = [site.cluster[node].runtime.cluster.peers for node in (last, site.outsider)]
     await until(lambda: all(each.silent >= set(others) for each in peers), every_s=0.02)
     for path in (f"/repos/{WEB}/refs", f"/api/v3/repos/{WEB}/branches", f"/{WEB}/raw/main/README.md"):
         assert (await call(site, "GET", path, X_Gitquorum_Consistency="local")).status == 200
@@ -290,7 +291,7 @@ async def test_a_signature_is_good_for_one_request_to_one_node(site):
 @pytest.mark.slow
 async def test_routes_and_roles_hold_through_a_node_without_a_copy(site):
     async def token(holder, may):
-        return (await site.service.create_token(OPERATOR, TokenRequest(holder, may, may, None, False))).secret
+        return (await site.service.edits.create_token(OPERATOR, TokenRequest(holder, may, may, None, False))).secret
 
     users = {name: {"kind": "user", "admin": name == "root"} for name in ("bob", "eve", "gone", "root")}
     await site.edit({**users, "acme": {"members": {"bob": "write"}}})
@@ -376,7 +377,7 @@ async def test_stock_git_is_forwarded_over_http_and_ssh(site):
         assert set(site.forwarded) == {first}
 
         cut_off(site, first)
-        peers = site.cluster[first].runtime._context.peers
+        peers = site.cluster[first].runtime.cluster.peers
         await until(lambda: len(peers.silent) == 2, every_s=0.02)
         await run("push", ssh, "main:beside-the-cut")
         assert "beside-the-cut" in (await run("ls-remote", ssh)).out

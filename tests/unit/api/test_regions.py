@@ -9,15 +9,15 @@ from hashlib import sha256
 import pytest
 from structlog.testing import capture_logs
 
-from node.ports.nodes import NodeUpdate, PlacementUpdate
+from node.service.cluster.nodes import NodeUpdate, PlacementUpdate
 from tests.support.asgi import ask
 from tests.support.cluster.harness import git
 from tests.support.in_process.forwarding import forwarding_site
-from tests.support.in_process.insides import context
 from tests.support.in_process.moves import node_ids
-from tests.support.in_process.runtime import A, until
+from tests.support.in_process.runtime import A
 from tests.support.in_process.site import site as single_site
 from tests.support.in_process.terminal import Terminal, terminal
+from tests.support.waiting import until
 
 WEB = "acme/web"
 *HOME, _, _ = NODES = node_ids(5)
@@ -37,7 +37,7 @@ async def two_regions(folder, **settings):
 
 async def copied(site, name):
     """Waits until the read replica is current. Returns its node and a node of the same region that has no replica."""
-    (replica,) = context(site.cluster[A].runtime).catalog.read_replicas(name)
+    (replica,) = site.cluster[A].runtime.cluster.catalog.read_replicas(name)
     async with asyncio.timeout(30):
         while not await site.cluster[replica].service.routing.pin(name, read=True):  # noqa: ASYNC110
             await asyncio.sleep(0.05)
@@ -53,7 +53,7 @@ async def switch_off(site, nodes):
         site.cluster.network.down.add(node)
         await site.cluster[node].release().stop()
     alive = [box for box in site.cluster.boxes.values() if box.up]
-    await until(lambda: all(context(box.runtime).peers.silent >= set(nodes) for box in alive), 30, 0.05)
+    await until(lambda: all(box.runtime.cluster.peers.silent >= set(nodes) for box in alive), 30, 0.05)
 
 
 async def test_reads_stay_in_the_region_and_writes_go_home(tmp_path):
@@ -111,7 +111,7 @@ async def test_a_new_cluster_is_restored_from_read_replicas_after_losing_the_hom
         assert "nothing needs recovery" in (await shell.run("repo recover --all --from eu", code=1)).err
         site.cluster.network.cut = {frozenset((near, far)) for near in HOME for far in FAR}
         await site.commit(WEB, {"lost": "never copied"})
-        await until(lambda: context(site.cluster[FAR[0]].runtime).peers.silent >= set(HOME), 30, 0.05)
+        await until(lambda: site.cluster[FAR[0]].runtime.cluster.peers.silent >= set(HOME), 30, 0.05)
         assert "nothing needs recovery" in (await shell.run("repo recover --all --from eu", code=1)).err, "only a link is cut"
         await switch_off(site, HOME[1:])
         assert "switch it off" in (await shell.run("repo recover --all --from eu --accept-loss", code=1)).err

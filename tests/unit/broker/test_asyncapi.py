@@ -89,8 +89,7 @@ def test_a_dead_letter_may_be_anything() -> None:
 
 def envelope(*messages: Message) -> dict[str, Any]:
     (sealed,) = codec(ONE, keyrings(ONE, TWO)).seal_all(TWO, tag_all(*messages))
-    read: dict[str, Any] = json.loads(sealed.data)
-    return read
+    return json.loads(sealed.data)
 
 
 @pytest.mark.parametrize("word", [kind.word for kind in KINDS])

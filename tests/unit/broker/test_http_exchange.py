@@ -12,9 +12,9 @@ import pytest
 from broker import http_exchange
 from broker.http_exchange import OVERHEAD_BYTES_MAX, REFUSAL_BYTES_MAX, Dropped, HttpPeer, MalformedAnswer, Unreachable
 from node.crypto.tls import ServerCertificate, peer_context
-from tests.support.in_process.runtime import until
 from tests.support.in_process.stalls import ignore_stalls
 from tests.support.values.certificates import certify
+from tests.support.waiting import until
 
 Serve = Callable[[asyncio.StreamReader, asyncio.StreamWriter], Awaitable[None]]
 OK = b"HTTP/1.1 200 OK\r\nContent-Length: 3\r\n\r\nyes"

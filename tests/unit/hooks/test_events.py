@@ -10,12 +10,12 @@ from node.hooks import events
 from node.protocol.model.ids import RefName
 from node.protocol.model.names import RepositoryName
 from tests.support.in_process.runtime import A, B, oid, simulated
-from tests.unit.hooks.world import ADA, BOB, URL, World
+from tests.unit.hooks.hook_cluster import ADA, BOB, URL, HookCluster
 
 
 @simulated
 async def test_a_push_produces_one_signed_event_and_pushes_before_the_hook_produce_none() -> None:
-    async with World() as world:
+    async with HookCluster() as world:
         await world.make("bob/Web", "bob/idle", "eve/other")
         for name in ("bob/Web", "bob/Web", "bob/idle"):
             await world.move(name)
@@ -45,7 +45,7 @@ async def test_a_push_produces_one_signed_event_and_pushes_before_the_hook_produ
 
 @simulated
 async def test_a_hook_that_is_added_on_a_node_whose_clock_is_ahead_misses_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
-    async with World() as world:
+    async with HookCluster() as world:
         await world.make("bob/web")
         with monkeypatch.context() as patch:
             patch.setattr(world[A].clock, "wall_ms", lambda: world[B].clock.wall_ms() + 3_600_000)
@@ -59,7 +59,7 @@ async def test_a_hook_that_is_added_on_a_node_whose_clock_is_ahead_misses_nothin
 @simulated
 async def test_a_first_push_is_not_hidden_by_a_later_change_with_an_earlier_time(monkeypatch: pytest.MonkeyPatch) -> None:
     """A large push checked before the hook was added has such a time, as does a push on a node with a slow clock."""
-    async with World() as world:
+    async with HookCluster() as world:
         await world.make("bob/web")
         before_ms = world[A].clock.wall_ms()
         await world.hook("bob/*")
@@ -73,7 +73,7 @@ async def test_a_first_push_is_not_hidden_by_a_later_change_with_an_earlier_time
 
 @simulated
 async def test_pushes_are_merged_while_the_receiver_is_away() -> None:
-    async with World() as world:
+    async with HookCluster() as world:
         await world.make("bob/web")
         await world.hook("bob/*")
         world.receiver.status = lambda posted: 503
@@ -91,13 +91,13 @@ async def test_pushes_are_merged_while_the_receiver_is_away() -> None:
 
 @simulated
 async def test_a_change_that_moves_no_ref_produces_no_event_and_leaves_no_gap() -> None:
-    async with World() as world:
+    async with HookCluster() as world:
         await world.hook("bob/*")
         await world.make("bob/web")
         await world.settle()
         await world.move("bob/web", ["main", "next"])
         await world.settle()
-        await world.service.set_head(RepositoryName("bob", "web"), RefName("refs/heads/next"), by=BOB)
+        await world.service.writes.set_head(RepositoryName("bob", "web"), RefName("refs/heads/next"), by=BOB)
         await world.settle()
         assert [box.runtime.hooks.oldest_s() for box in world.boxes.values()] == [0, 0, 0]
         await world.move("bob/web")
@@ -108,7 +108,7 @@ async def test_a_change_that_moves_no_ref_produces_no_event_and_leaves_no_gap() 
 
 @simulated
 async def test_frequent_pushes_produce_at_most_one_event_a_second() -> None:
-    async with World() as world:
+    async with HookCluster() as world:
         await world.make("bob/web")
         await world.hook("bob/*")
         for _ in range(200):
@@ -124,7 +124,7 @@ async def test_frequent_pushes_produce_at_most_one_event_a_second() -> None:
 @simulated
 async def test_too_many_refs_and_changes_are_left_out_and_counted(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(events, "CHANGES_MAX", 70)
-    async with World() as world:
+    async with HookCluster() as world:
         await world.make("bob/web")
         await world.hook("bob/*")
         await world.move("bob/web", [f"b{number}" for number in range(103)])
@@ -142,7 +142,7 @@ async def test_too_many_refs_and_changes_are_left_out_and_counted(monkeypatch: p
 
 @simulated
 async def test_a_deletion_is_an_event_and_earlier_pushes_are_not_reported() -> None:
-    async with World() as world:
+    async with HookCluster() as world:
         await world.make("bob/web", "bob/gone")
         await world.hook("bob/*")
         await world.move("bob/web")

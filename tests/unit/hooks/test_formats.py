@@ -8,13 +8,14 @@ from githubkit.webhooks import parse, verify
 
 from node.hooks import commits, events
 from node.ports.objects import EMPTY_PACK
-from node.ports.service import Command
 from node.protocol.model.names import RepositoryName
+from node.service.write.command import Command
 from tests.support.in_process.git_node import git
-from tests.support.in_process.runtime import oid, simulated, stream, until
-from tests.support.in_process.site import OPERATOR, site
+from tests.support.in_process.runtime import OPERATOR, oid, simulated, stream
+from tests.support.in_process.site import site
 from tests.support.in_process.terminal import terminal
-from tests.unit.hooks.world import BOB, TARGET, URL, World
+from tests.support.waiting import until
+from tests.unit.hooks.hook_cluster import BOB, TARGET, URL, HookCluster
 
 
 def bodies(world):
@@ -67,7 +68,7 @@ async def test_githubkit_accepts_ping_and_every_kind_of_push(tmp_path, capsys, m
         push = await event()
         assert (push.forced, push.commits, push.head_commit.id) == (True, [], tip)
 
-        await here.service.push(
+        await here.service.pushes.push(
             RepositoryName("acme", "web"), [Command(tag.ref, tag.after, oid(0))], stream(EMPTY_PACK), by=OPERATOR
         )
         assert (await event()).deleted
@@ -76,7 +77,7 @@ async def test_githubkit_accepts_ping_and_every_kind_of_push(tmp_path, capsys, m
 @simulated
 async def test_github_events_miss_and_repeat_no_ref_after_an_outage(monkeypatch):
     monkeypatch.setattr(events, "CHANGES_MAX", 3)
-    async with World() as world:
+    async with HookCluster() as world:
         await world.make("bob/web")
         await world.service.hooks.add(BOB, "ci", URL, ["bob/*"], "github")
         world.receiver.status = lambda posted: 503
@@ -94,7 +95,7 @@ async def test_github_events_miss_and_repeat_no_ref_after_an_outage(monkeypatch)
 
 @simulated
 async def test_slack_gets_a_line_in_which_names_stay_text():
-    async with World() as world:
+    async with HookCluster() as world:
         await world.make("bob/web")
         await world.service.hooks.add(BOB, "chat", URL, ["bob/*"], "slack")
         await world.service.hooks.test(BOB, "chat")

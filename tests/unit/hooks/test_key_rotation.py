@@ -10,7 +10,7 @@ from node.command.rotation.holders import Survey
 from node.crypto.shared_keys import new_key
 from tests.support.fakes.hooks import KEY
 from tests.support.in_process.operated import operated
-from tests.unit.hooks.world import TARGET, URL
+from tests.unit.hooks.hook_cluster import TARGET, URL
 
 
 def test_either_secret_verifies_during_the_overlap_and_only_the_new_one_afterwards(tmp_path):

@@ -12,13 +12,13 @@ from node.access.rules import Credential
 from node.hooks.delivery import Superseded
 from node.ports.errors import AccessRefused, Busy
 from tests.support.fakes.hooks import HANGS
-from tests.support.in_process.runtime import A, B, C, Cluster, simulated
-from tests.unit.hooks.world import ADA, BOB, EVE, OPERATOR, TARGET, URL, World
+from tests.support.in_process.runtime import OPERATOR, A, B, C, InProcessCluster, simulated
+from tests.unit.hooks.hook_cluster import ADA, BOB, EVE, TARGET, URL, HookCluster
 
 
 @simulated
 async def test_a_hook_requires_admin_on_everything_it_covers() -> None:
-    async with World() as world:
+    async with HookCluster() as world:
         await world.make("eve/web", "eve/api")
         await world.edit({"eve/web": {"grants": {"bob": "write"}}, "eve/api": {"grants": {"bob": "admin"}}})
         for repos in (["*"], ["eve/*"], ["eve/web"], ["eve/absent"], ["bob/*", "eve/web"], ["gitquorum/access"]):
@@ -35,7 +35,7 @@ async def test_a_hook_requires_admin_on_everything_it_covers() -> None:
 
 @simulated
 async def test_only_its_creator_and_cluster_admins_can_see_test_and_remove_a_hook() -> None:
-    async with World() as world:
+    async with HookCluster() as world:
         first, hooks = await world.hook("bob/*"), world[B].service.hooks
         assert [len(await hooks.states(by)) for by in (BOB, ADA, OPERATOR, EVE)] == [1, 1, 1, 0]
         for act in (hooks.test, hooks.remove):
@@ -59,7 +59,7 @@ async def test_only_its_creator_and_cluster_admins_can_see_test_and_remove_a_hoo
 
 @simulated
 async def test_only_a_cluster_admin_may_write_a_hook_record_directly() -> None:
-    async with World() as world:
+    async with HookCluster() as world:
         await world.hook("bob/*")
         record = as_json(world.service.access.snapshot.hooks["hook:ci"], hashes=True)
         for patch in ({"hook:ci": {"by": "ada"}}, {"hook:ci": {"repos": ["*"]}}, {"hook:new": record}):
@@ -78,7 +78,7 @@ async def test_only_a_cluster_admin_may_write_a_hook_record_directly() -> None:
 
 @simulated
 async def test_hooks_and_tests_of_one_account_are_bounded() -> None:
-    async with World() as world:
+    async with HookCluster() as world:
         for number in range(MAKER_HOOKS_MAX):
             await world.hook("bob/*", name=f"h{number}")
         with pytest.raises(RecordRefused, match="20 hooks per account"):
@@ -93,7 +93,7 @@ async def test_hooks_and_tests_of_one_account_are_bounded() -> None:
 @simulated
 async def test_a_hook_receives_nothing_once_its_creator_loses_read_access(patch: dict[str, Any]) -> None:
     """This includes events that were already pending."""
-    async with World() as world:
+    async with HookCluster() as world:
         await world.make("eve/web")
         await world.edit({"eve/web": {"grants": {"bob": "admin"}}})
         await world.hook("eve/web")
@@ -112,7 +112,7 @@ async def test_a_hook_receives_nothing_once_its_creator_loses_read_access(patch:
 
 @simulated
 async def test_the_hook_of_a_removed_account_receives_nothing_from_its_old_repositories() -> None:
-    async with World() as world:
+    async with HookCluster() as world:
         await world.make("bob/web")
         await world.hook("bob/*")
         await world.edit({"bob": None})
@@ -123,7 +123,7 @@ async def test_the_hook_of_a_removed_account_receives_nothing_from_its_old_repos
 
 @simulated
 async def test_no_hook_receives_events_of_the_access_register() -> None:
-    async with World() as world:
+    async with HookCluster() as world:
         await world.hook("*", by=OPERATOR)
         await world.make("bob/web")
         await world.edit({"bob/web": {"public": True}})
@@ -134,7 +134,7 @@ async def test_no_hook_receives_events_of_the_access_register() -> None:
 
 @simulated
 async def test_a_sender_that_missed_a_revocation_sends_nothing_about_a_new_repository() -> None:
-    async with World() as world:
+    async with HookCluster() as world:
         await world.make("eve/web")
         await world.edit({"eve/web": {"grants": {"bob": "admin"}}})
         await world.hook("eve/web")
@@ -153,7 +153,7 @@ async def test_a_sender_that_missed_a_revocation_sends_nothing_about_a_new_repos
 @simulated
 async def test_rights_on_a_new_repository_reveal_nothing_of_an_earlier_one() -> None:
     """The sender has the new rights, but its pending delivery is for a version of the old repository."""
-    async with World() as world:
+    async with HookCluster() as world:
         await world.make("eve/web")
         await world.edit({"eve/web": {"grants": {"bob": "admin"}}})
         await world.hook("eve/web")
@@ -172,7 +172,7 @@ async def test_rights_on_a_new_repository_reveal_nothing_of_an_earlier_one() -> 
 
 @simulated
 async def test_an_unlisted_target_is_refused_and_a_delisted_one_pauses_its_hook() -> None:
-    async with World() as world:
+    async with HookCluster() as world:
         for url in ("http://ci.example.org/", "https://ci.example.org:8443/", "https://ci.example.org.evil.org/"):
             with pytest.raises(RecordRefused, match="is not in hook_targets"):
                 await world.hook("bob/*", url=url)
@@ -195,7 +195,7 @@ async def test_an_unlisted_target_is_refused_and_a_delisted_one_pauses_its_hook(
 
 @simulated
 async def test_no_hook_is_written_until_every_node_is_known_to_read_it() -> None:
-    async with World() as world:
+    async with HookCluster() as world:
         await world[C].crash()
         await world.hook("bob/*")  # its version is known from earlier
         world[A].runtime.hooks.exchange.versions[C] = ""
@@ -208,14 +208,14 @@ async def test_no_hook_is_written_until_every_node_is_known_to_read_it() -> None
 
 @simulated
 async def test_an_open_cluster_says_why_it_has_no_hooks() -> None:
-    async with Cluster(hook_targets=(TARGET,)) as cluster:
+    async with InProcessCluster(hook_targets=(TARGET,)) as cluster:
         with pytest.raises(RecordRefused, match='set access = "tokens"'):
             await cluster[A].service.hooks.add(Credential(), "ci", URL, ["*"])
 
 
 @simulated
 async def test_the_log_names_a_failure_once_and_never_the_path() -> None:
-    async with World() as world:
+    async with HookCluster() as world:
         with capture_logs() as lines:
             await world.make("bob/web")
             await world.hook("bob/*")

@@ -9,14 +9,14 @@ from node.hooks.sender import AT_ONCE
 from node.protocol.messages import HookMarks
 from tests.support.fakes.hooks import HANGS
 from tests.support.in_process.runtime import A, simulated
-from tests.unit.hooks.world import BOB, EVE, TARGET, World
+from tests.unit.hooks.hook_cluster import BOB, EVE, TARGET, HookCluster
 
 MANY = [f"bob/r{number}" for number in range(30)]
 
 
 @simulated
 async def test_another_node_goes_on_where_a_dead_sender_stopped() -> None:
-    async with World() as world:
+    async with HookCluster() as world:
         await world.make("bob/web")
         await world.hook("bob/*")
         first = world.sender("bob/web")
@@ -35,7 +35,7 @@ async def test_another_node_goes_on_where_a_dead_sender_stopped() -> None:
 
 @simulated
 async def test_a_sender_that_lost_its_disk_repeats_nothing_and_sends_again() -> None:
-    async with World() as world:
+    async with HookCluster() as world:
         await world.make("bob/web")
         await world.hook("bob/*")
         box = world[world.sender("bob/web")]
@@ -53,7 +53,7 @@ async def test_a_sender_that_lost_its_disk_repeats_nothing_and_sends_again() -> 
 
 @simulated
 async def test_a_sender_that_is_cut_off_sends_nothing_and_another_does() -> None:
-    async with World() as world:
+    async with HookCluster() as world:
         await world.make("bob/web")
         await world.hook("bob/*")
         first, world.receiver.status = world.sender("bob/web"), lambda posted: 503
@@ -74,7 +74,7 @@ async def test_events_are_repeated_only_if_several_nodes_lose_their_marks(
     lost: int, repeated: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(marks, "PAGE", 7)
-    async with World() as world:
+    async with HookCluster() as world:
         await world.hook("bob/*")
         await world.make(*MANY)
         for name in MANY:
@@ -96,7 +96,7 @@ async def test_events_are_repeated_only_if_several_nodes_lose_their_marks(
 async def test_an_unavailable_receiver_is_retried_rarely_and_catches_up_quickly(
     away_s: int, tries_max: int, back_s: int
 ) -> None:
-    async with World() as world:
+    async with HookCluster() as world:
         await world.hook("bob/*")
         await world.make(*MANY)
         world.receiver.status = lambda posted: 503
@@ -120,7 +120,7 @@ async def test_an_unavailable_receiver_is_retried_rarely_and_catches_up_quickly(
 @pytest.mark.parametrize("bad", [1, 2])
 @simulated
 async def test_repositories_whose_events_fail_hold_back_no_other(bad: int) -> None:
-    async with World() as world:
+    async with HookCluster() as world:
         good, *others = [name for name in MANY if world.sender(name) == A]
         await world.hook("bob/*")
         await world.make(good, *others)
@@ -138,7 +138,7 @@ async def test_repositories_whose_events_fail_hold_back_no_other(bad: int) -> No
 
 @simulated
 async def test_receivers_that_hang_delay_no_push_and_no_other_hook() -> None:
-    async with World() as world:
+    async with HookCluster() as world:
         mine = [name for name in MANY if world.sender(name) == A]
         other = next(name for name in (f"eve/r{number}" for number in range(30)) if world.sender(name) == A)
         await world.make(other, *mine)
@@ -170,7 +170,7 @@ async def test_receivers_that_hang_delay_no_push_and_no_other_hook() -> None:
 
 @simulated
 async def test_nothing_is_read_or_queried_without_hooks_or_new_changes(monkeypatch: pytest.MonkeyPatch) -> None:
-    async with World() as world:
+    async with HookCluster() as world:
         sender, calls = world[A].runtime.hooks, Counter[str]()
         one_round, page = sender._round, sender.page
 
@@ -217,7 +217,7 @@ async def pause_by(world, status):
 
 @simulated
 async def test_retry_after_pauses_the_hook_on_every_node():
-    async with World() as world:
+    async with HookCluster() as world:
         world.receiver.retry_after_s = 30
         await pause_by(world, 429)
         await world.settle(35)
@@ -228,7 +228,7 @@ async def test_retry_after_pauses_the_hook_on_every_node():
 
 @simulated
 async def test_410_pauses_the_hook_until_a_test_succeeds_and_loses_no_event():
-    async with World() as world:
+    async with HookCluster() as world:
         await pause_by(world, 410)
         box = world[world.sender(MANY[0])]
         await box.crash()

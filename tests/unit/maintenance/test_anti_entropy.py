@@ -7,19 +7,19 @@ from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.model.change import Change, ChangeKind, RefUpdate, Request
 from node.protocol.model.ids import ZERO_OID, RefName, TxnId
 from node.protocol.model.names import RepositoryName
-from tests.support.in_process.insides import context, followed
-from tests.support.in_process.runtime import NAME, A, B, C, Cluster, NodeId, oid, simulated
+from tests.support.in_process.insides import followed
+from tests.support.in_process.runtime import NAME, A, B, C, InProcessCluster, NodeId, oid, simulated
 
 OFTEN = {"anti_entropy_interval_s": 5.0}
 
 
-def questions(cluster: Cluster, node: NodeId) -> int:
+def questions(cluster: InProcessCluster, node: NodeId) -> int:
     return cluster[node].runtime.anti_entropy.questions
 
 
 @simulated
 async def test_nodes_that_agree_compare_only_the_root_hash() -> None:
-    async with Cluster(**OFTEN) as cluster:
+    async with InProcessCluster(**OFTEN) as cluster:
         for number in range(20):
             await cluster.create(A, RepositoryName("alice", f"r{number}"))
         await cluster.settle(10)
@@ -31,7 +31,7 @@ async def test_nodes_that_agree_compare_only_the_root_hash() -> None:
 @simulated
 async def test_a_missed_change_is_found_and_fetched() -> None:
     """The follower's bookmark is already past the change, as if a page of summaries had been lost."""
-    async with Cluster(**OFTEN) as cluster:
+    async with InProcessCluster(**OFTEN) as cluster:
         await cluster.create()
         await cluster.push(A, 1)
         await cluster.settle(3)
@@ -47,7 +47,7 @@ async def test_a_missed_change_is_found_and_fetched() -> None:
 
 @simulated
 async def test_the_replica_with_the_minority_digest_is_set_aside_and_rebuilt() -> None:
-    async with Cluster(**OFTEN) as cluster:
+    async with InProcessCluster(**OFTEN) as cluster:
         await cluster.create()
         await cluster.push(A, 1)
         await cluster.settle(3)
@@ -71,7 +71,7 @@ async def test_the_replica_with_the_minority_digest_is_set_aside_and_rebuilt() -
 
 @simulated
 async def test_heartbeats_are_answered_at_once_while_the_tree_is_made() -> None:
-    async with Cluster(**OFTEN) as cluster:
+    async with InProcessCluster(**OFTEN) as cluster:
         await cluster.create()
         await cluster.settle(3)
         box, made = cluster[C], asyncio.Event()
@@ -85,7 +85,7 @@ async def test_heartbeats_are_answered_at_once_while_the_tree_is_made() -> None:
         box.journal.tree.grow = slowly  # type: ignore[method-assign]
         await box.start()
         await cluster.settle(20)
-        assert C not in context(cluster[A].runtime).peers.suspected
+        assert C not in cluster[A].runtime.cluster.peers.suspected
         assert box.runtime.anti_entropy.root() == ""
         made.set()
         await cluster.settle(3)

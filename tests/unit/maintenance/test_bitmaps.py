@@ -13,19 +13,20 @@ from structlog.testing import capture_logs
 from node.access.rules import Credential
 from node.maintenance.housekeeping import obsolete_packs, pack_scheduler
 from node.ports.errors import PackRefused
-from node.ports.service import Command
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.model.ids import ZERO_OID, Oid, RefName
 from node.protocol.model.register import Register
 from node.replica import applier
+from node.service.write.command import Command
 from node.storage.git.packs import repacker
 from node.storage.git.packs.multi_pack_index import beside_index, bitmap_of, has_valid_trailer, named_in_index
 from node.storage.git.process import GitLimits
 from node.storage.git.read.upload_pack import SETTINGS
 from node.storage.git.store import DiskObjects
 from tests.support.in_process.repacked import files_of, pack_files, push
-from tests.support.in_process.runtime import A, Cluster, stream, until
+from tests.support.in_process.runtime import A, InProcessCluster, stream
 from tests.support.values.git import MAIN, NAME, Thing, git, history
+from tests.support.waiting import until
 
 LARGE: dict[str, Any] = {"bitmap_objects": 600, "replaced_packs_keep_s": 0.05}
 
@@ -39,13 +40,13 @@ def _hurry(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(repacker, "NICE", 0)
 
 
-async def grown(cluster: Cluster, parent: Thing | None, commits: int) -> Thing:
+async def grown(cluster: InProcessCluster, parent: Thing | None, commits: int) -> Thing:
     things = history(commits, parent.raw if parent else b"", parent)
     await push(cluster, A, MAIN, parent, things)
     return things[-1]
 
 
-async def covered(cluster: Cluster, packs: int) -> Path:
+async def covered(cluster: InProcessCluster, packs: int) -> Path:
     """Waits until the repository has ``packs`` packs and one bitmap that covers exactly those, then has git verify it."""
     replica, folder = await cluster[A].replica(), cluster[A].store.path(str(NAME))
 
@@ -62,7 +63,7 @@ async def covered(cluster: Cluster, packs: int) -> Path:
 
 
 async def test_a_bitmap_is_built_at_the_size_threshold_and_renewed_by_large_pushes_and_repacks(tmp_path: Path) -> None:
-    async with Cluster((A,), disks=tmp_path, join_packs=5, **LARGE) as cluster:
+    async with InProcessCluster((A,), disks=tmp_path, join_packs=5, **LARGE) as cluster:
         await cluster.create()
         with capture_logs() as logs:
             tip = await grown(cluster, await grown(cluster, None, 10), 1000)
@@ -76,7 +77,7 @@ async def test_a_bitmap_is_built_at_the_size_threshold_and_renewed_by_large_push
 
 
 async def test_the_regular_index_rewrite_keeps_the_bitmap(tmp_path: Path) -> None:
-    async with Cluster((A,), disks=tmp_path, **LARGE) as cluster:
+    async with InProcessCluster((A,), disks=tmp_path, **LARGE) as cluster:
         await cluster.create()
         await grown(cluster, None, 300)
         before = bitmap_of(folder := await covered(cluster, 1))
@@ -86,7 +87,7 @@ async def test_the_regular_index_rewrite_keeps_the_bitmap(tmp_path: Path) -> Non
 
 
 async def test_a_sweep_does_not_wait_for_the_next_bitmap(tmp_path: Path) -> None:
-    async with Cluster((A,), disks=tmp_path, **{**LARGE, "replaced_packs_keep_s": 0.5}) as cluster:
+    async with InProcessCluster((A,), disks=tmp_path, **{**LARGE, "replaced_packs_keep_s": 0.5}) as cluster:
         await cluster.create()
         await grown(cluster, None, 300)
         await push(cluster, A, "refs/heads/gone", None, gone := history(100, b"gone"))
@@ -99,19 +100,19 @@ async def test_a_sweep_does_not_wait_for_the_next_bitmap(tmp_path: Path) -> None
 
         bench.make_bitmap = watched
         await push(cluster, A, "refs/heads/gone", gone[-1], [])
-        await cluster[A].service.mark(NAME, by=Credential(), now=True)
+        await cluster[A].service.writes.mark(NAME, by=Credential(), now=True)
         await covered(cluster, 1)
         assert set(seen) == {False}, "one that is late gives way to the deletion, and is begun again"
 
 
 async def test_after_a_restart_swept_packs_wait_for_no_bitmap(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(repacker.DiskRepacker, "make_bitmap", lambda *_: asyncio.Event().wait())
-    async with Cluster((A,), disks=tmp_path, **{**LARGE, "replaced_packs_keep_s": 2.5}) as cluster:
+    async with InProcessCluster((A,), disks=tmp_path, **{**LARGE, "replaced_packs_keep_s": 2.5}) as cluster:
         await cluster.create()
         await grown(cluster, None, 300)
         await push(cluster, A, "refs/heads/gone", None, gone := history(1, b"gone"))
         await push(cluster, A, "refs/heads/gone", gone[-1], [])
-        await cluster[A].service.mark(NAME, by=Credential(), now=True)
+        await cluster[A].service.writes.mark(NAME, by=Credential(), now=True)
         folder = cluster[A].store.path(str(NAME))
         await until(lambda: any(file.endswith(".replaced") for file in pack_files(folder)), 60, every_s=0.02)
         await cluster[A].release().stop()
@@ -125,12 +126,12 @@ async def test_a_restart_does_not_extend_the_retention_of_swept_packs_for_a_bitm
 ) -> None:
     monkeypatch.setattr(repacker.DiskRepacker, "make_bitmap", lambda *_: asyncio.Event().wait())
     monkeypatch.setattr(obsolete_packs, "PAGES_S", 0.0)
-    async with Cluster((A,), disks=tmp_path, **{**LARGE, "replaced_packs_keep_s": 600.0}) as cluster:
+    async with InProcessCluster((A,), disks=tmp_path, **{**LARGE, "replaced_packs_keep_s": 600.0}) as cluster:
         await cluster.create()
         await grown(cluster, None, 300)
         await push(cluster, A, "refs/heads/gone", None, gone := history(1, b"gone"))
         await push(cluster, A, "refs/heads/gone", gone[-1], [])
-        await cluster[A].service.mark(NAME, by=Credential(), now=True)
+        await cluster[A].service.writes.mark(NAME, by=Credential(), now=True)
         folder = cluster[A].store.path(str(NAME))
         await until(lambda: sum(file.endswith(".idx") for file in pack_files(folder)) == 1, 60, every_s=0.02)
         await cluster[A].release().stop()
@@ -142,7 +143,7 @@ async def test_a_restart_does_not_extend_the_retention_of_swept_packs_for_a_bitm
 
 
 async def test_swept_packs_are_hidden_and_deleted_although_no_bitmap_ever_ends(tmp_path: Path) -> None:
-    async with Cluster((A,), disks=tmp_path, **{**LARGE, "replaced_packs_keep_s": 1.5}) as cluster:
+    async with InProcessCluster((A,), disks=tmp_path, **{**LARGE, "replaced_packs_keep_s": 1.5}) as cluster:
         begun = []
 
         async def endless(register: Register) -> None:
@@ -155,7 +156,7 @@ async def test_swept_packs_are_hidden_and_deleted_although_no_bitmap_ever_ends(t
         await push(cluster, A, "refs/heads/gone", None, gone := history(1, b"gone"))
         await push(cluster, A, "refs/heads/gone", gone[-1], [])
         await until(lambda: begun)
-        await cluster[A].service.mark(NAME, by=Credential(), now=True)
+        await cluster[A].service.writes.mark(NAME, by=Credential(), now=True)
         replica, folder = await cluster[A].replica(), cluster[A].store.path(str(NAME))
         await until(lambda: len(replica.register.packs) == 1 and pack_files(folder) == files_of(replica.register), 30, 0.02)
         await until(lambda: begun[-1], every_s=0.02)
@@ -173,12 +174,14 @@ async def test_a_clone_gets_no_delta_without_its_base(tmp_path: Path) -> None:
         words = ["git", "pack-objects", "--revs", "--stdout", "--thin", "--shallow", "--quiet"]
         tips = f"{new}\n" + f"^{old}\n" * (old != ZERO_OID)
         made = await asyncio.to_thread(subprocess.run, words, cwd=work, input=tips.encode(), capture_output=True, check=True)
-        outcome = await cluster[A].service.push(NAME, [Command(RefName(MAIN), old, new)], stream(made.stdout), by=Credential())
+        outcome = await cluster[A].service.pushes.push(
+            NAME, [Command(RefName(MAIN), old, new)], stream(made.stdout), by=Credential()
+        )
         assert outcome.kind is OutcomeKind.COMMITTED
         return new
 
     (tmp_path / "disks").mkdir()
-    async with Cluster((A,), disks=tmp_path / "disks", **LARGE) as cluster:
+    async with InProcessCluster((A,), disks=tmp_path / "disks", **LARGE) as cluster:
         await cluster.create()
         (work / "a").write_text(text)
         first = await pushed(ZERO_OID)
@@ -191,7 +194,7 @@ async def test_a_clone_gets_no_delta_without_its_base(tmp_path: Path) -> None:
 
 
 async def test_a_damaged_bitmap_is_detected_and_rebuilt(tmp_path: Path) -> None:
-    async with Cluster((A,), disks=tmp_path, **LARGE) as cluster:
+    async with InProcessCluster((A,), disks=tmp_path, **LARGE) as cluster:
         await cluster.create()
         await grown(cluster, None, 300)
         bitmap = bitmap_of(await covered(cluster, 1))
@@ -211,7 +214,7 @@ async def test_a_failure_is_logged_once_and_delays_nothing(tmp_path: Path) -> No
     async def failing(_: object) -> None:
         raise PackRefused("out of memory")
 
-    async with Cluster((A,), disks=tmp_path, join_packs=3, **LARGE) as cluster:
+    async with InProcessCluster((A,), disks=tmp_path, join_packs=3, **LARGE) as cluster:
         cluster[A].store.repacker.make_bitmap = failing
         await cluster.create()
         replica, folder = await cluster[A].replica(), cluster[A].store.path(str(NAME))

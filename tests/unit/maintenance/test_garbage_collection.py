@@ -21,20 +21,21 @@ from node.access.records import REGISTER
 from node.access.rules import Credential
 from node.maintenance.housekeeping import garbage_collection, obsolete_packs, pack_scheduler
 from node.ports.errors import PackRefused
-from node.ports.service import Command
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.model.change import ChangeKind, PackRef
 from node.protocol.model.ids import ZERO_OID, NodeId, Oid, RefName, RepoId
 from node.protocol.model.register import Register
 from node.replica import applier, catch_up
+from node.service.write.command import Command
 from node.storage.git.packs import repacker
 from node.storage.git.process import GitLimits
 from node.storage.git.store import DiskObjects
 from tests.support.in_process import insides
 from tests.support.in_process.repacked import files_of, pack_files, push
-from tests.support.in_process.runtime import A, B, C, Cluster, stream, until
+from tests.support.in_process.runtime import A, B, C, InProcessCluster, stream
 from tests.support.values.access import user
 from tests.support.values.git import MAIN, NAME, Thing, blob, commit, git, history, pack_of, tag, tree
+from tests.support.waiting import until
 
 SOON: dict[str, Any] = {"replaced_packs_keep_s": 0.05}
 TOPIC, AGAIN = RefName("refs/heads/topic"), RefName("refs/heads/again")
@@ -50,7 +51,7 @@ def _hurry(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(repacker, "NICE", 0)  # at low priority, git would take seconds next to other tests
 
 
-async def with_garbage(cluster: Cluster, content: bytes = b"password\n") -> tuple[list[Thing], list[Thing]]:
+async def with_garbage(cluster: InProcessCluster, content: bytes = b"password\n") -> tuple[list[Thing], list[Thing]]:
     """Creates a repository, and returns the objects of main and those of a deleted branch."""
     await cluster.create()
     main = history(2)
@@ -61,19 +62,18 @@ async def with_garbage(cluster: Cluster, content: bytes = b"password\n") -> tupl
     return main, gone
 
 
-async def mark(cluster: Cluster, node: NodeId = A, *, now: bool = True) -> None:
-    outcome = await cluster[node].service.mark(NAME, by=Credential(), now=now)
+async def mark(cluster: InProcessCluster, node: NodeId = A, *, now: bool = True) -> None:
+    outcome = await cluster[node].service.writes.mark(NAME, by=Credential(), now=now)
     assert outcome.kind is OutcomeKind.COMMITTED, outcome
 
 
-async def create(cluster: Cluster, node: NodeId, ref: RefName, new: Thing, *sent: Thing) -> Outcome:
-    outcome: Outcome = await cluster[node].service.push(
+async def create(cluster: InProcessCluster, node: NodeId, ref: RefName, new: Thing, *sent: Thing) -> Outcome:
+    return await cluster[node].service.pushes.push(
         NAME, [Command(ref, ZERO_OID, new.oid)], stream(pack_of(*sent)), by=Credential()
     )
-    return outcome
 
 
-async def swept(cluster: Cluster) -> set[str]:
+async def swept(cluster: InProcessCluster) -> set[str]:
     """Waits until the sweep has ended and the old files are gone. Returns the objects that every node then has."""
     found = []
     for box in (cluster[node] for node in cluster.nodes if cluster[node].up):
@@ -111,7 +111,7 @@ def held_up(part: Any, method: str) -> tuple[asyncio.Event, asyncio.Event]:
 
 
 async def test_every_node_removes_exactly_the_unreachable_objects(tmp_path: Path) -> None:
-    async with Cluster(disks=tmp_path, **SOON) as cluster:
+    async with InProcessCluster(disks=tmp_path, **SOON) as cluster:
         main, _ = await with_garbage(cluster)
         key = blob(b"a tag of a file\n")
         await push(cluster, B, "refs/tags/key", None, tagged := [key, tag(key)])
@@ -119,7 +119,7 @@ async def test_every_node_removes_exactly_the_unreachable_objects(tmp_path: Path
             await mark(cluster, C)
             assert await swept(cluster) == names(*main, *tagged)
         assert not [line for line in logs if line["log_level"] in ("warning", "error")]
-        assert "1 sweep replaced 3 packs and saved " in cluster[B].service.state().maintenance
+        assert "1 sweep replaced 3 packs and saved " in cluster[B].service.status.state().maintenance
         activity = await cluster[C].service.overview.activity(lambda _: True, 20, earlier=True)
         assert {each.kind for each in activity.pushes} == {ChangeKind.CREATE, ChangeKind.UPDATE}
 
@@ -130,7 +130,7 @@ async def test_a_rejoining_node_hides_swept_packs_that_it_fetched_with_history(
     """The first page of history is written before the node learns of the sweep. The repository is idle afterwards."""
     monkeypatch.setattr(catch_up, "HISTORY_PAGE", 4)
     monkeypatch.setattr(obsolete_packs, "PAGES_S", 0.05)
-    async with Cluster(disks=tmp_path) as cluster:
+    async with InProcessCluster(disks=tmp_path) as cluster:
         await with_garbage(cluster)
         await mark(cluster)
         replica = await cluster[A].replica()
@@ -145,7 +145,7 @@ async def test_a_rejoining_node_hides_swept_packs_that_it_fetched_with_history(
 
 
 async def test_recently_reachable_objects_are_kept_for_the_retention_period(tmp_path: Path) -> None:
-    async with Cluster((A,), disks=tmp_path, **SOON) as cluster:
+    async with InProcessCluster((A,), disks=tmp_path, **SOON) as cluster:
         main, old = await with_garbage(cluster)
         clock, wall_ms = cluster[A].clock, cluster[A].clock.wall_ms
         clock.wall_ms = lambda: wall_ms() + 10 * DAY_MS  # type: ignore[method-assign]
@@ -165,7 +165,7 @@ async def test_recently_reachable_objects_are_kept_for_the_retention_period(tmp_
 @pytest.mark.parametrize("held", ["before the sweep", "before the old packs are hidden"])
 @pytest.mark.parametrize("sends", ["nothing", "a commit", "a large file"])
 async def test_a_push_that_depends_on_marked_objects_preserves_them(tmp_path: Path, held: str, sends: str) -> None:
-    async with Cluster((A,), disks=tmp_path, **SOON) as cluster:
+    async with InProcessCluster((A,), disks=tmp_path, **SOON) as cluster:
         main, gone = await with_garbage(cluster)
         store = cluster[A].store
         reached, go_on = (
@@ -180,7 +180,7 @@ async def test_a_push_that_depends_on_marked_objects_preserves_them(tmp_path: Pa
 
 
 async def test_a_small_push_cannot_depend_on_packs_from_before_the_mark(tmp_path: Path) -> None:
-    async with Cluster((A,), disks=tmp_path, **SOON) as cluster:
+    async with InProcessCluster((A,), disks=tmp_path, **SOON) as cluster:
         main, gone = await with_garbage(cluster)
         await mark(cluster)
         assert await swept(cluster) == names(*main)
@@ -191,7 +191,7 @@ async def test_a_small_push_cannot_depend_on_packs_from_before_the_mark(tmp_path
 
 @pytest.mark.parametrize("size", [10, 100_000])
 async def test_a_push_that_a_mark_overtakes_is_examined_again(tmp_path: Path, size: int) -> None:
-    async with Cluster(disks=tmp_path, **SOON) as cluster:
+    async with InProcessCluster(disks=tmp_path, **SOON) as cluster:
         main, gone = await with_garbage(cluster)
         await cluster.read(B)
         submitted, submit = held_up(cluster[B].service.writes, "submit")
@@ -208,14 +208,13 @@ async def test_a_push_that_a_mark_overtakes_is_examined_again(tmp_path: Path, si
 
 @pytest.mark.parametrize("lie", ["loses an object", "keeps one too many"])
 async def test_a_node_with_a_faulty_git_replaces_no_pack_and_another_node_sweeps(tmp_path: Path, lie: str) -> None:
-    async with Cluster(disks=tmp_path, join_quiet_s=4.0, **SOON) as cluster:
+    async with InProcessCluster(disks=tmp_path, join_quiet_s=4.0, **SOON) as cluster:
         main, gone = await with_garbage(cluster)
         liar, honest = cluster[A].store.repacker, cluster[A].store.repacker.sweep
         _, go_on = zip(*(held_up(cluster[node].store.repacker, "sweep") for node in (B, C)), strict=True)
 
         async def lying(name: str, packs: Sequence[PackRef], roots: Collection[Oid]) -> PackRef:
-            made: PackRef = await honest(name, packs, [main[2].oid] if lie == "loses an object" else [*roots, gone[0].oid])
-            return made
+            return await honest(name, packs, [main[2].oid] if lie == "loses an object" else [*roots, gone[0].oid])
 
         liar.sweep, liar.check_swept = lying, lambda *_: asyncio.sleep(0)
         with capture_logs() as logs:
@@ -230,7 +229,7 @@ async def test_a_node_with_a_faulty_git_replaces_no_pack_and_another_node_sweeps
 
 async def test_a_node_cancels_its_slow_sweep_when_a_peer_has_the_pack(tmp_path: Path) -> None:
     """A node runs one maintenance git at a time, so its check of the peer's pack would wait for its own sweep."""
-    async with Cluster((A, B), disks=tmp_path, join_quiet_s=2.0, **SOON) as cluster:
+    async with InProcessCluster((A, B), disks=tmp_path, join_quiet_s=2.0, **SOON) as cluster:
         main, _ = await with_garbage(cluster)
         slow, begun = cluster[A].store.repacker, asyncio.Event()
         _, go_on = held_up(cluster[B].store.repacker, "sweep")
@@ -243,16 +242,16 @@ async def test_a_node_cancels_its_slow_sweep_when_a_peer_has_the_pack(tmp_path: 
         slow.sweep = for_ever
         await mark(cluster)
         await asyncio.wait_for(begun.wait(), 30)
-        assert cluster[A].service.state().maintenance == f"{NAME.key} is being swept"
+        assert cluster[A].service.status.state().maintenance == f"{NAME.key} is being swept"
         with capture_logs() as logs:
             go_on.set()
             assert await swept(cluster) == names(*main)
         assert f"{B} finished first" in {line["reason"] for line in logs if line["event"] == "packing called off"}
-        await until(lambda: cluster[A].service.state().maintenance.startswith("1 sweep replaced"))
+        await until(lambda: cluster[A].service.status.state().maintenance.startswith("1 sweep replaced"))
 
 
 async def test_a_fast_node_whose_packs_are_refused_does_not_starve_the_others(tmp_path: Path) -> None:
-    async with Cluster((A, B), disks=tmp_path, join_quiet_s=0.05, **SOON) as cluster:
+    async with InProcessCluster((A, B), disks=tmp_path, join_quiet_s=0.05, **SOON) as cluster:
         _, gone = await with_garbage(cluster)
         liar, honest = cluster[A].store.repacker, cluster[A].store.repacker.sweep
         reached, _ = held_up(cluster[B].store.repacker, "sweep")
@@ -263,8 +262,7 @@ async def test_a_fast_node_whose_packs_are_refused_does_not_starve_the_others(tm
             reached.clear()
             pauses_s.append([insides.packing(cluster[node].runtime)._sweeps[NAME.key].pause_s for node in (A, B)])
             rounds.put_nowait(None)
-            made: PackRef = await honest(name, packs, [*roots, gone[0].oid])
-            return made
+            return await honest(name, packs, [*roots, gone[0].oid])
 
         liar.sweep, liar.check_swept = lying, lambda *_: asyncio.sleep(0)
         await mark(cluster)
@@ -275,7 +273,7 @@ async def test_a_fast_node_whose_packs_are_refused_does_not_starve_the_others(tm
 
 async def test_a_second_mark_cancels_the_first_sweep(tmp_path: Path) -> None:
     """The admin forgets --now and repeats the command with it. Removing a leaked password must not take two sweeps."""
-    async with Cluster((A,), disks=tmp_path, **SOON) as cluster:
+    async with InProcessCluster((A,), disks=tmp_path, **SOON) as cluster:
         main, _ = await with_garbage(cluster)
         repacker, sweep = cluster[A].store.repacker, cluster[A].store.repacker.sweep
         reached, _ = held_up(repacker, "sweep")
@@ -287,7 +285,7 @@ async def test_a_second_mark_cancels_the_first_sweep(tmp_path: Path) -> None:
 
 
 async def test_a_pack_cancelled_at_the_last_moment_leaves_the_stage(tmp_path: Path) -> None:
-    async with Cluster((A,), disks=tmp_path, **SOON) as cluster:
+    async with InProcessCluster((A,), disks=tmp_path, **SOON) as cluster:
         main, _ = await with_garbage(cluster)
         await (replica := await cluster[A].replica()).write_out()
         repacker, loop = cluster[A].store.repacker, asyncio.get_running_loop()
@@ -305,7 +303,7 @@ async def test_a_pack_cancelled_at_the_last_moment_leaves_the_stage(tmp_path: Pa
 
 
 async def test_packs_are_joined_during_a_sweep_but_not_with_marked_ones(tmp_path: Path) -> None:
-    async with Cluster(disks=tmp_path, join_packs=4, join_quiet_s=400.0, **SOON) as cluster:
+    async with InProcessCluster(disks=tmp_path, join_packs=4, join_quiet_s=400.0, **SOON) as cluster:
         main, _ = await with_garbage(cluster)
         _, go_on = held_up(cluster[A].store.repacker, "sweep")
         await mark(cluster)
@@ -321,7 +319,7 @@ async def test_packs_are_joined_during_a_sweep_but_not_with_marked_ones(tmp_path
 
 
 async def test_a_node_that_was_away_for_the_sweep_loses_the_objects_too(tmp_path: Path) -> None:
-    async with Cluster(disks=tmp_path, **SOON) as cluster:
+    async with InProcessCluster(disks=tmp_path, **SOON) as cluster:
         main, gone = await with_garbage(cluster)
         await cluster.read(C)
         away = cluster[C].release()
@@ -340,7 +338,7 @@ async def test_a_node_that_was_away_for_the_sweep_loses_the_objects_too(tmp_path
 
 
 async def test_a_repository_without_refs_is_left_empty_and_accepts_pushes(tmp_path: Path) -> None:
-    async with Cluster((A,), disks=tmp_path, **SOON) as cluster:
+    async with InProcessCluster((A,), disks=tmp_path, **SOON) as cluster:
         await cluster.create()
         await mark(cluster)
         await push(cluster, A, "refs/tags/only", None, things := history(1))
@@ -356,7 +354,7 @@ async def test_the_scrub_begins_a_sweep_that_frees_enough(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, days: int, share: float, goes: bool
 ) -> None:
     monkeypatch.setattr(garbage_collection, "FREED_BYTES_MIN", 10_000)
-    async with Cluster((A,), disks=tmp_path, sweep_share=share, **SOON) as cluster:
+    async with InProcessCluster((A,), disks=tmp_path, sweep_share=share, **SOON) as cluster:
         main, gone = await with_garbage(cluster, os.urandom(20_000))
         wall_ms = cluster[A].clock.wall_ms
         cluster[A].clock.wall_ms = lambda: wall_ms() + days * DAY_MS  # type: ignore[method-assign]
@@ -375,24 +373,24 @@ async def test_a_requested_sweep_runs_before_those_suggested_by_the_scrub(
     """A thorough pass suggests every repository, faster than they are considered."""
     monkeypatch.setattr(garbage_collection, "FREED_BYTES_MIN", 100)
     monkeypatch.setattr(pack_scheduler, "TICK_S", 0.25)  # all of them take four minutes
-    async with Cluster((A,), disks=tmp_path, **SOON) as cluster:
+    async with InProcessCluster((A,), disks=tmp_path, **SOON) as cluster:
         main, _ = await with_garbage(cluster)
-        register, context = await cluster.read(A), insides.context(cluster[A].runtime)
+        register = await cluster.read(A)
         for number in range(1000):
-            context.moves.walked(replace(register, repository=RepoId(f"other/r{number}")))
+            cluster[A].runtime.storage.dirty.walked(replace(register, repository=RepoId(f"other/r{number}")))
         await asyncio.sleep(2 * pack_scheduler.TICK_S)
         await mark(cluster)
         assert await swept(cluster) == names(*main)
 
 
 async def test_access_rights_are_never_swept(tmp_path: Path) -> None:
-    async with Cluster((A,), disks=tmp_path, access="tokens") as cluster:
-        await cluster[A].service.edit_access(Credential(operator=A), {"bob": user("bob")})
-        assert garbage_collection.obstacle_to_sweep(insides.context(cluster[A].runtime), await cluster.read(A, REGISTER))
+    async with InProcessCluster((A,), disks=tmp_path, access="tokens") as cluster:
+        await cluster[A].service.edits.edit(Credential(operator=A), {"bob": user("bob")})
+        assert garbage_collection.obstacle_to_sweep(cluster.config(A), cluster[A].store, await cluster.read(A, REGISTER))
 
 
 async def test_a_repair_does_not_restore_a_swept_pack_that_a_push_could_depend_on(tmp_path: Path) -> None:
-    async with Cluster(disks=tmp_path, **SOON) as cluster:
+    async with InProcessCluster(disks=tmp_path, **SOON) as cluster:
         _, gone = await with_garbage(cluster)
         register = await cluster.read(B)
         replica, store = await cluster[B].replica(), cluster[B].store
@@ -417,7 +415,7 @@ async def test_a_repair_does_not_restore_a_swept_pack_that_a_push_could_depend_o
         assert (await create(cluster, B, AGAIN, gone[-1])).kind is OutcomeKind.REJECTED
 
 
-def staged(cluster: Cluster, node: NodeId) -> dict[str, int]:
+def staged(cluster: InProcessCluster, node: NodeId) -> dict[str, int]:
     """Returns the number of seconds that each file has left on the stage."""
     stage = cluster[node].store._stage
     return {
@@ -426,7 +424,7 @@ def staged(cluster: Cluster, node: NodeId) -> dict[str, int]:
 
 
 async def test_a_pack_that_a_late_peer_downloads_leaves_the_stage_within_15_minutes(tmp_path: Path) -> None:
-    async with Cluster(disks=tmp_path, **SOON) as cluster:
+    async with InProcessCluster(disks=tmp_path, **SOON) as cluster:
         await cluster.create()
         await push(cluster, A, MAIN, None, main := history(1))
         await cluster.read(C)
@@ -449,7 +447,7 @@ async def test_a_pack_that_a_late_peer_downloads_leaves_the_stage_within_15_minu
 
 async def test_a_pack_that_a_promise_has_named_leaves_the_stage(tmp_path: Path) -> None:
     """B's claim makes A look for the packs of its last accepted change, which is already written to the repository."""
-    async with Cluster(disks=tmp_path, **SOON) as cluster:
+    async with InProcessCluster(disks=tmp_path, **SOON) as cluster:
         await cluster.create()
         await push(cluster, A, MAIN, None, things := history(1, os.urandom(100_000)))
         await (await cluster[A].replica()).write_out()
@@ -460,7 +458,7 @@ async def test_a_pack_that_a_promise_has_named_leaves_the_stage(tmp_path: Path) 
 
 
 async def test_a_repaired_pack_leaves_the_stage_within_15_minutes(tmp_path: Path) -> None:
-    async with Cluster(disks=tmp_path, **SOON) as cluster:
+    async with InProcessCluster(disks=tmp_path, **SOON) as cluster:
         await with_garbage(cluster)
         register = await cluster.read(B)
         replica = await cluster[B].replica()
@@ -473,7 +471,7 @@ async def test_a_repaired_pack_leaves_the_stage_within_15_minutes(tmp_path: Path
 
 
 async def test_a_node_that_restarts_deletes_its_hidden_packs(tmp_path: Path) -> None:
-    async with Cluster(disks=tmp_path, replaced_packs_keep_s=2.0) as cluster:
+    async with InProcessCluster(disks=tmp_path, replaced_packs_keep_s=2.0) as cluster:
         await with_garbage(cluster)
         await mark(cluster)
         folder = cluster[C].store.path(str(NAME))
@@ -487,7 +485,7 @@ async def test_a_node_that_restarts_deletes_its_hidden_packs(tmp_path: Path) -> 
 
 async def test_a_swept_pack_that_a_second_mark_overtakes_leaves_the_stage_within_15_minutes(tmp_path: Path) -> None:
     """The first sweep has already built its pack."""
-    async with Cluster(disks=tmp_path, **SOON) as cluster:
+    async with InProcessCluster(disks=tmp_path, **SOON) as cluster:
         await with_garbage(cluster, os.urandom(100_000))
         reached, go_on = held_up(insides.packing(cluster[A].runtime)._replacing, "propose")
         await mark(cluster, now=False)
@@ -505,7 +503,7 @@ async def test_a_swept_pack_that_a_second_mark_overtakes_leaves_the_stage_within
 class Client:
     """Pushes branches of its own, deletes them, and builds on old commits without sending them."""
 
-    def __init__(self, cluster: Cluster, seed: int, counts: Counter[str]) -> None:
+    def __init__(self, cluster: InProcessCluster, seed: int, counts: Counter[str]) -> None:
         self._cluster, self._rng, self._seed, self._counts = cluster, random.Random(seed), seed, counts
         self._commits: list[Thing] = []
         self.refs: dict[RefName, Oid] = {}
@@ -514,7 +512,7 @@ class Client:
         rng, node = self._rng, self._rng.choice((A, B, C))
         ref, draw = RefName(f"refs/heads/{self._seed}-{rng.randrange(3)}"), rng.random()
         if draw < 0.05:
-            outcome = await self._cluster[node].service.mark(NAME, by=Credential(), now=rng.random() < 0.8)
+            outcome = await self._cluster[node].service.writes.mark(NAME, by=Credential(), now=rng.random() < 0.8)
             self._counts[f"mark {outcome.kind.value}"] += 1
         elif draw < 0.3 and ref in self.refs:
             await self._push(node, "deletion", ref, ZERO_OID)
@@ -530,7 +528,9 @@ class Client:
     async def _push(self, node: NodeId, what: str, ref: RefName, new: Oid, *sent: Thing) -> bool:
         command = Command(ref, self.refs.get(ref, ZERO_OID), new)
         try:
-            kind = (await self._cluster[node].service.push(NAME, [command], stream(pack_of(*sent)), by=Credential())).kind
+            kind = (
+                await self._cluster[node].service.pushes.push(NAME, [command], stream(pack_of(*sent)), by=Credential())
+            ).kind
         except PackRefused:
             kind = OutcomeKind.REJECTED
         assert kind in (OutcomeKind.COMMITTED, OutcomeKind.REJECTED)
@@ -546,7 +546,7 @@ async def test_git_fsck_passes_after_random_pushes_deletions_restored_branches_a
     tmp_path: Path, pytestconfig: pytest.Config
 ) -> None:
     steps, counts = int(os.environ.get("GITQUORUM_TEST_SWEEP_STEPS", "300")), Counter[str]()
-    async with Cluster(disks=tmp_path, join_packs=16, join_quiet_s=8.0, prepare_timeout_s=30.0, **SOON) as cluster:
+    async with InProcessCluster(disks=tmp_path, join_packs=16, join_quiet_s=8.0, prepare_timeout_s=30.0, **SOON) as cluster:
         await cluster.create()
         await push(cluster, A, MAIN, None, history(1))
         clients = [Client(cluster, 3 * int(pytestconfig.getoption("seed")) + number, counts) for number in range(3)]
@@ -564,14 +564,14 @@ async def test_git_fsck_passes_after_random_pushes_deletions_restored_branches_a
         assert {ref: it.oid for ref, it in register.refs.items() if ref != MAIN} == {
             ref: oid for client in clients for ref, oid in client.refs.items()
         }
-        report = insides.context(cluster[A].runtime).report
+        report = cluster[A].runtime.activity.report
     sys.stdout.write(f"{report.sweeps} sweeps, {report.joins} joins, {dict(sorted(counts.items()))}\n")
     assert report.sweeps
     assert counts["old commit committed"]
     assert counts["old commit rejected"] + counts["new commit rejected"], "no push came after its objects had gone"
 
 
-async def quiet(cluster: Cluster) -> None:
+async def quiet(cluster: InProcessCluster) -> None:
     """Waits until no node has a repack or a sweep to do."""
     packings = [insides.packing(cluster[node].runtime) for node in cluster.nodes]
     await asyncio.sleep(0.1)

@@ -9,8 +9,9 @@ from node.maintenance.housekeeping import history_compaction
 from node.protocol.consensus.outcome import OutcomeKind
 from node.storage.journal.journal import SqliteJournal
 from tests.support.in_process.maintenance import FAST, KEY, scrub
-from tests.support.in_process.runtime import A, B, Cluster, until
+from tests.support.in_process.runtime import A, B, InProcessCluster
 from tests.support.values.old_history import flip, small_blocks, spans
+from tests.support.waiting import until
 
 BLOCK = 12
 
@@ -26,17 +27,17 @@ async def test_a_node_compresses_and_repairs_a_block_by_one_request(tmp_path: Pa
 
     small_blocks(monkeypatch, BLOCK)
     monkeypatch.setattr(history_compaction, "PAUSE_S_MIN", 0.05)
-    cluster = Cluster(history_days=1e-8, **FAST)
+    cluster = InProcessCluster(history_days=1e-8, **FAST)
     journal: Any = SqliteJournal.open(tmp_path, node=A, cluster=cluster.config(A).cluster)
     cluster[A].journal = journal
     try:
         async with cluster:
-            await until(lambda: cluster[A].service.state().write_ready)
+            await until(lambda: cluster[A].service.status.state().write_ready)
             await cluster.create()
             for number in range(1, BLOCK + 2):
                 assert (await cluster.push(A, number, number - 1)).kind is OutcomeKind.COMMITTED
             saved_once = await saved_more_than(0)
-            assert cluster[A].service.state().maintenance.startswith("compressing old history saved ")
+            assert cluster[A].service.status.state().maintenance.startswith("compressing old history saved ")
             before = [(each.change, each.certificate) for each in await journal.history(KEY, 0, 100)]
 
             await flip(journal, 1)

@@ -20,9 +20,9 @@ from node.protocol.model.names import RepositoryName
 from node.protocol.model.quorum import VoterSet
 from node.protocol.unset import UNSET
 from tests.support.fakes.journal import MemoryJournal
-from tests.support.in_process.insides import context, registry
+from tests.support.in_process.insides import registry
 from tests.support.in_process.moves import Placed
-from tests.support.in_process.runtime import NAME, A, B, Cluster, simulated
+from tests.support.in_process.runtime import NAME, A, B, InProcessCluster, simulated
 
 
 class Peer:
@@ -117,7 +117,7 @@ async def test_heartbeats_bring_a_missed_push_and_do_not_wait_for_a_slow_disk(re
         assert late.applied == 2
         for _ in range(50):
             await asyncio.sleep(0.1)
-            assert not context(cluster[cluster.spare].runtime).peers.suspected
+            assert not cluster[cluster.spare].runtime.cluster.peers.suspected
         assert lost
         assert late.applied == 3
         assert set(asked) == ({cluster.first} if read_s else set())
@@ -127,7 +127,7 @@ async def test_heartbeats_bring_a_missed_push_and_do_not_wait_for_a_slow_disk(re
 async def test_a_heartbeat_that_reveals_a_rollback_gets_no_summaries() -> None:
     async with Placed() as cluster:
         await cluster.settle(2)
-        peers = context(cluster[cluster.second].runtime).peers
+        peers = cluster[cluster.second].runtime.cluster.peers
         ping = replace(peers.heartbeats.ping(cluster.first), since=0)
         assert (await peers.request(cluster.first, ping, timeout_s=1)).changes
         ahead = replace(ping, seen=replace(ping.seen, writes=ping.seen.writes + 1000))
@@ -139,9 +139,9 @@ async def test_a_removed_node_leaves_nobody_behind() -> None:
     async with Placed() as cluster:
         await cluster.settle(2)
         lost = cluster.lose(lambda sender, to, message: isinstance(message, Summaries) and to == cluster.leaver)
-        context(cluster[cluster.spare].runtime).peers.heartbeats.since = lambda peer: UNSET
+        cluster[cluster.spare].runtime.cluster.peers.heartbeats.since = lambda peer: UNSET
         await cluster.push(cluster.first, 2, 1)
-        await cluster.until(lambda: lost)
+        await cluster.wait_for(lambda: lost)
         await cluster.settle(2)
         assert cluster[cluster.spare].runtime.status.behind_s > 0
         await cluster[cluster.leaver].crash()
@@ -176,7 +176,7 @@ def test_a_repository_that_cannot_be_read_keeps_no_other_from_being_followed(
 
     @simulated
     async def run() -> None:
-        async with Cluster(anti_entropy_interval_s=3600.0) as cluster:
+        async with InProcessCluster(anti_entropy_interval_s=3600.0) as cluster:
             names = [NAME, *(RepositoryName("zoe", f"p{number}") for number in range(10))]
             for name in names:
                 await cluster.create(A, name)
@@ -208,7 +208,7 @@ def test_a_repository_that_cannot_be_read_keeps_no_other_from_being_followed(
 
 @simulated
 async def test_a_restart_resumes_from_the_bookmark_and_loads_only_lagging_repositories() -> None:
-    async with Cluster(anti_entropy_interval_s=3600.0) as cluster:
+    async with InProcessCluster(anti_entropy_interval_s=3600.0) as cluster:
         names = [RepositoryName("zoe", f"p{number}") for number in range(10)]
         for name in names:
             await cluster.create(A, name)

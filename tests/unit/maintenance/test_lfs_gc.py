@@ -11,14 +11,15 @@ import pytest
 
 from node.access.rules import Credential
 from node.maintenance.housekeeping import pack_scheduler
-from node.ports.service import Command
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.model.ids import ZERO_OID, NodeId
 from node.protocol.model.lfs_pointers import file_named_by
+from node.service.write.command import Command
 from node.service.write.lfs_pointers import lacking_files
-from tests.support.in_process.runtime import MAIN, NAME, A, B, C, Cluster, stream, until
+from tests.support.in_process.runtime import MAIN, NAME, A, B, C, InProcessCluster, stream
 from tests.support.values.git import Thing, blob, commit, pack_of, tree
 from tests.support.values.lfs import download, file_of, pointer, upload
+from tests.support.waiting import until
 
 STEPS = int(os.environ.get("STEPS", "120"))
 """The number of random steps. Set ``STEPS=10000`` for the long run."""
@@ -31,17 +32,14 @@ def pointing(content: bytes, padding: int = 0) -> list[Thing]:
     return [*blobs, root, commit(root)]
 
 
-async def push(cluster: Cluster, node: NodeId, ref: str, things: list[Thing], *options: bytes) -> Outcome:
+async def push(cluster: InProcessCluster, node: NodeId, ref: str, things: list[Thing], *options: bytes) -> Outcome:
     old = (await cluster.read(node)).refs.get(ref)
     command = Command(ref, old.oid if old else ZERO_OID, things[-1].oid if things else ZERO_OID)
-    outcome: Outcome = await cluster[node].service.push(
-        NAME, [command], stream(pack_of(*things)), by=Credential(), options=options
-    )
-    return outcome
+    return await cluster[node].service.pushes.push(NAME, [command], stream(pack_of(*things)), by=Credential(), options=options)
 
 
-async def swept(cluster: Cluster, *, now: bool = True) -> None:
-    await cluster[A].service.mark(NAME, by=Credential(), now=now)
+async def swept(cluster: InProcessCluster, *, now: bool = True) -> None:
+    await cluster[A].service.writes.mark(NAME, by=Credential(), now=now)
     replica = await cluster[A].replica()
     await until(lambda: not replica.register.marked_packs, every_s=0.02)
 
@@ -65,7 +63,7 @@ def test_pointers_are_recognized_as_git_lfs_recognizes_them(change: object, is_o
 @pytest.mark.parametrize("padding", [0, 70, 200], ids=["tiny", "small", "large"])
 async def test_pointers_need_their_files_from_the_first_upload_on(tmp_path: Path, padding: int) -> None:
     """Once a repository has a large file, a push is refused if a new pointer lacks its file (L4)."""
-    async with Cluster(disks=tmp_path) as cluster:
+    async with InProcessCluster(disks=tmp_path) as cluster:
         await cluster.create()
         assert (await push(cluster, A, MAIN, pointing(b"lost", padding))).kind is OutcomeKind.COMMITTED
         await upload(cluster, A, b"logo")
@@ -80,7 +78,7 @@ async def test_pushes_are_not_searched_for_pointers_before_the_first_upload(
 ) -> None:
     searches = AsyncMock(wraps=lacking_files)
     monkeypatch.setattr("node.service.write.push.lacking_files", searches)
-    async with Cluster(disks=tmp_path) as cluster:
+    async with InProcessCluster(disks=tmp_path) as cluster:
         await cluster.create()
         assert (await push(cluster, A, MAIN, pointing(b"lost"))).kind is OutcomeKind.COMMITTED
         assert searches.await_count == 0
@@ -91,7 +89,7 @@ async def test_pushes_are_not_searched_for_pointers_before_the_first_upload(
 
 async def test_a_sweep_drops_only_old_files_that_nothing_points_to(tmp_path: Path) -> None:
     """A recent upload is kept by default, because its push may still be on the way (L5)."""
-    async with Cluster(disks=tmp_path, replaced_packs_keep_s=0.2) as cluster:
+    async with InProcessCluster(disks=tmp_path, replaced_packs_keep_s=0.2) as cluster:
         await cluster.create()
         for content in (b"secret", b"logo"):
             await upload(cluster, A, content)
@@ -111,7 +109,7 @@ async def test_no_pointer_loses_its_file_among_random_sweeps(tmp_path: Path, mon
     monkeypatch.setattr(pack_scheduler, "TICK_S", 0.01)
     rng, steps, counts = random.Random(STEPS), iter(range(STEPS)), Counter[str]()
     contents = {pointing(b"%d" % number)[-1].oid: b"%d" % number for number in range(12)}
-    async with Cluster(disks=tmp_path, replaced_packs_keep_s=0.2, join_quiet_s=8) as cluster:
+    async with InProcessCluster(disks=tmp_path, replaced_packs_keep_s=0.2, join_quiet_s=8) as cluster:
         await cluster.create()
 
         async def client(ref: str) -> None:

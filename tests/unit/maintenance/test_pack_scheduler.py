@@ -27,10 +27,11 @@ from tests.support.fakes.fakes import pack_of
 from tests.support.in_process import insides
 from tests.support.in_process.moves import node_ids
 from tests.support.in_process.repacked import files_of, pack_files, push, replacing
-from tests.support.in_process.runtime import A, B, C, Cluster, until
+from tests.support.in_process.runtime import A, B, C, InProcessCluster
 from tests.support.values.access import user
 from tests.support.values.git import MAIN, NAME, Thing, git, history
 from tests.support.values.git import register as nothing
+from tests.support.waiting import until
 
 SOON: dict[str, Any] = {"join_packs": 4, "replaced_packs_keep_s": 0.05}
 
@@ -43,7 +44,7 @@ def _hurry(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(repacker, "NICE", 0)  # at low priority, git would take seconds next to other tests
 
 
-async def pushes(cluster: Cluster, nodes: Sequence[NodeId], parent: Thing | None = None) -> Thing:
+async def pushes(cluster: InProcessCluster, nodes: Sequence[NodeId], parent: Thing | None = None) -> Thing:
     """Pushes one commit through each of ``nodes``. Returns the last commit."""
     for node in nodes:
         things = history(1, parent.raw if parent else b"", parent)
@@ -53,16 +54,16 @@ async def pushes(cluster: Cluster, nodes: Sequence[NodeId], parent: Thing | None
     return parent
 
 
-async def joins(cluster: Cluster, node: NodeId = A) -> list[Change]:
+async def joins(cluster: InProcessCluster, node: NodeId = A) -> list[Change]:
     await cluster[node].journal.flush()
     return [it.change for it in await cluster[node].journal.history(NAME.key, 0, 1000) if it.change.kind is ChangeKind.PACK]
 
 
-def files(cluster: Cluster, node: NodeId) -> set[str]:
+def files(cluster: InProcessCluster, node: NodeId) -> set[str]:
     return pack_files(cluster[node].store.path(str(NAME)))
 
 
-async def tidy(cluster: Cluster, count: int) -> Register:
+async def tidy(cluster: InProcessCluster, count: int) -> Register:
     """Waits until every node has ``count`` packs, and no other file."""
     for node in cluster.nodes:
         if cluster[node].up:
@@ -76,7 +77,7 @@ async def tidy(cluster: Cluster, count: int) -> Register:
 
 
 async def test_the_deciding_node_repacks_and_every_node_deletes_the_old_packs(tmp_path: Path) -> None:
-    async with Cluster(disks=tmp_path, **SOON) as cluster:
+    async with InProcessCluster(disks=tmp_path, **SOON) as cluster:
         await cluster.create()
         with capture_logs() as logs:
             tip = await pushes(cluster, (A, A, C, B))
@@ -84,8 +85,8 @@ async def test_the_deciding_node_repacks_and_every_node_deletes_the_old_packs(tm
         assert [(change.requests[0].node, len(change.requests[0].replaces)) for change in await joins(cluster)] == [(B, 4)]
         assert register.refs[MAIN].oid == tip.oid
         assert not [line for line in logs if line["log_level"] in ("warning", "error")]
-        assert "1 repack replaced 4 packs and saved " in cluster[C].service.state().maintenance
-        await until(lambda: cluster[B].service.state().maintenance.endswith(": 4 so far"))
+        assert "1 repack replaced 4 packs and saved " in cluster[C].service.status.state().maintenance
+        await until(lambda: cluster[B].service.status.state().maintenance.endswith(": 4 so far"))
         read = {(reading.name, *reading.labels): reading.value for reading in cluster[B].runtime.readings()}
         assert read["writes_total", "committed"] == 1, "a join is no client's write"
         assert read["packs_total", "replaced"] == read["packs_total", "deleted"] == 4
@@ -95,7 +96,7 @@ async def test_the_deciding_node_repacks_and_every_node_deletes_the_old_packs(tm
 
 
 async def test_another_node_repacks_an_idle_repository_if_the_first_does_not(tmp_path: Path) -> None:
-    async with Cluster(disks=tmp_path, join_quiet_packs=2, join_quiet_s=0.5, replaced_packs_keep_s=0.05) as cluster:
+    async with InProcessCluster(disks=tmp_path, join_quiet_packs=2, join_quiet_s=0.5, replaced_packs_keep_s=0.05) as cluster:
         cluster[A].store.repacker.join = lambda *_: asyncio.Event().wait()  # A never finishes, however late it is stopped
         await cluster.create()
         await pushes(cluster, (A, A, A))
@@ -108,12 +109,11 @@ async def test_another_node_repacks_an_idle_repository_if_the_first_does_not(tmp
 
 async def test_a_node_whose_git_loses_an_object_replaces_no_pack(tmp_path: Path) -> None:
     """The node repacks all packs but one, and its own check is broken too. Its peers must refuse the pack (K2)."""
-    async with Cluster(disks=tmp_path, **SOON) as cluster:
+    async with InProcessCluster(disks=tmp_path, **SOON) as cluster:
         liar, honest = cluster[A].store.repacker, cluster[A].store.repacker.join
 
         async def lying(name: str, packs: Sequence[PackRef]) -> PackRef:
-            joined: PackRef = await honest(name, packs[1:])
-            return joined
+            return await honest(name, packs[1:])
 
         liar.join, liar.check = lying, lambda *_: asyncio.sleep(0)
         await cluster.create()
@@ -125,7 +125,7 @@ async def test_a_node_whose_git_loses_an_object_replaces_no_pack(tmp_path: Path)
 
 
 async def test_a_node_checks_its_own_joined_pack(tmp_path: Path) -> None:
-    async with Cluster((A,), disks=tmp_path, **SOON) as cluster:
+    async with InProcessCluster((A,), disks=tmp_path, **SOON) as cluster:
         honest = cluster[A].store.repacker.join
         cluster[A].store.repacker.join = lambda name, packs: honest(name, packs[1:])
         await cluster.create()
@@ -137,7 +137,7 @@ async def test_a_node_checks_its_own_joined_pack(tmp_path: Path) -> None:
 
 async def test_a_branch_that_is_deleted_and_pushed_again_keeps_its_pack(tmp_path: Path) -> None:
     """The same pack is pushed again after a repack made it obsolete, but before it is removed (K4)."""
-    async with Cluster((A,), disks=tmp_path, **SOON) as cluster:
+    async with InProcessCluster((A,), disks=tmp_path, **SOON) as cluster:
         await cluster.create()
         branch, steps = history(1, b"branch"), cluster[A].store.obsolete_packs
         wait_shielded, reached, go_on = steps.outlast_gits, asyncio.Event(), asyncio.Event()
@@ -163,7 +163,7 @@ async def test_a_branch_that_is_deleted_and_pushed_again_keeps_its_pack(tmp_path
 
 async def test_the_pack_of_an_accepted_change_is_needed(tmp_path: Path) -> None:
     """After a restart, no holder on the stage protects the pack (K4)."""
-    async with Cluster(disks=tmp_path, **SOON) as cluster:
+    async with InProcessCluster(disks=tmp_path, **SOON) as cluster:
         await cluster.create()
         cluster.network.rule = lambda sender, to, message: None if isinstance(message, Vote | Commit) else 0.0
         pushing = asyncio.create_task(pushes(cluster, (A,)))
@@ -176,7 +176,7 @@ async def test_the_pack_of_an_accepted_change_is_needed(tmp_path: Path) -> None:
 
 
 async def test_no_pack_is_removed_before_its_replacement_is_synced(tmp_path: Path) -> None:
-    async with Cluster((A,), disks=tmp_path, **SOON) as cluster:
+    async with InProcessCluster((A,), disks=tmp_path, **SOON) as cluster:
         await cluster.create()
         store, go_on = cluster[A].store, asyncio.Event()
         sync = store.sync
@@ -197,7 +197,7 @@ async def test_no_pack_is_removed_before_its_replacement_is_synced(tmp_path: Pat
 
 
 async def test_hidden_packs_wait_for_their_time_and_the_scrub_finds_old_strays(tmp_path: Path) -> None:
-    async with Cluster((A,), disks=tmp_path, join_packs=4, replaced_packs_keep_s=1.0) as cluster:
+    async with InProcessCluster((A,), disks=tmp_path, join_packs=4, replaced_packs_keep_s=1.0) as cluster:
         await cluster.create()
         await pushes(cluster, (A,) * 4)
         await (await cluster[A].replica()).write_out()
@@ -214,7 +214,7 @@ async def test_hidden_packs_wait_for_their_time_and_the_scrub_finds_old_strays(t
 
 async def test_a_repack_yields_to_queued_pushes_but_not_for_ever(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Queued pushes delay a repack by at most ``GIVE_WAY_S_MAX`` (K8)."""
-    async with Cluster((A,), disks=tmp_path, **SOON) as cluster:
+    async with InProcessCluster((A,), disks=tmp_path, **SOON) as cluster:
         insides.packing(cluster[A].runtime)._pushes = SimpleNamespace(load=Load(1, 1, 1, 0))
         await cluster.create()
         await pushes(cluster, (A,) * 4)
@@ -225,7 +225,7 @@ async def test_a_repack_yields_to_queued_pushes_but_not_for_ever(tmp_path: Path,
 
 
 async def test_a_node_that_was_away_while_packs_were_deleted_catches_up(tmp_path: Path) -> None:
-    async with Cluster(disks=tmp_path, **SOON) as cluster:
+    async with InProcessCluster(disks=tmp_path, **SOON) as cluster:
         await cluster.create()
         tip = await pushes(cluster, (A, A))
         await cluster.read(C)
@@ -245,11 +245,11 @@ async def test_a_node_that_was_away_while_packs_were_deleted_catches_up(tmp_path
 
 
 async def test_access_records_are_repacked_too_and_stay_readable(tmp_path: Path) -> None:
-    async with Cluster((A,), disks=tmp_path, access="tokens", **SOON) as cluster:
+    async with InProcessCluster((A,), disks=tmp_path, access="tokens", **SOON) as cluster:
         service, names = cluster[A].service, [f"user-{number}" for number in range(6)]
         for name in names:
-            await service.edit_access(Credential(operator=A), {name: user(name)})
-        await until(lambda: insides.context(cluster[A].runtime).report.packs_deleted > 0)
+            await service.edits.edit(Credential(operator=A), {name: user(name)})
+        await until(lambda: cluster[A].runtime.activity.report.packs_deleted > 0)
         rights = await cluster.read(A, REGISTER)
         wanted = {ref.oid for ref in rights.refs.values()}
         assert set(await (await cluster[A].replica(REGISTER)).read_blobs(rights, wanted)) == wanted
@@ -270,8 +270,8 @@ def test_a_repack_is_no_event_or_data_loss_and_is_one_audit_row() -> None:
 async def test_after_a_move_only_the_new_voters_have_files_and_check_a_repack(tmp_path, monkeypatch):
     monkeypatch.setattr(handovers, "KEEP_S", 0.1)
     monkeypatch.setattr(rebalancer, "PASS_S", 0.05)
-    async with Cluster(node_ids(4), disks=tmp_path, replicas=3, **SOON) as cluster:
-        await until(lambda: all(insides.context(box.runtime).catalog.complete for box in cluster.boxes.values()), 60, 0.05)
+    async with InProcessCluster(node_ids(4), disks=tmp_path, replicas=3, **SOON) as cluster:
+        await until(lambda: all(box.runtime.cluster.catalog.complete for box in cluster.boxes.values()), 60, 0.05)
         await cluster.create(A, NAME)
         leaver, stayer, _ = (await cluster[A].replica(NAME)).voters.nodes
         tip = await pushes(cluster, [leaver] * 2)

@@ -12,8 +12,8 @@ from node.storage.errors import refusal
 from node.storage.journal.journal import SqliteJournal
 from tests.longruns.crash.subject import Subject
 from tests.longruns.crash.values import MAIN, NAME, A, packed
-from tests.support.in_process.insides import context, registry
-from tests.support.in_process.runtime import until
+from tests.support.in_process.insides import registry
+from tests.support.waiting import until
 
 
 @pytest.fixture
@@ -43,7 +43,7 @@ async def node(tmp_path, denied):
 
 
 async def test_a_folder_that_cannot_be_synced_does_not_fail_the_disk(node, denied, tmp_path):
-    alarms = context(node.runtime).alarms
+    alarms = node.runtime.activity.alarms
     denied.add(f"{node.store.path(str(NAME))}/objects/pack")
     assert await node.push(MAIN, packed(tmp_path / "packs", "one", size=2000)[0])
     await until(lambda: "alice/project.git/objects/pack belongs to" in alarms.last(Lists()), every_s=0.02)

@@ -12,22 +12,22 @@ import pytest
 from node.maintenance.repair.read_repair import CHECKS_MAX, HEAL_S, ReadRepair
 from node.ports.errors import DamagedPart, JournalDamaged, ReadUnavailable, RepositoryAbsent, WrongKind
 from node.ports.object_checker import Finding, Spend, Suspicion
-from node.ports.service import UploadPackRequest
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.model.change import PackRef
 from node.protocol.model.ids import NodeId, Oid, RepoId
 from node.protocol.model.register import Register
+from node.service.read.upload_pack import UploadPackRequest
 from tests.support.in_process.maintenance import FAST, KEY, pushed, scrub
-from tests.support.in_process.runtime import MAIN, NAME, A, B, C, Cluster, chunks_of, oid, simulated
+from tests.support.in_process.runtime import MAIN, NAME, A, B, C, InProcessCluster, chunks_of, oid, simulated
 
 FOREIGN = "upload-pack: not our ref 1234567890123456789012345678901234567890"
 
 
-def read_repair(cluster: Cluster) -> ReadRepair:
+def read_repair(cluster: InProcessCluster) -> ReadRepair:
     return cluster[B].runtime.read_repair
 
 
-def damaged_pack(cluster: Cluster, *, noticed: bool, node: NodeId = B) -> str:
+def damaged_pack(cluster: InProcessCluster, *, noticed: bool, node: NodeId = B) -> str:
     """Corrupts a pack and returns its name. With ``noticed``, the file's stat reveals the damage."""
     store = cluster[node].store
     packs = store.repositories[str(NAME)].packs
@@ -40,31 +40,31 @@ def damaged_pack(cluster: Cluster, *, noticed: bool, node: NodeId = B) -> str:
     return name
 
 
-async def applied(cluster: Cluster) -> Register:
+async def applied(cluster: InProcessCluster) -> Register:
     return (await cluster[B].replica()).applied_register
 
 
 @simulated
 async def test_a_fetch_waits_for_the_repair_of_a_modified_file_while_voting_continues() -> None:
-    async with Cluster(**FAST) as cluster:
+    async with InProcessCluster(**FAST) as cluster:
         await pushed(cluster)
         await cluster[C].crash()  # B's vote is needed
         damaged_pack(cluster, noticed=True)
         before = read_repair(cluster).repair_number(KEY)
-        fetch = cluster[B].service.upload_pack(await applied(cluster), UploadPackRequest(b"all", "", b"all"))
+        fetch = cluster[B].service.fetches.upload_pack(await applied(cluster), UploadPackRequest(b"all", "", b"all"))
         answer, outcome = await asyncio.gather(chunks_of(fetch), cluster.push(A, 3, 2))
         assert answer == b"pack for all"
         assert outcome.kind is OutcomeKind.COMMITTED
         assert scrub(cluster, B).repaired == 1
         assert read_repair(cluster).repair_number(KEY) != before
-        state = cluster[B].service.state()
+        state = cluster[B].service.status.state()
         assert state.last_repair.startswith("alice/project repaired at 2023-")
         assert "alarm" not in state.problem
 
 
 @simulated
 async def test_a_push_waits_for_the_repair_and_an_intact_file_is_trusted_again() -> None:
-    async with Cluster(**FAST) as cluster:
+    async with InProcessCluster(**FAST) as cluster:
         await pushed(cluster)
         damaged_pack(cluster, noticed=True)
         assert (await cluster.push(B, 3, 2)).kind is OutcomeKind.COMMITTED
@@ -78,7 +78,7 @@ async def test_a_push_waits_for_the_repair_and_an_intact_file_is_trusted_again()
 @simulated
 async def test_a_node_that_sends_a_corrupt_pack_to_a_peer_repairs_its_own_copy() -> None:
     """The peer simply tries the next node, so the sender needs its own sign of the damage."""
-    async with Cluster(**FAST) as cluster:
+    async with InProcessCluster(**FAST) as cluster:
         await pushed(cluster)
         await cluster[B].journal.flush()  # drops its copies of small packs
         damaged_pack(cluster, noticed=False)
@@ -90,7 +90,7 @@ async def test_a_node_that_sends_a_corrupt_pack_to_a_peer_repairs_its_own_copy()
 
 @simulated
 async def test_a_slow_repair_continues_after_the_request_times_out() -> None:
-    async with Cluster(**FAST) as cluster:
+    async with InProcessCluster(**FAST) as cluster:
         await pushed(cluster)
         repair = cluster[B].store.repairer.repair_refs
 
@@ -105,7 +105,7 @@ async def test_a_slow_repair_continues_after_the_request_times_out() -> None:
         with pytest.raises(ReadUnavailable, match="is being repaired on this node; try again in a moment"):
             await read_repair(cluster).ensure_intact(await applied(cluster))
         assert asyncio.get_running_loop().time() - began_at == pytest.approx(HEAL_S, abs=0.1)
-        assert "damaged, being repaired" in cluster[B].service.state().problem
+        assert "damaged, being repaired" in cluster[B].service.status.state().problem
         await cluster.settle(2 * HEAL_S)
         await read_repair(cluster).ensure_intact(await applied(cluster))
         assert cluster[B].store.repositories[str(NAME)].refs[MAIN] == oid(2)
@@ -114,7 +114,7 @@ async def test_a_slow_repair_continues_after_the_request_times_out() -> None:
 @simulated
 async def test_a_folder_deleted_during_a_repair_is_found_by_the_next_check() -> None:
     """Treating this as a failing disk would set the replica aside until every pack had been read."""
-    async with Cluster(**FAST) as cluster:
+    async with InProcessCluster(**FAST) as cluster:
         await pushed(cluster)
         store = cluster[B].store
         repair = store.repairer.repair_refs
@@ -135,7 +135,7 @@ async def test_a_folder_deleted_during_a_repair_is_found_by_the_next_check() -> 
 @simulated
 async def test_a_pack_whose_repair_was_disturbed_is_read_again() -> None:
     """The pack's length is right, so a quick check would leave the wrong bytes in place."""
-    async with Cluster(**FAST) as cluster:
+    async with InProcessCluster(**FAST) as cluster:
         await pushed(cluster)
         await cluster[B].journal.flush()
         store = cluster[B].store
@@ -157,7 +157,7 @@ async def test_a_pack_whose_repair_was_disturbed_is_read_again() -> None:
 
 @simulated
 async def test_a_replica_that_cannot_be_repaired_yet_is_set_aside_and_reported() -> None:
-    async with Cluster(**FAST) as cluster:
+    async with InProcessCluster(**FAST) as cluster:
         await pushed(cluster)
         name = damaged_pack(cluster, noticed=True)
         cluster.network.down |= {A, C}
@@ -172,7 +172,7 @@ async def test_a_replica_that_cannot_be_repaired_yet_is_set_aside_and_reported()
 @pytest.mark.slow
 @simulated
 async def test_many_requests_for_unknown_objects_cause_few_checks_and_hide_no_damage() -> None:
-    async with Cluster(**FAST) as cluster:
+    async with InProcessCluster(**FAST) as cluster:
         await pushed(cluster)
         box, read = cluster[B], list[str]()
         verify = box.store.checker.verify_pack
@@ -204,7 +204,7 @@ async def test_many_requests_for_unknown_objects_cause_few_checks_and_hide_no_da
 
 @simulated
 async def test_damage_that_only_a_client_could_notice_is_found_in_the_background() -> None:
-    async with Cluster(**FAST) as cluster:
+    async with InProcessCluster(**FAST) as cluster:
         await pushed(cluster)
         damaged_pack(cluster, noticed=False)
         read_repair(cluster).doubt(await applied(cluster), "the same fetch again")
@@ -214,7 +214,7 @@ async def test_damage_that_only_a_client_could_notice_is_found_in_the_background
 
 @simulated
 async def test_a_client_that_retries_after_a_corrupt_response_gets_correct_data() -> None:
-    async with Cluster(**FAST) as cluster:
+    async with InProcessCluster(**FAST) as cluster:
         await pushed(cluster)
         store, found = cluster[B].store, list[bool]()
         damaged_pack(cluster, noticed=False)
@@ -232,7 +232,7 @@ async def test_a_client_that_retries_after_a_corrupt_response_gets_correct_data(
         store.reader.upload_pack = answered  # type: ignore[method-assign]
         for _ in range(2):
             async with aclosing(
-                cluster[B].service.upload_pack(await applied(cluster), UploadPackRequest(b"all", "", b"all"))
+                cluster[B].service.fetches.upload_pack(await applied(cluster), UploadPackRequest(b"all", "", b"all"))
             ) as fetch:
                 await chunks_of(fetch)
         assert found == [False, True]
@@ -240,7 +240,7 @@ async def test_a_client_that_retries_after_a_corrupt_response_gets_correct_data(
 
 @simulated
 async def test_a_read_waits_for_a_replica_that_is_set_aside_while_it_is_repaired() -> None:
-    async with Cluster(**FAST) as cluster:
+    async with InProcessCluster(**FAST) as cluster:
         await pushed(cluster)
         box = cluster[B]
         verify = box.store.checker.verify_refs
@@ -259,7 +259,7 @@ async def test_a_read_waits_for_a_replica_that_is_set_aside_while_it_is_repaired
 
 @simulated
 async def test_client_input_echoed_by_git_is_not_a_sign_of_damage() -> None:
-    async with Cluster(**FAST) as cluster:
+    async with InProcessCluster(**FAST) as cluster:
         await pushed(cluster)
         value, name = await applied(cluster), f"pack-{'0' * 40}"
         for said in (
@@ -280,7 +280,7 @@ async def test_client_input_echoed_by_git_is_not_a_sign_of_damage() -> None:
 @simulated
 async def test_checks_caused_by_disk_errors_never_wait_for_checks_caused_by_clients() -> None:
     """Otherwise repeating a fetch in each of 64 large repositories would block all checks for damage."""
-    async with Cluster(**FAST) as cluster:
+    async with InProcessCluster(**FAST) as cluster:
         await pushed(cluster)
         value = await applied(cluster)
         name = damaged_pack(cluster, noticed=False)
@@ -293,7 +293,7 @@ async def test_checks_caused_by_disk_errors_never_wait_for_checks_caused_by_clie
 
 @simulated
 async def test_quickly_detected_damage_is_repaired_before_all_packs_are_read() -> None:
-    async with Cluster(**FAST) as cluster:
+    async with InProcessCluster(**FAST) as cluster:
         await pushed(cluster)
 
         async def large(name: str, pack: PackRef, spend: Spend) -> Finding | None:
@@ -311,7 +311,7 @@ async def test_quickly_detected_damage_is_repaired_before_all_packs_are_read() -
 
 @simulated
 async def test_a_pack_that_git_names_does_not_wait_for_a_full_check_of_another_repository() -> None:
-    async with Cluster(**FAST) as cluster:
+    async with InProcessCluster(**FAST) as cluster:
         await pushed(cluster)
         name = damaged_pack(cluster, noticed=False)
         async with read_repair(cluster)._disk.turn:  # held as during a full check of a large repository
@@ -323,7 +323,7 @@ async def test_a_pack_that_git_names_does_not_wait_for_a_full_check_of_another_r
 
 @simulated
 async def test_requests_that_hit_unrepairable_damage_do_not_postpone_the_next_attempt() -> None:
-    async with Cluster(**FAST) as cluster:
+    async with InProcessCluster(**FAST) as cluster:
         await pushed(cluster)
         damaged_pack(cluster, noticed=True)
         cluster.network.down |= {A, C}
@@ -337,7 +337,7 @@ async def test_requests_that_hit_unrepairable_damage_do_not_postpone_the_next_at
 
 @simulated
 async def test_damage_found_by_two_checks_is_repaired_once() -> None:
-    async with Cluster(**FAST) as cluster:
+    async with InProcessCluster(**FAST) as cluster:
         await pushed(cluster)
         name, fetched, fetch = damaged_pack(cluster, noticed=True), list[str](), cluster[B].store.repairer.restage
 
@@ -357,7 +357,7 @@ async def test_damage_found_by_two_checks_is_repaired_once() -> None:
 @simulated
 async def test_a_pack_of_a_deleted_repository_is_not_put_into_its_successor() -> None:
     """Otherwise this node would accept a push that depends on objects which no other node has."""
-    async with Cluster(**FAST) as cluster:
+    async with InProcessCluster(**FAST) as cluster:
         await pushed(cluster)
         store = cluster[B].store
         damaged_pack(cluster, noticed=True)
@@ -381,7 +381,7 @@ async def test_a_pack_of_a_deleted_repository_is_not_put_into_its_successor() ->
 @simulated
 async def test_a_refusal_for_unknown_objects_does_not_wait_for_a_full_check() -> None:
     """Otherwise the client would get "is being repaired" for an intact repository."""
-    async with Cluster(**FAST) as cluster:
+    async with InProcessCluster(**FAST) as cluster:
         await pushed(cluster)
 
         async def large(name: str, pack: PackRef, spend: Spend) -> Finding | None:
@@ -394,7 +394,7 @@ async def test_a_refusal_for_unknown_objects_does_not_wait_for_a_full_check() ->
 
 @simulated
 async def test_a_bug_in_a_check_refuses_no_request() -> None:
-    async with Cluster(**FAST) as cluster:
+    async with InProcessCluster(**FAST) as cluster:
         await pushed(cluster)
 
         async def faulty(register: Register) -> Sequence[Finding]:
@@ -402,17 +402,17 @@ async def test_a_bug_in_a_check_refuses_no_request() -> None:
 
         cluster[B].store.checker.verify_refs = faulty  # type: ignore[method-assign]
         cluster[B].store.suspicions[str(NAME)] = Suspicion(False, {"HEAD": 1})
-        fetch = cluster[B].service.upload_pack(await applied(cluster), UploadPackRequest(b"all", "", b"all"))
+        fetch = cluster[B].service.fetches.upload_pack(await applied(cluster), UploadPackRequest(b"all", "", b"all"))
         assert await chunks_of(fetch) == b"pack for all"
 
 
 @simulated
 async def test_a_fetch_is_served_even_if_the_folder_was_just_removed() -> None:
     """With thousands of files, a node does not check them all before each fetch. The client must not get a 404."""
-    async with Cluster(**FAST) as cluster:
+    async with InProcessCluster(**FAST) as cluster:
         await pushed(cluster)
         del cluster[B].store.repositories[str(NAME)]
-        fetch = cluster[B].service.upload_pack(await applied(cluster), UploadPackRequest(b"all", "", b"all"))
+        fetch = cluster[B].service.fetches.upload_pack(await applied(cluster), UploadPackRequest(b"all", "", b"all"))
         assert await chunks_of(fetch) == b"pack for all"
         assert scrub(cluster, B).repaired == 1
 
@@ -420,13 +420,13 @@ async def test_a_fetch_is_served_even_if_the_folder_was_just_removed() -> None:
         assert (await cluster.delete(A)).kind is OutcomeKind.COMMITTED
         await cluster.settle(1)
         with pytest.raises(RepositoryAbsent):
-            await chunks_of(cluster[B].service.upload_pack(value, UploadPackRequest(b"more", "", b"more")))
+            await chunks_of(cluster[B].service.fetches.upload_pack(value, UploadPackRequest(b"more", "", b"more")))
 
 
 @simulated
 async def test_a_damaged_ref_is_repaired_without_checking_every_pack() -> None:
     """Walking the history for each repair would take seconds after a thousand pushes."""
-    async with Cluster(**FAST) as cluster:
+    async with InProcessCluster(**FAST) as cluster:
         await pushed(cluster)
         store = cluster[B].store
         store.checker.verify_presence = AsyncMock(wraps=store.checker.verify_presence)
@@ -439,7 +439,7 @@ async def test_a_damaged_ref_is_repaired_without_checking_every_pack() -> None:
 
 @simulated
 async def test_fetches_share_a_comparison_but_none_that_began_before_them() -> None:
-    async with Cluster(**FAST) as cluster:
+    async with InProcessCluster(**FAST) as cluster:
         await pushed(cluster)
 
         async def slow(name: str) -> Suspicion:
@@ -458,7 +458,7 @@ async def test_fetches_share_a_comparison_but_none_that_began_before_them() -> N
 
 @simulated
 async def test_the_report_on_many_lost_packs_is_short() -> None:
-    async with Cluster(**FAST) as cluster:
+    async with InProcessCluster(**FAST) as cluster:
         await cluster.create()
         for number in range(30):
             await cluster.push(A, number + 1, number, content=b"%d" % number)
@@ -473,7 +473,7 @@ async def test_the_report_on_many_lost_packs_is_short() -> None:
 
 @simulated
 async def test_a_pack_that_is_lost_again_while_it_is_repaired_is_downloaded_again() -> None:
-    async with Cluster(**FAST) as cluster:
+    async with InProcessCluster(**FAST) as cluster:
         await pushed(cluster)
         store = cluster[B].store
         packs, restore = store.repositories[str(NAME)].packs, store.repairer.restore_pack
@@ -491,18 +491,18 @@ async def test_a_pack_that_is_lost_again_while_it_is_repaired_is_downloaded_agai
 
 @simulated
 async def test_a_fetch_that_waited_reads_no_later_repository_of_that_name() -> None:
-    async with Cluster(**FAST) as cluster:
+    async with InProcessCluster(**FAST) as cluster:
         await pushed(cluster)
         allowed = await applied(cluster)
         assert (await cluster.delete(A)).kind is OutcomeKind.COMMITTED
         await pushed(cluster)
         with pytest.raises(RepositoryAbsent, match="was deleted while this fetch waited"):
-            await chunks_of(cluster[B].service.upload_pack(allowed, UploadPackRequest(b"all", "", b"all")))
+            await chunks_of(cluster[B].service.fetches.upload_pack(allowed, UploadPackRequest(b"all", "", b"all")))
 
 
 @simulated
 async def test_what_git_read_while_a_pack_was_damaged_reaches_no_client() -> None:
-    async with Cluster(**FAST) as cluster:
+    async with InProcessCluster(**FAST) as cluster:
         await pushed(cluster)
         runs = count()
 
@@ -517,7 +517,9 @@ async def test_what_git_read_while_a_pack_was_damaged_reaches_no_client() -> Non
 
         cluster[B].store.reader.upload_pack = answered  # type: ignore[method-assign]
         assert (
-            await chunks_of(cluster[B].service.upload_pack(await applied(cluster), UploadPackRequest(b"all", "", b"all")))
+            await chunks_of(
+                cluster[B].service.fetches.upload_pack(await applied(cluster), UploadPackRequest(b"all", "", b"all"))
+            )
             == b"good"
         )
         assert next(runs) == 3
@@ -526,7 +528,7 @@ async def test_what_git_read_while_a_pack_was_damaged_reaches_no_client() -> Non
 @simulated
 async def test_damage_right_after_a_repair_is_detected_too() -> None:
     """A new failure must not be blamed on the earlier damage, or git would run again without a repair."""
-    async with Cluster(**FAST) as cluster:
+    async with InProcessCluster(**FAST) as cluster:
         await pushed(cluster)
         for repaired in (1, 2):
             name = damaged_pack(cluster, noticed=False)

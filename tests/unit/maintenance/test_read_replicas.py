@@ -8,12 +8,11 @@ from node.access.records import REGISTER, RecordRefused
 from node.access.rules import Credential
 from node.catalog.node_edits import NodeChangeRefused
 from node.ports.errors import ReadUnavailable
-from node.ports.nodes import NodeUpdate
-from node.ports.service import Bounded, Consistency
 from node.protocol.messages import Commit, Prepare
 from node.protocol.model.names import RepositoryName
+from node.service.cluster.nodes import NodeUpdate
+from node.service.read.reads import Bounded, Consistency
 from tests.support.fakes.fakes import Network
-from tests.support.in_process.insides import context
 from tests.support.in_process.regions import Regions
 from tests.support.in_process.runtime import NAME, A, simulated
 from tests.support.metrics import Figures
@@ -122,10 +121,10 @@ async def test_read_replicas_track_changes_of_their_count_nodes_and_repository()
         await cluster.rebalanced()
         assert cluster.holders() == {*HOME, cluster.neighbor}
         await cluster.delete()
-        await cluster.until(lambda: not cluster.holders())
+        await cluster.wait_for(lambda: not cluster.holders())
         await cluster.create()
         await cluster.advance(1)
-        await cluster.until(lambda: cluster.holders() == {*HOME, cluster.neighbor})
+        await cluster.wait_for(lambda: cluster.holders() == {*HOME, cluster.neighbor})
 
 
 @simulated
@@ -134,7 +133,7 @@ async def test_a_full_disk_takes_no_first_copy_even_after_a_push_and_sends_reads
         full = cluster[cluster.neighbor]
         full.store.free_bytes = lambda: 0
         await cluster.place(read_replicas=2)
-        await cluster.until(lambda: "no room" in cluster.progress(full.node).problem)
+        await cluster.wait_for(lambda: "no room" in cluster.progress(full.node).problem)
         await cluster.advance(2)
         await cluster.settle(5)
         assert full.node not in cluster.holders()
@@ -152,7 +151,7 @@ async def test_a_read_replica_that_has_lost_its_disk_is_made_again():
         cluster[cluster.replica].wipe()
         await cluster.advance(2)
         await cluster[cluster.replica].start()
-        await cluster.until(lambda: cluster.replica in cluster.holders())
+        await cluster.wait_for(lambda: cluster.replica in cluster.holders())
         assert await cluster.main(cluster.replica) == 2
 
 
@@ -164,15 +163,15 @@ async def test_a_dead_read_replica_is_replaced_but_a_region_that_is_cut_off_lose
         assert not cluster[A].runtime.nodes.current.having("gone")
         cluster.linked = True
         await cluster[cluster.replica].crash()
-        await cluster.until(lambda: cluster.neighbor in cluster.holders())
+        await cluster.wait_for(lambda: cluster.neighbor in cluster.holders())
 
 
 @simulated
 async def test_a_repository_can_have_another_home_region_and_the_cluster_home_can_move():
     async with Regions(far=3) as cluster:
-        await cluster[cluster.replica].service.create(OTHER, by=Credential(), head=None, key=None, home="eu")
+        await cluster[cluster.replica].service.names.create(OTHER, by=Credential(), head=None, key=None, home="eu")
         assert set(cluster.voters(OTHER).nodes) == set(cluster.far)
-        await cluster.until(lambda: len(cluster.holders(OTHER) & HOME) == 1)
+        await cluster.wait_for(lambda: len(cluster.holders(OTHER) & HOME) == 1)
         await cluster.place(home="eu")
         await cluster.rebalanced()
         assert set(cluster.voters().nodes) == set(cluster.voters(REGISTER).nodes) == set(cluster.far)
@@ -183,9 +182,9 @@ async def test_a_repository_can_have_another_home_region_and_the_cluster_home_ca
 @simulated
 async def test_a_wrong_region_is_refused_and_changes_nothing():
     async with Regions() as cluster:
-        service, before = cluster[A].service, context(cluster[A].runtime).catalog.version
+        service, before = cluster[A].service, cluster[A].runtime.cluster.catalog.version
         with pytest.raises(RecordRefused, match="no region 'ue'; this cluster has: us, eu"):
-            await service.create(OTHER, by=Credential(), head=None, key=None, home="ue")
+            await service.names.create(OTHER, by=Credential(), head=None, key=None, home="ue")
         with pytest.raises(RecordRefused, match="lower-case"):
             await service.nodes.update("operator", cluster.replica, NodeUpdate(region="EU West"))
         with pytest.raises(RecordRefused, match="no region 'ue'; this cluster has: eu, us"):
@@ -199,7 +198,7 @@ async def test_a_wrong_region_is_refused_and_changes_nothing():
         with pytest.raises(NodeChangeRefused, match="too few active nodes"):
             await cluster.drain(A)
         await asyncio.sleep(1)
-        assert context(cluster[A].runtime).catalog.version == before
+        assert cluster[A].runtime.cluster.catalog.version == before
 
 
 @pytest.mark.parametrize(
@@ -227,7 +226,7 @@ async def test_messages_outside_the_home_region_bypass_the_broker():
     cluster.fallback = Network()
     async with cluster:
         cluster.network.log.clear()
-        await cluster[cluster.replica].service.create(OTHER, by=Credential(), head=None, key=None, home="eu")
+        await cluster[cluster.replica].service.names.create(OTHER, by=Credential(), head=None, key=None, home="eu")
         await cluster.advance(2)
         brokered = {node for *ends, message in cluster.network.log if isinstance(message, Prepare | Commit) for node in ends}
         assert brokered == HOME

@@ -7,11 +7,10 @@ import pytest
 from node.access.records import REGISTER
 from node.placement.moves.plan import next_step
 from node.placement.moves.rebalancer import AT_ONCE
-from node.ports.nodes import PlacementUpdate
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.messages import Claim
 from node.protocol.model.names import RepositoryName
-from tests.support.in_process.insides import context
+from node.service.cluster.nodes import PlacementUpdate
 from tests.support.in_process.moves import LARGE, Placed
 from tests.support.in_process.runtime import NAME, A, simulated
 from tests.support.metrics import Figures
@@ -63,7 +62,9 @@ async def test_the_copies_of_a_dead_node_are_made_again_without_a_command():
         earlier = total(cluster, "handovers_total")
         await cluster.settle(5)
         assert total(cluster, "under_replicated") == lost > 1
-        await cluster.until(lambda: not any(cluster.progress(node).under_replicated for node in cluster.nodes if node != dead))
+        await cluster.wait_for(
+            lambda: not any(cluster.progress(node).under_replicated for node in cluster.nodes if node != dead)
+        )
         for name in names:
             assert cluster.holders(name) == set(cluster.voters(name).nodes)
             assert len(cluster.holders(name)) == 3
@@ -93,8 +94,8 @@ async def test_a_node_receives_two_copies_at_a_time_at_a_limited_rate():
         await cluster.moved()
         await filled(cluster, 7, LARGE * 10)
         await cluster.move_back()
-        transfers = context(cluster[cluster.leaver].runtime).transfers
-        await cluster.until(lambda: transfers.incoming.keys() - {REGISTER.key})
+        transfers = cluster[cluster.leaver].runtime.activity.transfers
+        await cluster.wait_for(lambda: transfers.incoming.keys() - {REGISTER.key})
         assert total(cluster, "moves_pending")
         before, at_once = transfers.received_bytes, set()
         for _ in range(15):
@@ -112,7 +113,7 @@ async def test_a_nearly_full_node_takes_copies_from_a_draining_node_but_none_for
         await cluster.begin_move()
         await cluster.moved()
         await cluster.move_back()
-        await cluster.until(lambda: any("more than 85% full" in cluster.progress(node).problem for node in cluster.nodes))
+        await cluster.wait_for(lambda: any("more than 85% full" in cluster.progress(node).problem for node in cluster.nodes))
         assert cluster.leaver not in cluster.holders()
 
 
@@ -137,7 +138,7 @@ async def test_moves_for_balance_yield_to_clients_and_a_drain_does_not_wait_for_
     async with Placed(3) as cluster:
         names, writing = await filled(cluster, 24, b""), True
         for box in cluster.boxes.values():
-            context(box.runtime).transfers.clients_wait = lambda: writing
+            box.runtime.activity.transfers.clients_wait = lambda: writing
 
         def on(node):
             return sum(node in cluster.voters(name).nodes for name in names)
@@ -162,7 +163,7 @@ async def test_the_pause_for_clients_is_bounded_and_spares_repositories_that_lac
     async with Placed(3) as cluster:
         names = await filled(cluster, 24, b"")
         for box in cluster.boxes.values():
-            context(box.runtime).transfers.clients_wait = lambda: True
+            box.runtime.activity.transfers.clients_wait = lambda: True
         new = await cluster.add_node()
         await cluster.settle(3)
         moved = sum(new in cluster.voters(name).nodes for name in names)

@@ -9,27 +9,26 @@ from unittest.mock import patch
 import pytest
 
 from node.access.rules import Credential
-from node.maintenance.repair.scrub import RETRY_S_MAX
+from node.maintenance.repair.scrub import RETRY_S_MAX, RepairPlan
 from node.ports.errors import DamagedPart, DiskFull, JournalDamaged, NotAMember, ReadUnavailable, StorageError, WrongKind
-from node.ports.maintenance import RepairPlan
 from node.ports.object_checker import Finding
-from node.ports.service import Consistency
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.consensus.set_aside import Cause, SetAside
 from node.protocol.model.ids import Oid, RefName, RepoId
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.register import Register
 from node.protocol.recovery.epochs import MemberState
+from node.service.read.reads import Consistency
 from tests.support.in_process.insides import registry, rows
 from tests.support.in_process.maintenance import FAST, KEY, look, pushed, scrub
-from tests.support.in_process.runtime import MAIN, NAME, A, B, C, Cluster, oid, simulated
+from tests.support.in_process.runtime import MAIN, NAME, A, B, C, InProcessCluster, oid, simulated
 
 TWO_DIGESTS = SetAside(Cause.HISTORY, "version 2 has two digests")
 
 
 @simulated
 async def test_scrub_reports_nothing_for_an_intact_repository() -> None:
-    async with Cluster(**FAST) as cluster:
+    async with InProcessCluster(**FAST) as cluster:
         await pushed(cluster)
         state = await look(cluster, B)
         assert (state.found, state.repositories, state.skipped, state.running) == (0, 1, 0, False)
@@ -39,7 +38,7 @@ async def test_scrub_reports_nothing_for_an_intact_repository() -> None:
 
 @simulated
 async def test_a_ref_that_was_changed_on_disk_is_written_again_from_the_journal() -> None:
-    async with Cluster(**FAST) as cluster:
+    async with InProcessCluster(**FAST) as cluster:
         await pushed(cluster)
         cluster[B].store.repositories[str(NAME)].refs[MAIN] = Oid("f" * 40)
         state = await look(cluster, B)
@@ -51,7 +50,7 @@ async def test_a_ref_that_was_changed_on_disk_is_written_again_from_the_journal(
 
 @simulated
 async def test_a_changed_pack_is_fetched_by_checksum_never_from_a_damaged_holder() -> None:
-    async with Cluster(**FAST) as cluster:
+    async with InProcessCluster(**FAST) as cluster:
         await pushed(cluster)
         for node in (A, B):  # only C keeps intact packs
             packs = cluster[node].store.repositories[str(NAME)].packs
@@ -68,7 +67,7 @@ async def test_a_changed_pack_is_fetched_by_checksum_never_from_a_damaged_holder
 
 @simulated
 async def test_what_cannot_be_repaired_stays_set_aside_and_is_repaired_when_a_peer_is_back() -> None:
-    async with Cluster(**FAST) as cluster:
+    async with InProcessCluster(**FAST) as cluster:
         await pushed(cluster)
         packs = cluster[B].store.repositories[str(NAME)].packs
         sha256 = next(iter(packs))
@@ -90,7 +89,7 @@ async def test_what_cannot_be_repaired_stays_set_aside_and_is_repaired_when_a_pe
 @simulated
 async def test_a_damaged_replica_comes_back_if_its_repository_was_deleted_meanwhile() -> None:
     """A set-aside replica must learn of the deletion, or it would wait for packs that no node has any more."""
-    async with Cluster(**FAST) as cluster:
+    async with InProcessCluster(**FAST) as cluster:
         await pushed(cluster)
         cluster[B].store.repositories[str(NAME)].packs.clear()
         for node in (A, B, C):
@@ -99,7 +98,7 @@ async def test_a_damaged_replica_comes_back_if_its_repository_was_deleted_meanwh
         assert (await look(cluster, B)).repaired == 0
         cluster.network.down = {B}
         await cluster.settle(5)
-        assert (await cluster[A].service.delete(NAME, by=Credential(), key=None)).kind is OutcomeKind.COMMITTED
+        assert (await cluster[A].service.names.delete(NAME, by=Credential(), key=None)).kind is OutcomeKind.COMMITTED
         await cluster.create(A)
         await cluster.settle(5)
         cluster.network.down.clear()
@@ -111,7 +110,7 @@ async def test_a_damaged_replica_comes_back_if_its_repository_was_deleted_meanwh
 
 @simulated
 async def test_a_set_aside_replica_neither_votes_nor_serves_and_catches_up_when_readmitted() -> None:
-    async with Cluster(**FAST) as cluster:
+    async with InProcessCluster(**FAST) as cluster:
         await pushed(cluster)
         replica = await cluster[B].replica()
         replica.set_aside(SetAside(Cause.DAMAGED, "a test says so"))
@@ -120,7 +119,7 @@ async def test_a_set_aside_replica_neither_votes_nor_serves_and_catches_up_when_
         await cluster.settle(2)
         with pytest.raises(ReadUnavailable):
             await cluster.read(B)
-        shown = {view.node: view.state for view in await cluster[A].service.replicas(NAME)}
+        shown = {view.node: view.state for view in await cluster[A].service.inspector.replicas(NAME)}
         assert shown == {A: "current", B: "set aside", C: "current"}
         await cluster[A].crash()
         with pytest.raises(ReadUnavailable):
@@ -133,7 +132,7 @@ async def test_a_set_aside_replica_neither_votes_nor_serves_and_catches_up_when_
 
 @simulated
 async def test_a_repair_interrupted_by_a_crash_resumes_at_the_next_start() -> None:
-    async with Cluster(**FAST) as cluster:
+    async with InProcessCluster(**FAST) as cluster:
         await pushed(cluster)
         await cluster[B].journal.set_aside(KEY, SetAside(Cause.DAMAGED, "found before the crash"))
         cluster[B].store.repositories[str(NAME)].refs[RefName("refs/heads/ghost")] = oid(1)
@@ -147,7 +146,7 @@ async def test_a_repair_interrupted_by_a_crash_resumes_at_the_next_start() -> No
 @simulated
 async def test_a_change_that_replay_could_not_apply_is_repaired_without_any_request() -> None:
     """Replay set the replica aside and it is not in memory. The scrub must not wait for the change to be applied."""
-    async with Cluster(**FAST) as cluster:
+    async with InProcessCluster(**FAST) as cluster:
         await pushed(cluster)
         runtime, journal = cluster[B].runtime, cluster[B].journal
         await registry(runtime).leave("a start that replayed nothing of it")
@@ -164,7 +163,7 @@ async def test_a_change_that_replay_could_not_apply_is_repaired_without_any_requ
 
 @simulated
 async def test_an_alarm_about_history_is_not_cleared_by_a_repair() -> None:
-    async with Cluster(**FAST) as cluster:
+    async with InProcessCluster(**FAST) as cluster:
         await pushed(cluster)
         await cluster[B].journal.set_aside(KEY, TWO_DIGESTS)
         await cluster[B].crash()
@@ -181,7 +180,7 @@ async def test_a_repair_does_not_clear_an_alarm_that_comes_in_its_last_moment(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """The repair may clear only the reason that it was started for."""
-    async with Cluster(**FAST) as cluster:
+    async with InProcessCluster(**FAST) as cluster:
         await pushed(cluster)
         journal = cluster[B].journal
         plain = journal.flush
@@ -210,7 +209,7 @@ async def test_a_repair_does_not_clear_an_alarm_that_comes_in_its_last_moment(
 def test_a_damaged_row_is_repaired_within_seconds_of_being_read(part: DamagedPart) -> None:
     @simulated
     async def run() -> None:
-        async with Cluster(**FAST) as cluster:
+        async with InProcessCluster(**FAST) as cluster:
             await pushed(cluster)
             journal = cluster[B].journal
             version = 2 if part in (DamagedPart.HISTORY, DamagedPart.CERTIFICATE) else 0
@@ -226,7 +225,7 @@ def test_a_damaged_row_is_repaired_within_seconds_of_being_read(part: DamagedPar
 
 @simulated
 async def test_a_lost_acceptor_record_needs_a_rejoin_instead_of_a_repair() -> None:
-    async with Cluster(**FAST) as cluster:
+    async with InProcessCluster(**FAST) as cluster:
         await pushed(cluster)
         damage = JournalDamaged(KEY, DamagedPart.RECORD, "a test says so")
         cluster[B].journal.damaged[KEY, DamagedPart.RECORD, 0] = damage
@@ -238,19 +237,19 @@ async def test_a_lost_acceptor_record_needs_a_rejoin_instead_of_a_repair() -> No
 
 @simulated
 async def test_a_node_that_rejoined_over_a_lost_record_no_longer_says_it_is_damaged() -> None:
-    async with Cluster(**FAST) as cluster:
+    async with InProcessCluster(**FAST) as cluster:
         await pushed(cluster)
         damage = JournalDamaged(KEY, DamagedPart.RECORD, "a test says so")
         cluster[B].journal.damaged[KEY, DamagedPart.RECORD, 0] = damage
         await cluster.settle(60)
-        assert cluster[B].service.state().standing == "member"
-        assert cluster[B].service.state().problem == ""
+        assert cluster[B].service.status.state().standing == "member"
+        assert cluster[B].service.status.state().problem == ""
 
 
 @simulated
 async def test_a_damaged_journal_is_rebuilt_before_the_node_rejoins_once() -> None:
     """A node that rejoined into the damaged file would rejoin again on every pass until it was restarted."""
-    async with Cluster(**FAST) as cluster:
+    async with InProcessCluster(**FAST) as cluster:
         await pushed(cluster)
         box = cluster[B]
         tried = box.journal.epochs.member_record.tried
@@ -266,7 +265,7 @@ async def test_a_damaged_journal_is_rebuilt_before_the_node_rejoins_once() -> No
         for _ in range(3):
             await look(cluster, B, 60)
         assert seen == [tried], "once, and before another incarnation was asked for"
-        assert box.service.state().standing == "member"
+        assert box.service.status.state().standing == "member"
         assert box.journal.epochs.epoch.incarnation == 2, "it rejoined once"
         assert scrub(cluster, B).found == 1
         assert (await cluster.push(B, 3, 2)).kind is OutcomeKind.COMMITTED
@@ -275,7 +274,7 @@ async def test_a_damaged_journal_is_rebuilt_before_the_node_rejoins_once() -> No
 @simulated
 async def test_the_journal_is_checked_even_if_its_repository_list_is_unreadable() -> None:
     """Otherwise every pass would fail at its first query, and the damage would stay until a vote hit it."""
-    async with Cluster(**FAST) as cluster:
+    async with InProcessCluster(**FAST) as cluster:
         await pushed(cluster)
         integrity = cluster[B].journal.integrity
         keys = integrity.keys
@@ -289,13 +288,13 @@ async def test_the_journal_is_checked_even_if_its_repository_list_is_unreadable(
         integrity.torn = "a page is damaged"
         await look(cluster, B, 60)
         assert integrity.torn == ""
-        assert cluster[B].service.state().standing == "member"
+        assert cluster[B].service.status.state().standing == "member"
 
 
 @simulated
 async def test_a_journal_damaged_during_a_rejoin_is_checked_again_afterwards() -> None:
     """The retry must check the journal file, not a nameless repository that would appear intact."""
-    async with Cluster(**FAST) as cluster:
+    async with InProcessCluster(**FAST) as cluster:
         await pushed(cluster)
         box = cluster[B]
         cluster.network.down |= {A, C}
@@ -310,13 +309,13 @@ async def test_a_journal_damaged_during_a_rejoin_is_checked_again_afterwards() -
         cluster.network.down.clear()
         await cluster.settle(120)
         assert box.journal.integrity.torn == ""
-        assert box.service.state().standing == "member"
+        assert box.service.status.state().standing == "member"
 
 
 @simulated
 async def test_no_repair_runs_during_a_rejoin() -> None:
     """An operator's repair would otherwise work on rows that are being restored."""
-    async with Cluster(**FAST) as cluster:
+    async with InProcessCluster(**FAST) as cluster:
         await pushed(cluster)
         runtime = cluster[B].runtime
         cluster[B].store.repositories[str(NAME)].refs[MAIN] = Oid("f" * 40)
@@ -332,7 +331,7 @@ async def test_no_repair_runs_during_a_rejoin() -> None:
 
 @simulated
 async def test_a_pass_ends_when_its_node_begins_to_rejoin() -> None:
-    async with Cluster(**FAST) as cluster:
+    async with InProcessCluster(**FAST) as cluster:
         await pushed(cluster)
         await cluster.create(A, RepositoryName("zoe", "last"))
         await cluster.settle(3)
@@ -352,7 +351,7 @@ async def test_a_pass_ends_when_its_node_begins_to_rejoin() -> None:
 
 @simulated
 async def test_a_dry_run_reports_what_a_repair_would_do() -> None:
-    async with Cluster(**FAST) as cluster:
+    async with InProcessCluster(**FAST) as cluster:
         await pushed(cluster)
         box = cluster[B]
         integrity = box.runtime.integrity
@@ -373,7 +372,7 @@ async def test_a_dry_run_reports_what_a_repair_would_do() -> None:
 
 @simulated
 async def test_a_bug_in_one_repository_does_not_stop_the_scrub_of_others() -> None:
-    async with Cluster(**FAST) as cluster:
+    async with InProcessCluster(**FAST) as cluster:
         await pushed(cluster)
         await cluster.create(A, RepositoryName("zoe", "last"))
         await cluster.settle(3)
@@ -394,7 +393,7 @@ async def test_a_bug_in_one_repository_does_not_stop_the_scrub_of_others() -> No
 @simulated
 async def test_a_replica_stopped_by_an_internal_error_is_named_at_restart_and_repaired() -> None:
     """Otherwise the replica would stay set aside for good, and be missing from the health report after a restart."""
-    async with Cluster(**FAST) as cluster:
+    async with InProcessCluster(**FAST) as cluster:
         await pushed(cluster)
         handle = (await cluster[B].replica()).voter.handle
 
@@ -410,11 +409,11 @@ async def test_a_replica_stopped_by_an_internal_error_is_named_at_restart_and_re
         await cluster[B].start()
         await cluster.settle(30)
         runtime = cluster[B].runtime
-        assert "alarm on alice/project: internal error" in runtime.service.state().problem
+        assert "alarm on alice/project: internal error" in runtime.service.status.state().problem
         assert str((await cluster[B].replica()).aside).startswith("internal error")  # a scrub does not readmit it automatically
         assert "it would be reloaded from the journal" in (await runtime.integrity.examine(KEY)).would
         assert (await runtime.integrity.repair(KEY)).problem == ""
-        assert runtime.service.state().problem == ""
+        assert runtime.service.status.state().problem == ""
         await cluster.settle(5)
         await cluster[C].crash()
         assert (await cluster.push(A, 4, 3)).kind is OutcomeKind.COMMITTED  # it votes
@@ -427,7 +426,7 @@ def test_a_set_aside_replica_is_rechecked_soon_after_a_failed_check(fault: Excep
 
     @simulated
     async def run() -> None:
-        async with Cluster(**FAST) as cluster:
+        async with InProcessCluster(**FAST) as cluster:
             await pushed(cluster)
             box = cluster[B]
             await box.crash()
@@ -451,7 +450,7 @@ def test_a_set_aside_replica_is_rechecked_soon_after_a_failed_check(fault: Excep
 @simulated
 async def test_a_repository_that_git_cannot_check_is_retried_with_growing_delays() -> None:
     """Otherwise it would be read in full every ten minutes, for ever."""
-    async with Cluster(**FAST) as cluster:
+    async with InProcessCluster(**FAST) as cluster:
         await pushed(cluster)
         box = cluster[B]
 
@@ -468,7 +467,7 @@ async def test_a_repository_that_git_cannot_check_is_retried_with_growing_delays
 @simulated
 async def test_a_replica_set_aside_by_a_short_rejoin_is_still_repaired() -> None:
     """The scrub polls once a second, and must also notice a rejoin that begins and ends between two polls."""
-    async with Cluster(**FAST) as cluster:
+    async with InProcessCluster(**FAST) as cluster:
         await cluster.create()
         await cluster.settle(3)
         box = cluster[B]
@@ -490,7 +489,7 @@ async def test_a_replica_set_aside_by_a_short_rejoin_is_still_repaired() -> None
 @simulated
 async def test_a_requested_check_of_one_repository_is_not_throttled() -> None:
     """Throttling would make an operator wait six minutes for 3 GB."""
-    async with Cluster(scrub_bytes_per_s=1024.0) as cluster:
+    async with InProcessCluster(scrub_bytes_per_s=1024.0) as cluster:
         await cluster.create()
         assert (await cluster.push(A, 1, content=b"L" * 8_000_000)).kind is OutcomeKind.COMMITTED
         await cluster.settle(5)
@@ -507,7 +506,7 @@ async def test_a_requested_check_of_one_repository_is_not_throttled() -> None:
 async def test_new_damage_and_operator_requests_wait_only_seconds_during_a_pass() -> None:
     """Waiting for the end of the pass could take hours with large repositories."""
     other, third = RepositoryName("zoe", "other"), RepositoryName("zoe", "third")
-    async with Cluster(scrub_bytes_per_s=1024.0) as cluster:
+    async with InProcessCluster(scrub_bytes_per_s=1024.0) as cluster:
         for name in (NAME, other, third):
             await cluster.create(A, name)
         assert (await cluster.push(A, 1, content=b"L" * 8_000_000)).kind is OutcomeKind.COMMITTED
@@ -529,7 +528,7 @@ async def test_new_damage_and_operator_requests_wait_only_seconds_during_a_pass(
 
 @simulated
 async def test_a_repository_is_never_checked_twice_concurrently() -> None:
-    async with Cluster(**FAST) as cluster:
+    async with InProcessCluster(**FAST) as cluster:
         await pushed(cluster)
         box = cluster[B]
         verify, looking, most = box.store.checker.verify_objects, 0, 0
@@ -557,7 +556,7 @@ async def test_a_repository_is_never_checked_twice_concurrently() -> None:
 @simulated
 async def test_a_failed_full_pass_is_retried_with_backoff() -> None:
     """Damage that names no repository starts a full pass. If that fails, it must not restart every second."""
-    async with Cluster(**FAST) as cluster:
+    async with InProcessCluster(**FAST) as cluster:
         await pushed(cluster)
         integrity, asked = cluster[B].journal.integrity, list[str]()
 
@@ -578,7 +577,7 @@ async def test_a_failed_full_pass_is_retried_with_backoff() -> None:
 @simulated
 async def test_a_rejoin_interrupts_a_repair_which_then_resumes_afterwards() -> None:
     """A concurrent repair would write the refs of a repository being restored, and readmit what the rejoin set aside."""
-    async with Cluster(**FAST) as cluster:
+    async with InProcessCluster(**FAST) as cluster:
         await pushed(cluster)
         box = cluster[B]
         membership, repair, ended = box.runtime.membership, box.store.repairer.repair_refs, list[str]()
@@ -588,12 +587,12 @@ async def test_a_rejoin_interrupts_a_repair_which_then_resumes_afterwards() -> N
                 await asyncio.sleep(5)
                 await repair(register)
             finally:
-                ended.append(box.service.state().waits_for)
+                ended.append(box.service.status.state().waits_for)
 
         box.store.repairer.repair_refs = slow  # type: ignore[method-assign]
         box.store.repositories[str(NAME)].refs[MAIN] = Oid("f" * 40)
         await look(cluster, B, 2)
-        assert "damaged, being repaired" in box.service.state().problem
+        assert "damaged, being repaired" in box.service.status.state().problem
         membership.lose("a test says so")
         while membership.refusal:  # noqa: ASYNC110  (there is nobody who could tell)
             await asyncio.sleep(0.01)
@@ -601,13 +600,13 @@ async def test_a_rejoin_interrupts_a_repair_which_then_resumes_afterwards() -> N
         await cluster.settle(60)
         assert [report.problem for report in scrub(cluster, B).reports] == ["aborted for a rejoin", ""]
         assert (await box.replica()).aside is None
-        assert box.service.state().problem == ""
+        assert box.service.status.state().problem == ""
 
 
 @simulated
 async def test_the_whole_file_is_checked_in_the_first_pass_then_weekly_and_when_asked(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("node.maintenance.repair.scrub.THOROUGH_INTERVAL_S", 100.0)
-    cluster = Cluster(scrub_interval_s=10.0)
+    cluster = InProcessCluster(scrub_interval_s=10.0)
     integrity = cluster[A].journal.integrity
     integrity.untouched = True
     with patch.object(integrity, "verify_database", wraps=integrity.verify_database) as checks:
@@ -622,7 +621,7 @@ async def test_the_whole_file_is_checked_in_the_first_pass_then_weekly_and_when_
 
 @simulated
 async def test_between_thorough_passes_git_checks_only_what_has_changed() -> None:
-    async with Cluster(scrub_interval_s=10.0) as cluster:
+    async with InProcessCluster(scrub_interval_s=10.0) as cluster:
         await pushed(cluster)
         await cluster.create(A, RepositoryName("zoe", "idle"))
         await cluster.settle(30)

@@ -8,7 +8,7 @@ from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.model.change import RefUpdate
 from node.protocol.model.ids import ZERO_OID
 from node.service.write.undo import NotRestored, restore_ref
-from tests.support.in_process.runtime import A, Cluster
+from tests.support.in_process.runtime import A, InProcessCluster
 from tests.support.values.git import NAME
 from tests.unit.maintenance.test_garbage_collection import (
     SOON,
@@ -24,20 +24,20 @@ from tests.unit.maintenance.test_garbage_collection import (
 async def test_a_branch_that_is_restored_during_a_sweep_keeps_its_objects(tmp_path, monkeypatch):
     monkeypatch.setattr(GarbageCollector, "sweep", GarbageCollector.sweep)  # restores the method that held_up replaces
     reached, resume = held_up(GarbageCollector, "sweep")
-    async with Cluster((A,), disks=tmp_path, **SOON) as cluster:
+    async with InProcessCluster((A,), disks=tmp_path, **SOON) as cluster:
         main, gone = await with_garbage(cluster)
         await mark(cluster)
         await reached.wait()
-        outcome = await restore_ref(cluster[A].service, NAME, RefUpdate(TOPIC, ZERO_OID, gone[-1].oid), Credential())
+        outcome = await restore_ref(cluster[A].service.pushes, NAME, RefUpdate(TOPIC, ZERO_OID, gone[-1].oid), Credential())
         assert outcome.kind is OutcomeKind.COMMITTED
         resume.set()
         assert await swept(cluster) == names(*main, *gone)
 
 
 async def test_a_swept_branch_is_refused(tmp_path):
-    async with Cluster((A,), disks=tmp_path, **SOON) as cluster:
+    async with InProcessCluster((A,), disks=tmp_path, **SOON) as cluster:
         _, gone = await with_garbage(cluster)
         await mark(cluster)
         await swept(cluster)
         with pytest.raises(NotRestored, match="garbage collection"):
-            await restore_ref(cluster[A].service, NAME, RefUpdate(TOPIC, ZERO_OID, gone[-1].oid), Credential())
+            await restore_ref(cluster[A].service.pushes, NAME, RefUpdate(TOPIC, ZERO_OID, gone[-1].oid), Credential())

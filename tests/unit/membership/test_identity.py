@@ -10,19 +10,19 @@ from node.membership.recall import OLDER_THAN_GROWTH
 from node.membership.vouchers import FORGOTTEN
 from node.ports.errors import NodeError, RejoinRefused
 from node.ports.identity import FoundingRecord
-from node.ports.nodes import PlacementUpdate
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.levels import UNAWARE
 from node.protocol.model.names import RepositoryName
 from node.protocol.recovery.founding import cluster_id
-from tests.support.in_process.insides import context
-from tests.support.in_process.runtime import A, B, C, Cluster, MemoryFolder, number, simulated, until
+from node.service.cluster.nodes import PlacementUpdate
+from tests.support.in_process.runtime import A, B, C, InProcessCluster, MemoryFolder, number, simulated
+from tests.support.waiting import until
 
 ALONE = RepositoryName("alice", "alone")
 
 
 def state(box):
-    return box.service.state()
+    return box.service.status.state()
 
 
 def volume(box):
@@ -77,7 +77,7 @@ async def rejoined(box):
 
 @simulated
 async def test_nodes_that_start_before_their_volumes_wait_and_then_resume():
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await pushed(cluster)
         before, volumes = state(cluster[A]).cluster_id, await stopped(cluster)
         for box in cluster.boxes.values():
@@ -94,7 +94,7 @@ async def test_nodes_that_start_before_their_volumes_wait_and_then_resume():
 
 @simulated
 async def test_with_read_only_keys_a_second_founding_is_reported_and_harms_neither_side():
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await pushed(cluster)
         first, volumes = state(cluster[A]).cluster_id, await stopped(cluster)
         for box in cluster.boxes.values():
@@ -120,7 +120,7 @@ async def test_with_read_only_keys_a_second_founding_is_reported_and_harms_neith
 
 @simulated
 async def test_another_cluster_does_not_raise_the_level_and_is_no_source_for_a_rejoin():
-    cluster = Cluster()
+    cluster = InProcessCluster()
     cluster[C].journal.levels.current = UNAWARE
     async with cluster:
         await pushed(cluster)
@@ -139,7 +139,7 @@ async def test_another_cluster_does_not_raise_the_level_and_is_no_source_for_a_r
 
 @simulated
 async def test_a_founder_with_data_from_before_growth_is_fenced_by_the_list_beside_its_key():
-    async with Cluster((A,), replicas=3) as cluster:
+    async with InProcessCluster((A,), replicas=3) as cluster:
         old, _ = await grown(cluster)
         cluster.network.cut = {frozenset((A, B)), frozenset((A, C))}
         await restart(cluster[A], old)
@@ -152,7 +152,7 @@ async def test_a_founder_with_data_from_before_growth_is_fenced_by_the_list_besi
 
 @simulated
 async def test_a_founder_is_fenced_if_only_its_journal_is_old_but_not_if_only_its_list_is_missing():
-    async with Cluster((A,), replicas=3) as cluster:
+    async with InProcessCluster((A,), replicas=3) as cluster:
         (journal, store, _), _ = await grown(cluster)
         await cluster[A].crash()
         cluster[A].data.nodes = None
@@ -164,7 +164,7 @@ async def test_a_founder_is_fenced_if_only_its_journal_is_old_but_not_if_only_it
 
 @simulated
 async def test_an_operator_can_continue_with_data_from_before_growth_if_the_other_nodes_are_lost():
-    async with Cluster((A,), replicas=3) as cluster:
+    async with InProcessCluster((A,), replicas=3) as cluster:
         old, _ = await grown(cluster)
         await stopped(cluster)
         await restart(cluster[A], old)
@@ -178,7 +178,7 @@ async def test_an_operator_can_continue_with_data_from_before_growth_if_the_othe
 
 @simulated
 async def test_a_node_that_was_reset_joins_only_the_cluster_that_it_was_told_to():
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await cluster[C].crash()
         cluster[C].wipe()
         cluster[C].key, cluster[C].data.founding = MemoryFolder(), FoundingRecord(wanted_id="0" * 16)
@@ -193,7 +193,7 @@ async def test_a_node_that_was_reset_joins_only_the_cluster_that_it_was_told_to(
 
 @simulated
 async def test_a_founder_whose_whole_machine_is_restored_is_fenced_by_a_voucher_before_it_serves():
-    async with Cluster((A,), replicas=3) as cluster:
+    async with InProcessCluster((A,), replicas=3) as cluster:
         old, key = await grown(cluster)
         for node in (B, C):  # they must have stored their vouchers
             await cluster[node].crash()
@@ -208,7 +208,7 @@ async def test_a_founder_whose_whole_machine_is_restored_is_fenced_by_a_voucher_
 @pytest.mark.parametrize("missed", [0, 300])
 @simulated
 async def test_a_founder_that_served_alone_sets_its_own_changes_aside_and_rejoins(missed):
-    async with Cluster((A,), replicas=3) as cluster:
+    async with InProcessCluster((A,), replicas=3) as cluster:
         old, key = await grown(cluster)
         cluster.network.cut = {frozenset((A, B)), frozenset((A, C))}
         await restart(cluster[A], old, key)
@@ -231,7 +231,7 @@ async def test_a_founder_that_served_alone_sets_its_own_changes_aside_and_rejoin
 
 @simulated
 async def test_a_founder_that_is_rebuilt_from_its_key_alone_rejoins_instead_of_founding():
-    async with Cluster((A,), replicas=3) as cluster:
+    async with InProcessCluster((A,), replicas=3) as cluster:
         await grown(cluster)
         await restart(cluster[A], key=MemoryFolder())
         await rejoined(cluster[A])
@@ -240,7 +240,7 @@ async def test_a_founder_that_is_rebuilt_from_its_key_alone_rejoins_instead_of_f
 
 @simulated
 async def test_a_founder_that_has_founded_again_and_the_grown_cluster_both_report_it():
-    async with Cluster((A,), replicas=3) as cluster:
+    async with InProcessCluster((A,), replicas=3) as cluster:
         await grown(cluster)
         cluster.network.cut = {frozenset((A, B)), frozenset((A, C))}
         await restart(cluster[A], key=MemoryFolder())
@@ -255,9 +255,9 @@ async def test_a_founder_that_has_founded_again_and_the_grown_cluster_both_repor
 
 @simulated
 async def test_a_voucher_is_valid_only_on_the_node_that_signed_it():
-    async with Cluster((A,), replicas=3) as cluster:
+    async with InProcessCluster((A,), replicas=3) as cluster:
         await grown(cluster)
-        voucher, check = context(cluster[C].runtime).peers.identity.vouchers[A], cluster[A].runtime.serving.on_voucher
+        voucher, check = cluster[C].runtime.cluster.peers.identity.vouchers[A], cluster[A].runtime.serving.on_voucher
         assert await check(voucher)
         assert [await check(each) for each in (b"", voucher[:-1], voucher.replace(b"node-3", b"node-9"))] == [None] * 3
         assert await cluster[B].runtime.serving.on_voucher(voucher) is None
@@ -266,7 +266,7 @@ async def test_a_voucher_is_valid_only_on_the_node_that_signed_it():
 
 @simulated
 async def test_a_cancelled_admission_fences_nobody():
-    async with Cluster((A,), replicas=3) as cluster:
+    async with InProcessCluster((A,), replicas=3) as cluster:
         await grown(cluster)
         cluster.network.cut = {frozenset((B, "node-4"))}
         node, record = await cluster.new_machine()
@@ -274,14 +274,14 @@ async def test_a_cancelled_admission_fences_nobody():
         await cluster.settle(5)
         await cluster[A].service.nodes.remove("operator", node)
         await cluster.settle(10)
-        assert await cluster[A].runtime.serving.on_voucher(context(cluster[node].runtime).peers.identity.vouchers[A])
+        assert await cluster[A].runtime.serving.on_voucher(cluster[node].runtime.cluster.peers.identity.vouchers[A])
         assert {cluster[each].runtime.nodes.members for each in (A, C)} == {(A, B, C)}
         assert (state(cluster[A]).standing, state(cluster[A]).incarnation) == ("member", 1)
 
 
 @simulated
 async def test_nodes_of_an_earlier_release_agree_on_one_id_without_an_operator():
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await pushed(cluster)
         await stopped(cluster)
         epochs = cluster[B].journal.epochs

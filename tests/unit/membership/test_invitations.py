@@ -12,7 +12,7 @@ from node.crypto.keys import KeyRefused, public_text
 from node.protocol.levels import HIGHEST
 from node.service.cluster.nodes import INVITATION_S
 from node.storage.node_list import DiskFolder, load_nodes
-from tests.support.in_process.runtime import A, B, Cluster, simulated
+from tests.support.in_process.runtime import A, B, InProcessCluster, simulated
 
 RECORD = NodeRecord("http://127.0.0.1:3002")
 KEY, OTHER = Ed25519PrivateKey.generate(), Ed25519PrivateKey.generate()
@@ -26,7 +26,7 @@ async def invited(box):
 async def test_an_invitation_gives_the_shared_keys_to_one_machine(tmp_path):
     (tmp_path / "hooks").write_text(secret := "the key of webhooks")
     broker = "amqp://node-1:private@127.0.0.1/gitquorum"
-    async with Cluster((A,), access="tokens", hook_key=tmp_path / "hooks", sweep_days=30, amqp_url=broker) as cluster:
+    async with InProcessCluster((A,), access="tokens", hook_key=tmp_path / "hooks", sweep_days=30, amqp_url=broker) as cluster:
         nodes, (invitation, request) = cluster[A].service.nodes, await invited(cluster[A])
         for _ in range(2):
             sealed = await nodes.join(request)
@@ -46,7 +46,7 @@ async def test_an_invitation_gives_the_shared_keys_to_one_machine(tmp_path):
 @pytest.mark.parametrize("flaw", ["expired", "revoked", "replaced", "altered", "too old"])
 @simulated
 async def test_an_invalid_join_request_adds_no_node(flaw):
-    async with Cluster((A,), access="tokens") as cluster:
+    async with InProcessCluster((A,), access="tokens") as cluster:
         nodes, (invitation, request) = cluster[A].service.nodes, await invited(cluster[A])
         match flaw:
             case "expired":
@@ -66,14 +66,14 @@ async def test_an_invalid_join_request_adds_no_node(flaw):
 
 @simulated
 async def test_another_machine_needs_tls():
-    async with Cluster((A,), access="tokens") as cluster:
+    async with InProcessCluster((A,), access="tokens") as cluster:
         with pytest.raises(RecordRefused, match="without TLS"):
             await cluster[A].service.nodes.invite("operator", B, NodeRecord("http://git2.invalid"))
 
 
 @simulated
 async def test_a_single_node_does_not_grow_if_it_could_forget_having_grown():
-    async with Cluster((A,), access="tokens") as cluster:
+    async with InProcessCluster((A,), access="tokens") as cluster:
         cluster[A].runtime.nodes.outlasts_data = False
         for grow in (cluster.add_node, lambda: invited(cluster[A])):
             with pytest.raises(NodeChangeRefused, match="existing_cluster"):

@@ -10,7 +10,7 @@ from node.ports.errors import MembersChanged
 from node.protocol.model.quorum import VoterSet
 from node.protocol.recovery.epochs import MemberState
 from node.storage.journal.journal import SqliteJournal
-from tests.support.in_process.runtime import A, B, C, Cluster, simulated
+from tests.support.in_process.runtime import A, B, C, InProcessCluster, simulated
 from tests.support.values.journal import ME, MEMBERS, commit, create
 
 FIVE = VoterSet.of([*MEMBERS.nodes, "node-4", "node-5"])
@@ -51,7 +51,7 @@ async def test_a_damaged_row_is_not_mistaken_for_an_edited_list(tmp_path):
 @simulated
 async def test_added_nodes_do_not_join_peers_that_run_with_an_edited_list():
     """Earlier releases start with an edited list, and so does the in-memory journal."""
-    cluster = Cluster(FIVE.nodes)
+    cluster = InProcessCluster(FIVE.nodes)
     five, cluster.members = cluster.members, cluster.members[:3]
     for node in (A, B, C):
         await cluster[node].start()
@@ -64,14 +64,14 @@ async def test_added_nodes_do_not_join_peers_that_run_with_an_edited_list():
     async with cluster:
         await cluster.settle(20)
         for node in ("node-4", "node-5"):
-            state = cluster[node].service.state()
+            state = cluster[node].service.status.state()
             assert not state.write_ready
             assert "has node-1, node-2, node-3. Restore that list" in state.waits_for
 
 
 @simulated
 async def test_new_nodes_found_no_cluster_until_their_lists_agree():
-    cluster = Cluster()
+    cluster = InProcessCluster()
     await cluster[B].start()
     await cluster[C].start()
     three, cluster.members = cluster.members, cluster.members[:2]
@@ -83,5 +83,5 @@ async def test_new_nodes_found_no_cluster_until_their_lists_agree():
     cluster.members = three
     await cluster[A].start()
     await cluster.settle(5)
-    assert all(cluster[node].service.state().write_ready for node in (A, B, C))
+    assert all(cluster[node].service.status.state().write_ready for node in (A, B, C))
     await cluster.__aexit__()

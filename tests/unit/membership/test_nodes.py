@@ -8,11 +8,11 @@ from msgspec.structs import replace
 from node.access.records import RecordRefused
 from node.catalog.node_edits import NodeChangeRefused
 from node.crypto.keys import KeyRefused
-from node.ports.nodes import NodeUpdate, PlacementUpdate
 from node.protocol.levels import UNAWARE
 from node.protocol.model.names import RepositoryName
+from node.service.cluster.nodes import NodeUpdate, PlacementUpdate
 from tests.support.in_process.levels import at_level_1
-from tests.support.in_process.runtime import MAIN, A, B, C, Cluster, oid, simulated
+from tests.support.in_process.runtime import MAIN, A, B, C, InProcessCluster, oid, simulated
 
 D, E = "node-4", "node-5"
 BY = "operator"
@@ -33,7 +33,7 @@ async def fill(cluster):
 
 @simulated
 async def test_one_node_grows_and_then_leaves():
-    async with Cluster((A,), **QUIET) as cluster:
+    async with InProcessCluster((A,), **QUIET) as cluster:
         await fill(cluster)
         for _ in range(3):
             await cluster.add_node()
@@ -47,7 +47,7 @@ async def test_one_node_grows_and_then_leaves():
         await cluster[B].crash()
         await cluster[B].start()
         await cluster.settle(3)
-        assert [peer.node for peer in cluster[B].service.state().peers] == [C, D]
+        assert [peer.node for peer in cluster[B].service.status.state().peers] == [C, D]
         signed = (A, b"text", cluster.signers[A].sign(b"text"))
         assert (cluster.signers[B].verify(*signed), cluster.signers[B].verify_history(*signed)) == (False, True)
         for name in NAMES:
@@ -59,7 +59,7 @@ async def test_one_node_grows_and_then_leaves():
 
 @simulated
 async def test_bad_input_changes_nothing():
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         nodes, (_, record) = cluster[A].service.nodes, await cluster.new_machine()
 
         async def refused(reason, change, *arguments):
@@ -92,7 +92,9 @@ async def test_bad_input_changes_nothing():
         assert (cluster[A].journal.sequence, cluster[A].data.nodes) == (0, None)
 
 
-@pytest.mark.parametrize(("start", "reason"), [(at_level_1, "finalize"), (lambda: Cluster(quorum="2"), "numeric quorum")])
+@pytest.mark.parametrize(
+    ("start", "reason"), [(at_level_1, "finalize"), (lambda: InProcessCluster(quorum="2"), "numeric quorum")]
+)
 @simulated
 async def test_placement_cannot_change_at_level_1_or_with_a_numeric_quorum(start, reason):
     async with start() as cluster:
@@ -102,7 +104,7 @@ async def test_placement_cannot_change_at_level_1_or_with_a_numeric_quorum(start
 
 @simulated
 async def test_a_node_stays_joining_until_all_running_nodes_reach_it():
-    async with Cluster(**QUIET) as cluster:
+    async with InProcessCluster(**QUIET) as cluster:
         cluster.network.cut.add(frozenset((C, D)))
         await cluster[A].service.nodes.add(BY, *await cluster.new_machine())
         await cluster.settle(15)
@@ -115,7 +117,7 @@ async def test_a_node_stays_joining_until_all_running_nodes_reach_it():
 
 @simulated
 async def test_one_of_two_simultaneous_drains_is_refused_if_too_few_nodes_would_remain():
-    async with Cluster((A, B, C, D), **QUIET) as cluster:
+    async with InProcessCluster((A, B, C, D), **QUIET) as cluster:
         ends = await asyncio.gather(cluster.drain(C, A), cluster.drain(D, B), return_exceptions=True)
         assert {type(end) for end in ends} == {type(None), NodeChangeRefused}
         await cluster[A].service.nodes.update(BY, (C, D)[ends.index(None)], NodeUpdate(draining=False))
@@ -124,7 +126,7 @@ async def test_one_of_two_simultaneous_drains_is_refused_if_too_few_nodes_would_
 
 @simulated
 async def test_only_one_silent_node_at_a_time_is_marked_gone_and_it_may_return():
-    async with Cluster((A, B, C, D, E), replace_after_s=10, **QUIET) as cluster:
+    async with InProcessCluster((A, B, C, D, E), replace_after_s=10, **QUIET) as cluster:
         await fill(cluster)
         cluster.network.cut.add(frozenset((A, D)))
         await cluster.settle(25)
@@ -149,7 +151,7 @@ async def test_only_one_silent_node_at_a_time_is_marked_gone_and_it_may_return()
 
 @simulated
 async def test_a_node_is_not_marked_gone_if_its_replicas_have_nowhere_to_go():
-    async with Cluster(replace_after_s=5, **QUIET) as cluster:
+    async with InProcessCluster(replace_after_s=5, **QUIET) as cluster:
         await fill(cluster)
         await cluster[C].crash()
         await cluster.settle(20)
@@ -158,7 +160,7 @@ async def test_a_node_is_not_marked_gone_if_its_replicas_have_nowhere_to_go():
 
 @simulated
 async def test_a_new_address_and_key_override_members_also_on_a_node_that_was_down():
-    async with Cluster(**QUIET) as cluster:
+    async with InProcessCluster(**QUIET) as cluster:
         await fill(cluster)
         await cluster[C].crash()
         await cluster[A].service.nodes.update(BY, B, NodeUpdate(url="http://127.0.0.1:3009", public_key=KEY))
@@ -170,7 +172,7 @@ async def test_a_new_address_and_key_override_members_also_on_a_node_that_was_do
 
 @simulated
 async def test_a_node_publishes_the_keys_in_its_own_settings():
-    async with Cluster(**QUIET) as cluster:
+    async with InProcessCluster(**QUIET) as cluster:
         await fill(cluster)
         await cluster[C].crash()
         *others, own = cluster.members

@@ -16,7 +16,8 @@ from node.protocol.model.names import RepositoryName
 from node.protocol.model.quorum import VoterSet
 from node.protocol.model.register import Register
 from tests.support.in_process.insides import registry
-from tests.support.in_process.runtime import NAME, A, B, Cluster, oid, simulated, until
+from tests.support.in_process.runtime import NAME, A, B, InProcessCluster, oid, simulated
+from tests.support.waiting import until
 
 COMMITTED = OutcomeKind.COMMITTED
 OTHER = RepositoryName("zoe", "other")
@@ -27,7 +28,7 @@ WRONG = Request(TxnId("wrong"), "nobody", B, 1)
 @simulated
 async def test_an_abandoned_attempt_stops_restoring_before_the_next_one_begins() -> None:
     """Otherwise a slow rescue from the first attempt would drop rows that the second attempt has restored and counted."""
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await cluster.create(A)
         await cluster.create(A, OTHER)
         assert (await cluster.push(A, 1)).kind is COMMITTED
@@ -65,7 +66,7 @@ async def test_an_abandoned_attempt_stops_restoring_before_the_next_one_begins()
 @simulated
 async def test_a_rescued_copy_includes_pushes_that_only_the_journal_had() -> None:
     """Packs that exist only in the journal must be written to the repository before it is rescued."""
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await cluster.create(A)
         await cluster.settle(2)
         box = cluster[B]
@@ -88,7 +89,7 @@ async def test_a_rescued_copy_includes_pushes_that_only_the_journal_had() -> Non
 @simulated
 async def test_an_operator_override_rewrites_the_rejoin_mark_after_cancelling_the_attempt() -> None:
     """The cancelled attempt may still clear the mark. After a crash, the node would then wrongly start as a member."""
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await cluster.create(A)
         await cluster.settle(2)
         box, told = cluster[B], list[str]()
@@ -115,7 +116,7 @@ async def test_an_operator_override_rewrites_the_rejoin_mark_after_cancelling_th
 
 @simulated
 async def test_the_rejoin_continues_if_an_override_cannot_write_the_mark() -> None:
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await cluster.create(A)
         await cluster.settle(2)
         box, runtime = cluster[B], cluster[B].runtime
@@ -133,7 +134,7 @@ async def test_the_rejoin_continues_if_an_override_cannot_write_the_mark() -> No
 @simulated
 async def test_an_operator_override_is_refused_until_the_node_is_ready_to_restore() -> None:
     """Otherwise the node would restore data into a damaged journal that is still being rebuilt."""
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await cluster.create(A)
         await cluster.settle(2)
         runtime, journal, done = cluster[B].runtime, cluster[B].journal, asyncio.Event()
@@ -157,7 +158,7 @@ async def test_an_operator_override_is_refused_until_the_node_is_ready_to_restor
 @simulated
 async def test_a_replica_that_was_read_before_a_rejoin_is_read_again_after_it() -> None:
     """A slow journal read may span a whole rejoin, and its stale result must be discarded."""
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await cluster.create(A)
         await cluster.settle(2)
         box = cluster[B]

@@ -10,20 +10,20 @@ from node.access.records import REGISTER
 from node.catalog.node_edits import NodeChangeRefused
 from node.catalog.recovery_edits import may_succeed, successor_id
 from node.ports.errors import RepositoryAbsent
-from node.ports.recovery import RecoveryRefused
 from node.protocol.consensus.set_aside import Cause, SetAside
 from node.recovery import successor, survey
-from tests.support.in_process.insides import context, registry
+from node.recovery.reports import RecoveryRefused
+from tests.support.in_process.insides import registry
 from tests.support.in_process.moves import node_ids
-from tests.support.in_process.names import OPERATOR, Client, committed, parse
-from tests.support.in_process.runtime import A, B, C, Cluster, simulated
+from tests.support.in_process.names import Client, committed, parse
+from tests.support.in_process.runtime import OPERATOR, A, B, C, InProcessCluster, simulated
 from tests.unit.membership.test_rejoin_by_repository import FIVE, D, E, created_on, lose_disk, restored
 
 
 @asynccontextmanager
 async def stored_on_abc(nodes=FIVE):
     """A cluster, a client at C, and the ID of a repository with one push."""
-    async with Cluster(nodes, replicas=3, trash_days=7) as cluster:
+    async with InProcessCluster(nodes, replicas=3, trash_days=7) as cluster:
         key = (await created_on(cluster, A, B, C)).key
         await cluster.settle(30 if len(nodes) > len(FIVE) else 1)
         yield cluster, Client(cluster, C), key
@@ -221,19 +221,19 @@ async def test_more_packs_than_one_request_holds_are_recovered():
 
 @simulated
 async def test_a_repository_with_lost_history_starts_a_new_one_once_it_is_archived():
-    async with Cluster(FIVE, replicas=3, access="tokens") as cluster:
+    async with InProcessCluster(FIVE, replicas=3, access="tokens") as cluster:
         client, key = Client(cluster), "alice/project"
         committed(await client.create(key))
-        node = context(cluster[A].runtime).catalog.wanted(key)[0]
+        node = cluster[A].runtime.cluster.catalog.wanted(key)[0]
         client = Client(cluster, node)
         committed(await client.push(key, 1))
         with pytest.raises(RecoveryRefused, match="needs no recovery"):
             await recover(cluster, key, node)
-        context(cluster[node].runtime).transfers.unfilled[key] = None
+        cluster[node].runtime.activity.transfers.unfilled[key] = None
         with pytest.raises(RecoveryRefused, match=f"repo edit {key} --archived"):
             await recover(cluster, key, node)
-        committed(await client.service.edit_access(OPERATOR, {key: {"archived": True}}))
-        archived_at = context(cluster[node].runtime).catalog.version
+        committed(await client.service.edits.edit(OPERATOR, {key: {"archived": True}}))
+        archived_at = cluster[node].runtime.cluster.catalog.version
         report = await recover(cluster, key, node)
         assert (await cluster[node].replica(parse(key))).register.labeled >= archived_at
         assert (client.lists.id_of(key), await client.main(key)) == (report.new_id, 1)

@@ -9,7 +9,6 @@ import pytest
 from node.membership.restore import Restoring
 from node.ports.epochs import Origin
 from node.ports.errors import NotAMember, ReadUnavailable, StorageError
-from node.ports.service import Consistency
 from node.ports.transport import TaggedMessage
 from node.protocol.consensus.acceptor import CommitOp
 from node.protocol.consensus.outcome import OutcomeKind
@@ -30,30 +29,32 @@ from node.protocol.model.change import Change, ChangeKind, Request
 from node.protocol.model.ids import Ballot, NodeId, TxnId
 from node.protocol.model.quorum import VoterSet
 from node.protocol.recovery.epochs import MemberState
+from node.service.read.reads import Consistency
 from tests.support.fakes.journal import MemoryJournal
 from tests.support.in_process.insides import peers, registry
-from tests.support.in_process.runtime import NAME, A, B, C, Cluster, simulated, until
+from tests.support.in_process.runtime import NAME, A, B, C, InProcessCluster, simulated
+from tests.support.waiting import until
 
 COMMITTED, ABORTED = OutcomeKind.COMMITTED, OutcomeKind.ABORTED
 
 
-def standing(cluster: Cluster, node: NodeId) -> str:
+def standing(cluster: InProcessCluster, node: NodeId) -> str:
     return cluster[node].runtime.membership.view().standing
 
 
-async def pushed(cluster: Cluster, count: int, node: NodeId = A, first: int = 1) -> None:
+async def pushed(cluster: InProcessCluster, count: int, node: NodeId = A, first: int = 1) -> None:
     for number in range(first, first + count):
         assert (await cluster.push(node, number, number - 1, content=b"%d" % number)).kind is COMMITTED
 
 
 @simulated
 async def test_a_cluster_is_founded_when_all_its_nodes_are_there() -> None:
-    cluster = Cluster()
+    cluster = InProcessCluster()
     await cluster[A].start()
     await cluster[B].start()
     await cluster.settle(5)
     assert standing(cluster, A) == standing(cluster, B) == "new"
-    assert "node-3" in cluster[A].service.state().waits_for
+    assert "node-3" in cluster[A].service.status.state().waits_for
     refused = await cluster.create(A)
     assert refused.kind is ABORTED
     assert "not founded" in refused.reason
@@ -68,7 +69,7 @@ async def test_a_cluster_is_founded_when_all_its_nodes_are_there() -> None:
 
 @simulated
 async def test_a_wiped_node_learns_everything_again_and_votes() -> None:
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await cluster.create(A)
         await pushed(cluster, 5)
         await cluster.settle(2)
@@ -89,7 +90,7 @@ async def test_a_wiped_node_learns_everything_again_and_votes() -> None:
 @simulated
 async def test_files_deleted_during_a_rejoin_are_fetched_again_immediately(monkeypatch: pytest.MonkeyPatch) -> None:
     """``rm -rf`` deletes the journal first, and reaches the repository after it has been restored (R4.4)."""
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await cluster.create(A)
         await pushed(cluster, 3)
         await cluster.settle(2)
@@ -112,7 +113,7 @@ async def test_files_deleted_during_a_rejoin_are_fetched_again_immediately(monke
 
 @simulated
 async def test_while_it_rejoins_a_node_answers_nothing() -> None:
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await cluster.create(A)
         await pushed(cluster, 1)
         await cluster[B].crash()
@@ -121,13 +122,13 @@ async def test_while_it_rejoins_a_node_answers_nothing() -> None:
         await cluster[B].start()
         await cluster.settle(3)
         assert standing(cluster, B) == "rejoining"
-        state = cluster[B].service.state()
+        state = cluster[B].service.status.state()
         assert not state.ready
         assert "no answer from node-3" in state.problem
         with pytest.raises(NotAMember):
             await cluster.read(B)
         with pytest.raises(NotAMember):
-            await cluster[B].service.repositories("", 10)
+            await cluster[B].service.directory.repositories("", 10)
         refused = await cluster.push(A, 2, 1)
         assert refused.kind is ABORTED
         sent = {type(message).__name__ for sender, _, message in cluster.network.log if sender == B}
@@ -142,7 +143,7 @@ async def test_while_it_rejoins_a_node_answers_nothing() -> None:
 @simulated
 async def test_no_push_replaces_an_acknowledged_one_with_one_holder_down_and_one_wiped() -> None:
     """node-1 and node-2 acknowledge a push that node-3 misses. Then node-1 goes down, and node-2 returns with an empty disk."""
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await cluster.create(A)
         cluster.network.rule = lambda sender, to, message: None if C in (sender, to) and _protocol(message) else 0.001
         assert (await cluster.push(A, 1)).kind is COMMITTED
@@ -168,7 +169,7 @@ def _protocol(message: object) -> bool:
 
 @simulated
 async def test_an_old_copy_of_a_disk_is_noticed_by_what_peers_have_seen() -> None:
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await cluster.create(A)
         await pushed(cluster, 2)
         await cluster.settle(2)
@@ -192,7 +193,7 @@ async def test_a_disk_rolled_back_past_its_last_prepare_is_detected_without_a_he
     """B may count A's vote and its own, answer its client and crash before any heartbeat reflects its vote. If the rollback
     went undetected, two changes could be decided for one version.
     """
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await cluster.create(A)
         await pushed(cluster, 2)
         await cluster.settle(2)
@@ -216,7 +217,7 @@ async def test_a_disk_rolled_back_past_its_last_prepare_is_detected_without_a_he
 D, E = NodeId("node-4"), NodeId("node-5")
 
 
-async def _pushed_to_b_c_e_whereupon_b_is_set_back_and_c_wiped(cluster: Cluster) -> None:
+async def _pushed_to_b_c_e_whereupon_b_is_set_back_and_c_wiped(cluster: InProcessCluster) -> None:
     """node-1 and node-4 have seen node-2's later epoch, but node-2 gets no heartbeats that would fence it. node-5 is down."""
     await cluster.create(A)
     await pushed(cluster, 1)
@@ -242,7 +243,7 @@ async def _pushed_to_b_c_e_whereupon_b_is_set_back_and_c_wiped(cluster: Cluster)
 @simulated
 async def test_a_wiped_node_does_not_restore_from_an_undetected_rolled_back_disk() -> None:
     """Only nodes 2, 3 and 5 had the push. Nodes 1 and 4 refuse node-2, but node-3 has forgotten the epochs it had seen."""
-    async with Cluster((A, B, C, D, E)) as cluster:
+    async with InProcessCluster((A, B, C, D, E)) as cluster:
         await _pushed_to_b_c_e_whereupon_b_is_set_back_and_c_wiped(cluster)
         await cluster.settle(10)
         assert (await cluster.push(A, 99, 1)).kind is not COMMITTED
@@ -258,7 +259,7 @@ async def test_a_wiped_node_does_not_restore_from_an_undetected_rolled_back_disk
 
 @simulated
 async def test_a_rejoined_node_and_its_disk_know_what_the_sources_had_seen_of_others() -> None:
-    async with Cluster((A, B, C, D, E)) as cluster:
+    async with InProcessCluster((A, B, C, D, E)) as cluster:
         await _pushed_to_b_c_e_whereupon_b_is_set_back_and_c_wiped(cluster)
         await cluster[B].crash()  # stays down while node-3 rejoins
         await cluster[E].start()
@@ -271,7 +272,7 @@ async def test_a_rejoined_node_and_its_disk_know_what_the_sources_had_seen_of_ot
 
 @simulated
 async def test_a_source_reports_its_own_epoch_and_those_of_all_peers_but_the_requester() -> None:
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await cluster.create(A)
         await cluster.settle(2)
         serving, epochs = cluster[A].runtime.serving, cluster[A].journal.epochs
@@ -289,7 +290,7 @@ async def test_a_source_reports_its_own_epoch_and_those_of_all_peers_but_the_req
 
 @simulated
 async def test_a_request_from_a_rolled_back_disk_changes_nothing() -> None:
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await cluster.create(A)
         await pushed(cluster, 2)
         await cluster.settle(2)
@@ -308,7 +309,7 @@ async def test_a_request_from_a_rolled_back_disk_changes_nothing() -> None:
 
 @simulated
 async def test_an_old_copy_is_detected_even_after_all_nodes_restart() -> None:
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await cluster.create(A)
         await pushed(cluster, 2)
         await cluster.settle(2)
@@ -329,12 +330,12 @@ async def test_an_old_copy_is_detected_even_after_all_nodes_restart() -> None:
 
 @simulated
 async def test_of_two_processes_with_one_identity_exactly_one_survives() -> None:
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await cluster.create(A)
         await pushed(cluster, 3)
         await cluster.settle(2)
         await cluster[B].crash()
-        clone = Cluster((A, B, C))
+        clone = InProcessCluster((A, B, C))
         clone.network, clone.signers, clone.members = cluster.network, cluster.signers, cluster.members
         clone.epochs = 100
         clone[B].journal, clone[B].store = cluster[B].copy_disk()
@@ -346,14 +347,14 @@ async def test_of_two_processes_with_one_identity_exactly_one_survives() -> None
         ends = sorted((standing(cluster, B), standing(clone, B)))
         assert ends == ["member", "stopped"], ends
         stopped = cluster if standing(cluster, B) == "stopped" else clone
-        assert "another process uses the identity node-2" in stopped[B].service.state().problem
+        assert "another process uses the identity node-2" in stopped[B].service.status.state().problem
         assert (await cluster.push(A, 4, 3)).kind is COMMITTED
         await clone[B].runtime.stop()
 
 
 @simulated
 async def test_an_interrupted_rejoin_begins_anew_with_a_higher_incarnation() -> None:
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await cluster.create(A)
         await pushed(cluster, 3)
         await cluster.settle(2)
@@ -376,7 +377,7 @@ async def test_an_interrupted_rejoin_begins_anew_with_a_higher_incarnation() -> 
 
 @simulated
 async def test_with_a_majority_wiped_nothing_is_written_until_an_operator_decides() -> None:
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await cluster.create(A)
         await pushed(cluster, 3)
         await cluster.settle(2)
@@ -399,12 +400,12 @@ async def test_with_a_majority_wiped_nothing_is_written_until_an_operator_decide
 
 @simulated
 async def test_a_journal_with_damaged_records_is_restored_while_the_node_runs() -> None:
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await cluster.create(A)
         await pushed(cluster, 3)
         await cluster.settle(2)
         cluster[B].runtime.rejoin("its journal is damaged")
-        assert cluster[B].service.state().standing == "rejoining"
+        assert cluster[B].service.status.state().standing == "rejoining"
         await until(lambda: standing(cluster, B) == "member", 20.0)
         await cluster.settle(3)
         assert len(await cluster.positions()) == 1
@@ -417,7 +418,7 @@ def test_a_bug_in_any_step_restarts_the_rejoin(broken: str, monkeypatch: pytest.
 
     @simulated
     async def rejoins() -> None:
-        async with Cluster() as cluster:
+        async with InProcessCluster() as cluster:
             await cluster.create(A)
             runtime, left = cluster[B].runtime, [2]
 
@@ -448,7 +449,7 @@ def test_a_source_with_a_set_aside_replica_does_not_block_a_rejoin(ahead: bool) 
 
     @simulated
     async def rejoins() -> None:
-        async with Cluster() as cluster:
+        async with InProcessCluster() as cluster:
             await cluster.create(A)
             await pushed(cluster, 1)
             await cluster.settle(2)
@@ -475,7 +476,7 @@ def test_a_source_with_a_set_aside_replica_does_not_block_a_rejoin(ahead: bool) 
 @simulated
 async def test_a_change_accepted_by_a_set_aside_source_is_still_restored() -> None:
     """A push that node-1 and node-2 accepted may be decided, whatever is wrong with node-1's history."""
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await cluster.create(A)
         await pushed(cluster, 1)
         await cluster.settle(2)
@@ -495,7 +496,7 @@ async def test_a_change_accepted_by_a_set_aside_source_is_still_restored() -> No
 
 @simulated
 async def test_a_node_that_is_not_a_member_refuses_enrolment() -> None:
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         cluster[B].runtime.rejoin("its journal is damaged")
         with pytest.raises(NotAMember):
             await cluster[B].runtime.serving.on_question(C, Enrol(2, "life"))
@@ -506,7 +507,7 @@ async def test_a_node_rejoins_after_a_duplicate_took_an_incarnation_and_stopped(
     """A second process enrolls with node-2's identity and an empty disk, and stops before it has restored anything. From then
     on, node-1 and node-3 ignore the answers of the healthy node-2.
     """
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await cluster.create(A)
         await pushed(cluster, 2)
         await cluster.settle(2)
@@ -523,7 +524,7 @@ async def test_a_node_rejoins_after_a_duplicate_took_an_incarnation_and_stopped(
 @simulated
 async def test_a_push_that_is_queued_when_a_rejoin_begins_is_answered() -> None:
     """Its replica is closed by then, so no state machine would answer it or release its slot."""
-    async with Cluster(writes_max=1, repository_writes_max=1) as cluster:
+    async with InProcessCluster(writes_max=1, repository_writes_max=1) as cluster:
         await cluster.create(A)
         await pushed(cluster, 1)
         cluster.network.rule = lambda sender, to, message: None if _protocol(message) else 0.001
@@ -545,7 +546,7 @@ async def test_a_push_that_is_queued_when_a_rejoin_begins_is_answered() -> None:
 @simulated
 async def test_two_concurrent_operator_overrides_start_one_attempt() -> None:
     """With two attempts, the slower one would continue after the node is a member, and supersede its incarnation."""
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         for node in (B, C):
             await cluster[node].crash()
             cluster[node].wipe()
@@ -562,7 +563,7 @@ async def test_two_concurrent_operator_overrides_start_one_attempt() -> None:
 @simulated
 async def test_a_node_fenced_twice_reports_a_duplicate_as_only_one_possible_cause() -> None:
     """A second incarnation is granted after the rejoin, but no other process uses the node's identity any more."""
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await cluster.create(A)
         await cluster.settle(2)
         for _ in range(2):
@@ -571,7 +572,7 @@ async def test_a_node_fenced_twice_reports_a_duplicate_as_only_one_possible_caus
                 await cluster[node].runtime.serving.on_question(B, Enrol(newer, f"a double that asked for {newer}"))
             await cluster.settle(30)
         assert standing(cluster, B) == "stopped"
-        problem = cluster[B].service.state().problem
+        problem = cluster[B].service.status.state().problem
         assert "it has rejoined once since its start" in problem
         assert "or this disk was rolled back again, or an operator accepted a loss" in problem
         await cluster[B].crash()
@@ -581,7 +582,7 @@ async def test_a_node_fenced_twice_reports_a_duplicate_as_only_one_possible_caus
 
 @simulated
 async def test_a_rejoin_with_accepted_loss_completes_even_if_objects_are_missing() -> None:
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await cluster.create()
         assert (await cluster.push(A, 1, content=b"L" * 200_000)).kind is COMMITTED
         await cluster.settle(5)
@@ -603,7 +604,7 @@ async def test_a_rejoin_with_accepted_loss_completes_even_if_objects_are_missing
 @simulated
 async def test_a_node_that_lost_only_its_journal_fetches_nothing_that_its_disk_holds() -> None:
     """Reapplying the last deletion would remove the recreated repository and force a full download."""
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await cluster.create()
         await cluster.delete(A)
         await cluster.create()
@@ -625,7 +626,7 @@ async def test_a_node_that_lost_only_its_journal_fetches_nothing_that_its_disk_h
 
 @simulated
 async def test_a_node_whose_journal_is_gone_answers_nothing_more_and_says_so() -> None:
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await cluster.create(A)
         await pushed(cluster, 1)
         runtime, journal = cluster[B].runtime, cluster[B].journal
@@ -635,11 +636,11 @@ async def test_a_node_whose_journal_is_gone_answers_nothing_more_and_says_so() -
         async with asyncio.timeout(1.0):
             await runtime.journal_abandoned.wait()
         runtime.membership.wants = "a disk"
-        state = cluster[B].service.state()
+        state = cluster[B].service.status.state()
         assert (state.standing, state.ready, state.write_ready) == ("rejoining", False, False)
         assert state.problem == "this node is rejoining: it was removed; it waits for a disk"
         await cluster.settle(1)
-        (seen,) = [peer for peer in cluster[A].service.state().peers if peer.node == B]
+        (seen,) = [peer for peer in cluster[A].service.status.state().peers if peer.node == B]
         assert seen.state == "suspected"
         assert (await cluster.push(A, 2, 1)).kind is COMMITTED
         journal.failure = None  # so that the journal can be closed
@@ -648,7 +649,7 @@ async def test_a_node_whose_journal_is_gone_answers_nothing_more_and_says_so() -
 @simulated
 async def test_a_node_that_has_stopped_for_good_does_not_begin_anew_without_its_journal() -> None:
     """The operator may have kept its duplicate and removed this node's data directory on purpose."""
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         runtime, journal = cluster[B].runtime, cluster[B].journal
         runtime.membership._rejoined = True
         runtime.membership._on_outdated(A, "another process has its identity")

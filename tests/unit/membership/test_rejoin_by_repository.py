@@ -9,7 +9,8 @@ from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.messages import AcceptorRecords, Ping
 from node.protocol.model.ids import NodeId
 from node.protocol.model.names import RepositoryName
-from tests.support.in_process.runtime import MAIN, NAME, A, B, C, Cluster, number, simulated, until
+from tests.support.in_process.runtime import MAIN, NAME, A, B, C, InProcessCluster, number, simulated
+from tests.support.waiting import until
 
 D, E = NodeId("node-4"), NodeId("node-5")
 FIVE = (A, B, C, D, E)
@@ -46,7 +47,7 @@ async def main_on(box, name):
 
 @simulated
 async def test_a_dead_peer_delays_only_the_repositories_that_it_shares():
-    async with Cluster(FIVE, replicas=3) as cluster:
+    async with InProcessCluster(FIVE, replicas=3) as cluster:
         shared, own, foreign = [await created_on(cluster, *each) for each in ((A, B, C), (C, D, E), (A, D, E))]
         await cluster[B].crash()
         assert (await cluster.push(A, 2, 1, content=b"2", name=shared)).kind is COMMITTED  # only A and C have it
@@ -63,7 +64,7 @@ async def test_a_dead_peer_delays_only_the_repositories_that_it_shares():
         assert (await cluster.push(B, 3, 1, name=shared)).kind is not COMMITTED
         with pytest.raises(NotAMember):
             await cluster[C].replica(shared)
-        state = cluster[C].service.state()
+        state = cluster[C].service.status.state()
         assert (state.ready, state.unrestored) == (True, 1)
         assert not cluster[C].runtime.status.passes_probe("read")
         assert not state.history_whole
@@ -77,12 +78,12 @@ async def test_a_dead_peer_delays_only_the_repositories_that_it_shares():
         assert number((await cluster.read(C, shared)).refs[MAIN].oid) == 2
         cluster.network.cut = set()
         await cluster[A].start()
-        await until(lambda: cluster[C].service.state().history_whole, every_s=0.1)
+        await until(lambda: cluster[C].service.status.state().history_whole, every_s=0.1)
 
 
 @simulated
 async def test_two_lost_voters_do_not_restore_each_other_unless_an_operator_accepts_the_loss():
-    async with Cluster(FIVE, replicas=3) as cluster:
+    async with InProcessCluster(FIVE, replicas=3) as cluster:
         name = await created_on(cluster, A, B, C)
         await cluster[C].crash()
         await lose_disk(cluster[B])
@@ -99,7 +100,7 @@ async def test_two_lost_voters_do_not_restore_each_other_unless_an_operator_acce
 
 @simulated
 async def test_a_requested_repository_is_restored_first():
-    async with Cluster(replicas=3) as cluster:
+    async with InProcessCluster(replicas=3) as cluster:
         other = await created_on(cluster, A, B, C)
         await cluster.create(A)
         await cluster.push(A, 1, content=b"1")
@@ -114,7 +115,7 @@ async def test_a_requested_repository_is_restored_first():
 @pytest.mark.parametrize("old_copy", [False, True])
 @simulated
 async def test_a_replaced_first_voter_learns_again_that_it_was_replaced(old_copy):
-    async with Cluster((A, B, C, D), replicas=3) as cluster:
+    async with InProcessCluster((A, B, C, D), replicas=3) as cluster:
         name = await created_on(cluster, A, B, C)
         await cluster.settle(2)
         await cluster[C].crash()
@@ -134,7 +135,7 @@ async def test_an_added_node_has_nothing_to_restore_until_it_loses_its_disk():
         questions = (each for _, _, each in cluster.network.log if isinstance(each, AcceptorRecords))
         return any(name.key in (each.repositories or ()) for each in questions)
 
-    async with Cluster((A,), replicas=3) as cluster:
+    async with InProcessCluster((A,), replicas=3) as cluster:
         name = await created_on(cluster, A)
         await cluster.add_node()
         await cluster.add_node()
@@ -152,7 +153,7 @@ def is_question_of_new_node(message):
 
 @simulated
 async def test_a_founder_that_hears_the_others_late_becomes_a_member_without_rejoining():
-    cluster = Cluster(replicas=3)
+    cluster = InProcessCluster(replicas=3)
     cluster.network.rule = lambda _, to, message: None if to == C and not is_question_of_new_node(message) else 0.001
     async with cluster:
         await cluster.settle(3)

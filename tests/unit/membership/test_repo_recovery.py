@@ -5,14 +5,14 @@ import asyncio
 import pytest
 
 from node.access.rules import Credential
-from node.ports.recovery import RecoveryRefused
-from tests.support.in_process.runtime import MAIN, A, B, C, Cluster, number, simulated
+from node.recovery.reports import RecoveryRefused
+from tests.support.in_process.runtime import MAIN, A, B, C, InProcessCluster, number, simulated
 from tests.unit.membership.test_rejoin_by_repository import COMMITTED, FIVE, D, E, created_on
 
 
 @simulated
 async def test_the_last_copy_takes_over_the_name_once_it_has_three_voters():
-    async with Cluster(FIVE, replicas=3) as cluster:
+    async with InProcessCluster(FIVE, replicas=3) as cluster:
         name = await created_on(cluster, A, B, C)
 
         def recover(node=C, accept_loss=True):

@@ -5,7 +5,8 @@ from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.messages import Ping, Pong, Prepare, Promise
 from node.protocol.model.ids import NodeId
 from node.protocol.unset import UNSET
-from tests.support.in_process.runtime import A, B, C, Cluster, simulated, until
+from tests.support.in_process.runtime import A, B, C, InProcessCluster, simulated
+from tests.support.waiting import until
 
 D, E = NodeId("node-4"), NodeId("node-5")
 
@@ -31,7 +32,7 @@ async def forget_a_vote(cluster, unaware):
 async def test_a_starting_node_asks_through_others_what_an_unreachable_peer_has_seen(monkeypatch):
     tell = Membership.seen_of_others
     monkeypatch.setattr(Membership, "seen_of_others", lambda self, ping: tell(self, ping) if ping.about else UNSET)
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await forget_a_vote(cluster, [A])
         await cluster[A].start()
         await cluster[B].start()
@@ -40,7 +41,7 @@ async def test_a_starting_node_asks_through_others_what_an_unreachable_peer_has_
 
 @simulated
 async def test_heartbeats_pass_on_what_a_peer_has_seen_of_a_node_that_it_cannot_reach():
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await forget_a_vote(cluster, [A])
         await cluster[B].start()
         assert cluster[B].runtime.membership.view().standing == "member"
@@ -52,7 +53,7 @@ async def test_heartbeats_pass_on_what_a_peer_has_seen_of_a_node_that_it_cannot_
 async def test_a_promise_voids_an_earlier_one_from_a_rolled_back_disk(monkeypatch):
     """B, C and E have acknowledged a push. D has missed it, but has seen B's later epoch. A, B and D must not replace it."""
     monkeypatch.setattr(Membership, "seen_of_others", lambda *_: UNSET)
-    async with Cluster((A, B, C, D, E)) as cluster:
+    async with InProcessCluster((A, B, C, D, E)) as cluster:
         network = cluster.network
         network.cut |= {frozenset((D, C)), frozenset((D, E))}
         network.rule = lambda sender, to, message: (

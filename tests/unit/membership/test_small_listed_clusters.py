@@ -5,9 +5,9 @@ import pytest
 from node.access.records import REGISTER
 from node.ports.errors import ReadUnavailable
 from node.protocol.consensus.outcome import OutcomeKind
-from tests.support.in_process.insides import context
 from tests.support.in_process.names import Client, committed
-from tests.support.in_process.runtime import A, B, C, Cluster, simulated, until
+from tests.support.in_process.runtime import A, B, C, InProcessCluster, simulated
+from tests.support.waiting import until
 
 NEW = {"replicas": 3, "trash_days": 7}
 
@@ -27,7 +27,7 @@ async def continue_from_a(cluster):
 
 @simulated
 async def test_a_node_whose_list_has_diverged_uses_the_cluster_s_list_after_rejoining():
-    async with Cluster(**NEW) as cluster:
+    async with InProcessCluster(**NEW) as cluster:
         committed(await Client(cluster).create("acme/kept"))
         await cluster[A].crash()
         committed(await Client(cluster, C).create("acme/lost"))
@@ -38,12 +38,12 @@ async def test_a_node_whose_list_has_diverged_uses_the_cluster_s_list_after_rejo
         await until(lambda: cluster[C].journal.identity.incarnation > 1, 120, 0.5)
         await cluster.settle(10)
         committed(await Client(cluster, C).push("acme/later", 1))
-        assert context(cluster[C].runtime).catalog.ids("", 10) == ["acme/kept", "acme/later"]
+        assert cluster[C].runtime.cluster.catalog.ids("", 10) == ["acme/kept", "acme/later"]
 
 
 @simulated
 async def test_a_disk_that_returns_with_a_longer_list_does_not_set_the_majority_aside():
-    async with Cluster(**NEW) as cluster:
+    async with InProcessCluster(**NEW) as cluster:
         committed(await Client(cluster).create("acme/kept"))
         await cluster[A].crash()
         for n in range(4):
@@ -53,7 +53,7 @@ async def test_a_disk_that_returns_with_a_longer_list_does_not_set_the_majority_
         committed(await Client(cluster).create("acme/later"))
         await cluster[C].start()
         await cluster.settle(40)
-        assert "a peer's change is based on" in cluster[A].service.state().problem
+        assert "a peer's change is based on" in cluster[A].service.status.state().problem
         await cluster[C].crash()
         cluster[C].wipe()
         await cluster[C].start()
@@ -65,7 +65,7 @@ async def test_a_disk_that_returns_with_a_longer_list_does_not_set_the_majority_
 
 @simulated
 async def test_a_label_whose_version_of_the_list_was_lost_does_not_block_pushes():
-    async with Cluster(**NEW) as cluster:
+    async with InProcessCluster(**NEW) as cluster:
         committed(await Client(cluster).create("acme/web"))
         await cluster.settle(2)
         cluster.network.rule = lambda sender, to, message: (
@@ -77,13 +77,13 @@ async def test_a_label_whose_version_of_the_list_was_lost_does_not_block_pushes(
         await continue_from_a(cluster)
         register = (await cluster[A].replica(await Client(cluster).resolve("acme/web"))).register
         assert register.position == renamed.position
-        assert register.labeled > context(cluster[A].runtime).catalog.version
+        assert register.labeled > cluster[A].runtime.cluster.catalog.version
         committed(await Client(cluster).push("acme/web", 1))
 
 
 @simulated
 async def test_without_its_quorum_a_repository_is_neither_deleted_nor_renamed():
-    async with Cluster(quorum="all", **NEW) as cluster:
+    async with InProcessCluster(quorum="all", **NEW) as cluster:
         client = Client(cluster)
         committed(await client.create("acme/web"))
         await cluster[C].crash()
@@ -100,7 +100,7 @@ async def test_a_trash_that_is_configured_but_not_enabled_yet_is_not_bypassed(mo
         raise ReadUnavailable("not yet")
 
     monkeypatch.setattr("node.service.admin.lists.ListWriter._begin", stalled)
-    async with Cluster(**NEW) as cluster:
+    async with InProcessCluster(**NEW) as cluster:
         await cluster[C].crash()
         await cluster.settle(10)
         monkeypatch.undo()
@@ -114,7 +114,7 @@ async def test_a_trash_that_is_configured_but_not_enabled_yet_is_not_bypassed(mo
 @pytest.mark.parametrize("nodes", [(A,), (A, B)])
 @simulated
 async def test_an_operator_readmits_a_node_whose_peers_are_not_a_majority(nodes):
-    async with Cluster(nodes, **NEW) as cluster:
+    async with InProcessCluster(nodes, **NEW) as cluster:
         committed(await Client(cluster).create("acme/web"))
         cluster[A].runtime.membership.lose("a record is damaged")
         await cluster.settle(2)

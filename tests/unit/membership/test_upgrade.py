@@ -8,12 +8,12 @@ import pytest
 from api.app import create_app
 from node import __version__
 from node.command.cluster.upgrade import summarize
+from node.membership.upgrade import UpgradeRefused
 from node.ports.errors import DiskFull
-from node.ports.levels import UpgradeRefused
 from node.protocol.levels import FINAL, INITIAL, UNAWARE
 from tests.support.asgi import ask
 from tests.support.in_process.levels import at_level_1
-from tests.support.in_process.runtime import A, B, C, Cluster, simulated
+from tests.support.in_process.runtime import A, B, C, InProcessCluster, simulated
 
 
 def levels(cluster):
@@ -23,7 +23,7 @@ def levels(cluster):
 @pytest.mark.parametrize("nodes", [(A,), (A, B, C)])
 @simulated
 async def test_a_new_cluster_begins_at_the_highest_level(nodes):
-    async with Cluster(nodes) as cluster:
+    async with InProcessCluster(nodes) as cluster:
         assert levels(cluster) == {FINAL}
 
 

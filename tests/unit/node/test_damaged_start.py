@@ -16,7 +16,7 @@ from node.storage.journal.schema import FILE_NAME, FOLDER_NAME
 from tests.longruns.crash.scripts import all_scripts
 from tests.longruns.crash.subject import Subject
 from tests.longruns.crash.values import MAIN, NAME, A, packed
-from tests.support.in_process.insides import context, registry
+from tests.support.in_process.insides import registry
 from tests.support.values.git import git
 
 
@@ -51,7 +51,7 @@ async def test_a_repository_whose_row_is_damaged_is_not_removed_from_the_disk(tm
     node = subject(tmp_path, "second")
     await node.start()
     try:
-        await scan_folders(context(node.runtime), registry(node.runtime))
+        await scan_folders(node.runtime.env.config, node.runtime.storage, node.runtime.cluster.catalog, registry(node.runtime))
         assert folder.is_dir(), "what is on the disk may be all there is"
         assert git("-C", folder, "for-each-ref") == before
         assert any(found.part is DamagedPart.VALUE for found in node.journal.damages)
@@ -74,7 +74,7 @@ async def test_a_damaged_row_does_not_prevent_startup(tmp_path: Path, what: str,
     await node.start()
     try:
         assert folder.is_dir()
-        assert node.runtime.service.state().ready
+        assert node.runtime.service.status.state().ready
     finally:
         await node.stop()
 

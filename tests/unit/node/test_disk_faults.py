@@ -28,7 +28,7 @@ from node.storage.git.process import GitLimits
 from node.storage.git.store import DiskObjects
 from tests.support.fakes.fakes import FakePeers, Network
 from tests.support.fakes.journal import MemoryJournal
-from tests.support.in_process.runtime import A, B, C, Cluster, simulated
+from tests.support.in_process.runtime import A, B, C, InProcessCluster, simulated
 from tests.support.values.git import MAIN, NAME, change_of, created, git, history, moved, pack_of, pushed, receive
 
 COMMITTED, ABORTED = OutcomeKind.COMMITTED, OutcomeKind.ABORTED
@@ -39,14 +39,14 @@ COMMITTED, ABORTED = OutcomeKind.COMMITTED, OutcomeKind.ABORTED
 
 @simulated
 async def test_a_failed_fsync_of_what_was_applied_ends_this_nodes_votes_and_says_why() -> None:
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await cluster.create(A)
         await cluster.settle(3)
         cluster[B].store.failures["sync"] = DiskFailed("disk failure: Input/output error")
         assert (await cluster.push(A, 1, content=b"x")).kind is COMMITTED
         await cluster.settle(3)
         cluster[B].store.failures.clear()
-        state = cluster[B].service.state()
+        state = cluster[B].service.status.state()
         assert (state.ready, state.write_ready, state.failed) == (False, False, True)
         assert state.problem.startswith("disk failed: ")
         assert "could not be made durable: disk failure: Input/output error" in state.problem
@@ -62,7 +62,7 @@ async def test_a_failed_fsync_of_what_was_applied_ends_this_nodes_votes_and_says
 
 @simulated
 async def test_a_failed_node_votes_again_when_it_is_started_again_and_has_replayed() -> None:
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await cluster.create(A)
         await cluster.settle(3)
         cluster[B].store.failures["sync"] = DiskFailed("disk failure: Input/output error")
@@ -72,7 +72,7 @@ async def test_a_failed_node_votes_again_when_it_is_started_again_and_has_replay
         await cluster[B].crash()
         await cluster[B].start()
         await cluster.settle(5)
-        assert cluster[B].service.state().write_ready
+        assert cluster[B].service.status.state().write_ready
         await cluster[B].journal.flush()
         assert not await cluster[B].journal.unsynced()
         assert (await cluster.push(B, 2, 1, content=b"y")).kind is COMMITTED
@@ -80,7 +80,7 @@ async def test_a_failed_node_votes_again_when_it_is_started_again_and_has_replay
 
 @simulated
 async def test_after_a_full_disk_everything_is_rewritten_before_the_sync_is_retried() -> None:
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await cluster.create(A)
         await cluster.settle(3)
         store = cluster[A].store
@@ -104,12 +104,12 @@ async def test_after_a_full_disk_everything_is_rewritten_before_the_sync_is_retr
         assert placed == ["pack x", "refs"]
         await cluster[A].journal.flush()
         assert not await cluster[A].journal.unsynced()
-        assert not cluster[A].service.state().failed
+        assert not cluster[A].service.status.state().failed
 
 
 @simulated
 async def test_a_bug_in_one_sync_does_not_stop_later_syncs() -> None:
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await cluster.create(A)
         await cluster.settle(3)
         cluster[A].store.failures["sync"] = KeyError("a fault of ours")
@@ -124,7 +124,7 @@ async def test_a_bug_in_one_sync_does_not_stop_later_syncs() -> None:
 
 @simulated
 async def test_a_full_disk_sets_no_replica_aside_however_long_it_lasts() -> None:
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await cluster.create(A)
         await cluster.settle(3)
         cluster[C].store.failures["apply"] = DiskFull("disk full")
@@ -140,7 +140,7 @@ async def test_a_full_disk_sets_no_replica_aside_however_long_it_lasts() -> None
 
 @simulated
 async def test_below_the_watermark_deletions_go_on_and_creations_do_not() -> None:
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await cluster.create(A)
         for box in cluster.boxes.values():
             box.store.free = 1024
@@ -149,8 +149,8 @@ async def test_below_the_watermark_deletions_go_on_and_creations_do_not() -> Non
         outcome = await cluster.create(A, RepositoryName("alice", "other"))
         assert (outcome.kind, outcome.sent) == (ABORTED, False)
         assert "disk full: 0 MiB are free, 256 MiB are needed (free_bytes_min)" in outcome.reason
-        assert not cluster[A].service.state().write_ready
-        assert cluster[A].service.state().ready
+        assert not cluster[A].service.status.state().write_ready
+        assert cluster[A].service.status.state().ready
         await cluster.delete(A)
 
 

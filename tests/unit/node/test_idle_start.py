@@ -16,7 +16,7 @@ from node.storage.git.locations import RESCUED
 from tests.longruns.crash.subject import Subject
 from tests.longruns.crash.values import A, config
 from tests.support.cluster.idle_repositories import Idlers, name_of
-from tests.support.in_process.runtime import until
+from tests.support.waiting import until
 
 
 async def idle(data_dir: Path, count: int) -> None:

@@ -9,7 +9,7 @@ from node.crypto.keys import Keyring, public_text
 from node.ports.transport import TaggedMessage
 from node.protocol.messages import Ping
 from node.protocol.model.ids import NodeId
-from tests.support.in_process.runtime import NAME, A, B, C, Cluster, simulated
+from tests.support.in_process.runtime import NAME, A, B, C, InProcessCluster, simulated
 from tests.support.values.broker import codec
 
 
@@ -26,7 +26,7 @@ def test_a_retired_key_is_valid_only_for_history() -> None:
 
 @simulated
 async def test_a_node_that_lost_its_disk_learns_what_a_retired_key_has_signed() -> None:
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await cluster.create(B)
         for number in range(5):
             await cluster.push(B, number + 1, number)

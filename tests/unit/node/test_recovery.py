@@ -18,7 +18,7 @@ from node.replica import registry as registry_module
 from tests.support.fakes.fakes import pack_of
 from tests.support.in_process.insides import loaded, peers, registry, rows
 from tests.support.in_process.messaging import reply_to
-from tests.support.in_process.runtime import NAME, A, B, C, Cluster, oid, simulated
+from tests.support.in_process.runtime import NAME, A, B, C, InProcessCluster, oid, simulated
 from tests.support.values.git import moved
 
 COMMITTED = OutcomeKind.COMMITTED
@@ -29,14 +29,14 @@ def named(number: int) -> RepositoryName:
     return RepositoryName("alice", f"r{number}")
 
 
-async def restart(cluster: Cluster, node: NodeId) -> None:
+async def restart(cluster: InProcessCluster, node: NodeId) -> None:
     await cluster[node].crash()
     await cluster[node].start()
 
 
 @simulated
 async def test_a_node_that_was_away_catches_up_without_any_command_while_pushes_go_on() -> None:
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         for number in range(5):
             await cluster.create(A, named(number))
         await cluster[C].crash()
@@ -58,12 +58,12 @@ async def test_a_node_that_was_away_catches_up_without_any_command_while_pushes_
         await cluster.settle(5)
         for number in range(5):
             assert len(await cluster.positions(named(number))) == 1
-        assert not cluster[C].service.state().problem
+        assert not cluster[C].service.status.state().problem
 
 
 @simulated
 async def test_a_node_away_over_a_deletion_and_a_new_creation_needs_no_packs_from_before() -> None:
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await cluster.create(A)
         await cluster.push(A, 1, content=b"small, seen by all")
         await cluster.settle(3)
@@ -86,7 +86,7 @@ async def test_a_node_away_over_a_deletion_and_a_new_creation_needs_no_packs_fro
 
 @simulated
 async def test_a_node_starts_after_crashing_while_catching_up_on_a_deleted_repository() -> None:
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await cluster.create(A)
         await cluster.settle(3)
         await cluster[C].crash()
@@ -119,7 +119,7 @@ async def test_a_node_starts_after_crashing_while_catching_up_on_a_deleted_repos
 
 @simulated
 async def test_catch_up_outlasts_holders_that_fail() -> None:
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await cluster.create(A)
         await cluster.settle(2)
         await cluster[C].crash()
@@ -135,7 +135,7 @@ async def test_catch_up_outlasts_holders_that_fail() -> None:
 
 @simulated
 async def test_catch_up_does_not_spin_when_the_journal_refuses_writes() -> None:
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await cluster.create(A)
         await cluster[C].crash()
         await cluster.settle(3)
@@ -153,7 +153,7 @@ async def test_catch_up_does_not_spin_when_the_journal_refuses_writes() -> None:
 @simulated
 async def test_a_returning_node_learns_a_change_whose_certificate_died_with_its_owner() -> None:
     """B only infers that it committed (V2). C learns it because B reports the position as committed."""
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await cluster.create(A)
         await cluster.settle(2)
         cluster.network.rule = lambda sender, to, message: None if isinstance(message, Commit) or to == C else 0.001
@@ -173,7 +173,7 @@ async def test_a_returning_node_learns_a_change_whose_certificate_died_with_its_
 
 @simulated
 async def test_every_acknowledged_push_survives_the_crash_of_all_nodes() -> None:
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await cluster.create(A)
         for number in range(1, 11):
             assert (await cluster.push((A, B, C)[number % 3], number, number - 1, content=b"%d" % number)).kind is COMMITTED
@@ -188,7 +188,7 @@ async def test_every_acknowledged_push_survives_the_crash_of_all_nodes() -> None
 
 @simulated
 async def test_replay_applies_an_unsynced_deletion_and_what_was_created_after_it() -> None:
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await cluster.create(A)
         await cluster.push(A, 1, content=b"old")
         for box in cluster.boxes.values():
@@ -211,7 +211,7 @@ async def test_replay_applies_an_unsynced_deletion_and_what_was_created_after_it
 
 @simulated
 async def test_a_failed_sync_is_tried_again_until_it_succeeds() -> None:
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await cluster.create(A)
         cluster[A].store.failures["sync"] = DiskRefused("not now")
         await cluster.push(A, 1, content=b"x")
@@ -226,7 +226,7 @@ async def test_a_failed_sync_is_tried_again_until_it_succeeds() -> None:
 @simulated
 async def test_idle_replicas_are_evicted_unless_they_are_in_doubt(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(registry_module, "REPLICAS_MAX", 3)
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         for number in range(6):
             await cluster.create(A, named(number))
         await cluster.settle(5)
@@ -252,7 +252,7 @@ async def test_idle_replicas_are_evicted_unless_they_are_in_doubt(monkeypatch: p
 @simulated
 async def test_an_unloadable_repository_does_not_keep_others_from_settling(monkeypatch: pytest.MonkeyPatch) -> None:
     """The first repository in doubt has a damaged row. The others must still be loaded and settled."""
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         for number in (0, 1):
             await cluster.create(A, named(number))
         await cluster.settle(3)
@@ -282,7 +282,7 @@ async def test_an_unloadable_repository_does_not_keep_others_from_settling(monke
 @simulated
 async def test_a_replica_is_not_evicted_during_a_read(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(registry_module, "REPLICAS_MAX", 2)
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await cluster.create(A)
         await cluster.settle(5)
         cluster.network.rule = lambda sender, to, message: 0.2
@@ -297,7 +297,7 @@ async def test_a_replica_is_not_evicted_during_a_read(monkeypatch: pytest.Monkey
 
 @simulated
 async def test_an_evicted_replica_has_no_timer_or_tasks() -> None:
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await cluster.create(A)
         await cluster.settle(5)
         replica = await cluster[A].replica()
@@ -312,7 +312,7 @@ async def test_an_evicted_replica_has_no_timer_or_tasks() -> None:
 
 @simulated
 async def test_a_set_aside_replica_is_never_evicted() -> None:
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await cluster.create(A)
         await cluster.settle(5)
         replica = await cluster[A].replica()
@@ -324,7 +324,7 @@ async def test_a_set_aside_replica_is_never_evicted() -> None:
 
 @simulated
 async def test_a_state_machine_that_raises_sets_its_replica_aside_and_answers_waiters() -> None:
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await cluster.create(A)
         await cluster.settle(2)
         replica = await cluster[B].replica()
@@ -338,12 +338,12 @@ async def test_a_state_machine_that_raises_sets_its_replica_aside_and_answers_wa
         replica.voter.handle = broken  # type: ignore[method-assign, assignment]
         assert (await cluster.push(A, 1, content=b"x")).kind is COMMITTED
         assert "internal error" in str(replica.aside)
-        assert "internal error" in cluster[B].service.state().problem
+        assert "internal error" in cluster[B].service.status.state().problem
 
 
 @simulated
 async def test_setting_a_replica_aside_answers_its_waiters_immediately() -> None:
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await cluster.create(A)
         await cluster.settle(2)
         cluster.network.rule = lambda sender, to, message: None if isinstance(message, Download) else 0.001
@@ -362,7 +362,7 @@ async def test_setting_a_replica_aside_answers_its_waiters_immediately() -> None
 
 @simulated
 async def test_following_peers_continues_after_an_error() -> None:
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await cluster.create(A)
         await cluster[C].crash()
         await cluster.push(A, 1, content=b"x")
@@ -381,20 +381,20 @@ async def test_following_peers_continues_after_an_error() -> None:
 
 @simulated
 async def test_a_peer_is_suspected_after_silence_and_trusted_after_its_first_reply() -> None:
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         cluster.network.cut = {frozenset((A, C))}
         await cluster.settle(2.5)
-        states = {peer.node: peer.state for peer in cluster[A].service.state().peers}
+        states = {peer.node: peer.state for peer in cluster[A].service.status.state().peers}
         assert states == {B: "alive", C: "suspected"}
         cluster.network.cut = set()
         await cluster.settle(2.5)
-        assert {peer.state for peer in cluster[A].service.state().peers} == {"alive"}
+        assert {peer.state for peer in cluster[A].service.status.state().peers} == {"alive"}
         assert cluster.network.sent[A, "Ping"] < 60
 
 
 @simulated
 async def test_stopping_closes_the_journal_whatever_fails_before() -> None:
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         runtime = cluster[A].release()
         closed: list[str] = []
         close = cluster[A].journal.close
@@ -417,7 +417,7 @@ async def test_stopping_closes_the_journal_whatever_fails_before() -> None:
 @simulated
 async def test_random_crashes_lose_no_acknowledged_push_and_apply_no_aborted_one(seed: int) -> None:
     chance = random.Random(seed)
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await cluster.create(A)
         committed: set[int] = set()
         aborted: set[int] = set()

@@ -16,7 +16,8 @@ from node.protocol.messages import Ping
 from node.protocol.model.ids import NodeId
 from tests.support.fakes.fakes import LoopClock
 from tests.support.in_process.insides import peers
-from tests.support.in_process.runtime import A, B, C, Cluster, simulated, until
+from tests.support.in_process.runtime import A, B, C, InProcessCluster, simulated
+from tests.support.waiting import until
 
 
 @pytest.fixture(autouse=True)
@@ -49,7 +50,7 @@ async def test_a_background_task_continues_and_its_traceback_is_logged_at_a_boun
 @simulated
 async def test_a_replica_that_is_broken_does_not_end_the_failure_detector() -> None:
     """A state machine that raises when it is notified of a suspected peer must not stop the node's heartbeats."""
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await cluster.create(A)
         await cluster.settle(2)
         replica = await cluster[A].replica()
@@ -65,15 +66,15 @@ async def test_a_replica_that_is_broken_does_not_end_the_failure_detector() -> N
         for _ in range(2):  # the first round sets the replica aside; the second finds it set aside
             await cluster[C].crash()
             await cluster.settle(5)
-            assert cluster[A].service.state().peers[1].state == "suspected"
+            assert cluster[A].service.status.state().peers[1].state == "suspected"
             await cluster[C].start()
             await cluster.settle(5)
-            assert cluster[A].service.state().peers[1].state == "alive"
+            assert cluster[A].service.status.state().peers[1].state == "alive"
 
 
 @simulated
 async def test_a_peer_is_suspected_for_as_long_as_a_bug_prevents_pinging_it() -> None:
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await cluster.settle(2)
         asking: Any = peers(cluster[A].runtime)
         ask = asking.request
@@ -85,14 +86,14 @@ async def test_a_peer_is_suspected_for_as_long_as_a_bug_prevents_pinging_it() ->
 
         asking.request = broken
         await cluster.settle(10)
-        state = cluster[A].service.state()
+        state = cluster[A].service.status.state()
         assert {peer.node: peer.state for peer in state.peers} == {B: "suspected", C: "alive"}
         assert "internal error in the heartbeats to node-2" in state.problem
         asking.request = ask
         await cluster.settle(3)
-        assert {peer.state for peer in cluster[A].service.state().peers} == {"alive"}
+        assert {peer.state for peer in cluster[A].service.status.state().peers} == {"alive"}
         await cluster.settle(SHOWN_S)
-        assert cluster[A].service.state().problem == ""
+        assert cluster[A].service.status.state().problem == ""
 
 
 @pytest.mark.parametrize("what", ["transport", "disk", "scrub", "seen"])
@@ -101,7 +102,7 @@ def test_every_background_task_of_a_node_survives_a_bug(what: str) -> None:
 
 
 async def _outlasts(what: str) -> None:
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await cluster[A].crash()
         box, rounds = cluster[A], 0
 
@@ -124,15 +125,15 @@ async def _outlasts(what: str) -> None:
             await cluster.settle(20)
             assert rounds > (10 if what == "disk" else 2)
             if what != "disk":  # /health reads the broken disk property itself
-                assert "internal error in the" in box.service.state().problem
+                assert "internal error in the" in box.service.status.state().problem
         await cluster.settle(70)
-        assert box.service.state().problem == ""
-        assert {peer.state for peer in box.service.state().peers} == {"alive"}
+        assert box.service.status.state().problem == ""
+        assert {peer.state for peer in box.service.status.state().peers} == {"alive"}
 
 
 @simulated
 async def test_a_rejoin_interrupted_by_a_bug_begins_again(monkeypatch: pytest.MonkeyPatch) -> None:
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await cluster.create(A)
         await cluster[B].crash()
         cluster[B].wipe()
@@ -144,8 +145,8 @@ async def test_a_rejoin_interrupted_by_a_bug_begins_again(monkeypatch: pytest.Mo
             patch.setattr("node.protocol.recovery.rejoin.Rejoin.handle", broken)
             await cluster[B].start()
             await cluster.settle(7)
-            assert "failed with an internal error" in cluster[B].service.state().problem
-        await until(lambda: cluster[B].service.state().standing == "member", 20.0)
+            assert "failed with an internal error" in cluster[B].service.status.state().problem
+        await until(lambda: cluster[B].service.status.state().standing == "member", 20.0)
 
 
 async def test_a_connection_to_the_broker_outlasts_a_fault(monkeypatch: pytest.MonkeyPatch) -> None:

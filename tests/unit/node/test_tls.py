@@ -11,7 +11,7 @@ import pytest
 
 from node.crypto import tls
 from node.crypto.tls import CertificateRefused, ServerCertificate
-from tests.support.in_process.runtime import A, Cluster, simulated
+from tests.support.in_process.runtime import A, InProcessCluster, simulated
 from tests.support.values.certificates import certify
 
 
@@ -19,8 +19,8 @@ from tests.support.values.certificates import certify
 @simulated
 async def test_health_warns_two_weeks_before_a_certificate_expires(tmp_path: Path, days: float, said: str) -> None:
     certificate, key = certify(tmp_path, timedelta(days=days))
-    async with Cluster(tls_certificate=certificate, tls_key=key) as cluster:
-        problem = cluster[A].service.state().problem
+    async with InProcessCluster(tls_certificate=certificate, tls_key=key) as cluster:
+        problem = cluster[A].service.status.state().problem
     assert (said in problem) if said else not problem
 
 

@@ -5,7 +5,7 @@ import inspect
 from collections.abc import Iterator
 from functools import partial
 
-from tests.support.in_process.runtime import A, Cluster, simulated
+from tests.support.in_process.runtime import A, InProcessCluster, simulated
 
 
 def room(module: str) -> str:
@@ -33,7 +33,7 @@ def kept(thing: object, seen: set[int]) -> Iterator[str]:
 
 @simulated
 async def test_packages_keep_only_the_known_functions_of_each_other() -> None:
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await cluster.create(A)
         await asyncio.sleep(1)
         assert sorted(kept(cluster[A].runtime, set())) == [
@@ -45,6 +45,5 @@ async def test_packages_keep_only_the_known_functions_of_each_other() -> None:
             "Nodes._save",  # an adapter
             "Peers.on_change",
             "Peers.on_pong",
-            "Transfers.clients_wait",  # moves slow down for the service's writes
             "Vouchers._show",  # an adapter
         ]

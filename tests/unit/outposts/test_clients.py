@@ -39,7 +39,7 @@ async def test_pushes_on_both_sides_of_a_partition_conflict_and_can_be_merged(tm
         assert TAKEN in await bob.push("main", "main:topic")
         assert "refs/home" not in (await bob.git("ls-remote")).out
         local = Terminal(w.site.url(w.leader()), w.tokens["ada"], tmp_path, capsys)
-        await w.until(lambda: w.cluster[w.leader()].service.outposts.of(WEB)[0].report.unsent == 2)
+        await w.wait_for(lambda: w.cluster[w.leader()].service.outposts.of(WEB)[0].report.unsent == 2)
         assert "2 refs not home, the oldest for" in (await local.run(f"repo outposts {WEB}")).out
         assert "not reachable from this node" in (await shell.run(f"repo outposts {WEB}")).out
 
@@ -49,9 +49,9 @@ async def test_pushes_on_both_sides_of_a_partition_conflict_and_can_be_merged(tm
         w.heal()
         kept = f"refs/conflicts/eu/heads/main/{theirs[:10]}"
         assert await w.equal() == {MAIN: ours, "refs/heads/topic": theirs, kept: theirs}
-        await w.until(lambda: not any(w.cluster[node].service.outposts.of(WEB)[0].in_use for node in w.nodes("eu")))
-        await w.until(lambda: gauges(w) == {"outpost_unsent_seconds": 0, "outpost_unsent_refs": 0, "outpost_conflicts": 1})
-        await w.until(lambda: w.cluster[A].service.outposts.of(WEB)[0].report.conflicts)
+        await w.wait_for(lambda: not any(w.cluster[node].service.outposts.of(WEB)[0].in_use for node in w.nodes("eu")))
+        await w.wait_for(lambda: gauges(w) == {"outpost_unsent_seconds": 0, "outpost_unsent_refs": 0, "outpost_conflicts": 1})
+        await w.wait_for(lambda: w.cluster[A].service.outposts.of(WEB)[0].report.conflicts)
         visitor = await w.site.account("root", admin=True)
         for page in ("/-/cluster", f"/{WEB}/settings", f"/{WEB}"):
             assert "1 conflict" in await visitor.reads(page)

@@ -9,21 +9,21 @@ from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 from node.access.rules import Credential, Login
 from node.access.ssh_keys import fingerprint_of_line
 from node.ports.objects import EMPTY_PACK
-from node.ports.service import Command, TokenRequest
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.model.ids import ZERO_OID
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.outpost_refs import conflict_of
 from node.service.admin import access_edits
+from node.service.admin.access_edits import TokenRequest
 from node.service.write import push
+from node.service.write.command import Command
 from tests.support.in_process.outposts import WEB, world
-from tests.support.in_process.runtime import A, stream
-from tests.support.in_process.site import OPERATOR
+from tests.support.in_process.runtime import OPERATOR, A, stream
 from tests.unit.outposts.test_reconciler import resolved
 
 
 async def token(w, name, holder=WEB, *, may="write", days=None, rotate=False, **limits):
-    made = await w.site.service.create_token(OPERATOR, TokenRequest(holder, name, may, days, rotate, **limits))
+    made = await w.site.service.edits.create_token(OPERATOR, TokenRequest(holder, name, may, days, rotate, **limits))
     return Credential.of(made.secret)
 
 
@@ -39,7 +39,9 @@ async def push_branches(w, credentials):
     name = service.access.nearest(await resolved(w, w.leader()))
     assert name.outpost
     for branch, by in credentials.items():
-        outcome = await service.push(name, [Command(f"refs/heads/{branch}", ZERO_OID, w.first)], stream(EMPTY_PACK), by=by)
+        outcome = await service.pushes.push(
+            name, [Command(f"refs/heads/{branch}", ZERO_OID, w.first)], stream(EMPTY_PACK), by=by
+        )
         assert outcome.kind is OutcomeKind.COMMITTED, outcome
     return outcome.change.requests[0]
 
@@ -86,7 +88,7 @@ async def test_the_cleanup_of_an_expired_token_is_no_revocation(tmp_path, stampe
 
             for node in w.regions:
                 w.cluster[node].clock.ahead_ms += 3 * 86_400_000
-            await w.until(lambda: access.snapshot.tokens[bad["revoked-late"].sha256].token.ended(access.now))
+            await w.wait_for(lambda: access.snapshot.tokens[bad["revoked-late"].sha256].token.ended(access.now))
             await token(w, "reused", may="read")
             await token(w, "revoked")
             await token(w, "next", "eve")
@@ -118,7 +120,7 @@ async def test_a_revoked_credential_cannot_write_under_the_name_of_its_successor
             new = await issue("new")
             await push_branches(w, old)
             w.heal()
-            await w.until(lambda: near.access.snapshot.tokens.keys() == w.cluster[A].service.access.snapshot.tokens.keys())
+            await w.wait_for(lambda: near.access.snapshot.tokens.keys() == w.cluster[A].service.access.snapshot.tokens.keys())
             await push_branches(w, new)
             await token(w, "unrelated")
         assert await arrived(w) == (set(new), set(old))

@@ -12,12 +12,10 @@ from node.command.client import acting_with
 from node.command.cluster.status import node_status
 from node.command.doctor import outposts
 from node.command.local.home import ClusterNode
-from node.ports.nodes import NodeUpdate
 from node.protocol.outpost_reports import VOTERS_UNREACHABLE
-from tests.support.in_process.insides import context
+from node.service.cluster.nodes import NodeUpdate
 from tests.support.in_process.outposts import MAIN, WEB, world
-from tests.support.in_process.runtime import A
-from tests.support.in_process.site import OPERATOR
+from tests.support.in_process.runtime import OPERATOR, A
 from tests.support.in_process.terminal import Terminal
 from tests.unit.outposts.test_reconciler import resolved
 
@@ -56,9 +54,9 @@ async def test_a_backlog_above_the_pack_limit_and_a_lasting_failure_are_problems
             for name in "abc":
                 tip = await bob.commit(name, os.urandom(100_000).hex())
                 await bob.push()
-        await w.until(lambda: report(w).pack_bytes_needed)
+        await w.wait_for(lambda: report(w).pack_bytes_needed)
         await bob.push(f"{w.first}:refs/heads/small")
-        await w.until(lambda: "refs/heads/small" in w.refs() and report(w).unsent == 1)
+        await w.wait_for(lambda: "refs/heads/small" in w.refs() and report(w).unsent == 1)
         (found,) = await findings(w)
         needed = report(w).pack_bytes_needed
         assert (found.state, f"{WEB}@eu" in found.detail, MAIN in found.detail) == ("problem", True, True)
@@ -67,7 +65,7 @@ async def test_a_backlog_above_the_pack_limit_and_a_lasting_failure_are_problems
 
         program.chmod(0o644)
         limit_packs(w, near, needed)
-        await w.until(lambda: report(w).problem and not report(w).pack_bytes_needed)
+        await w.wait_for(lambda: report(w).problem and not report(w).pack_bytes_needed)
         assert [each.state for each in await findings(w)] == ["note"]
         with patch.object(outposts, "FAILING_S", 0.1):
             (found,) = await findings(w)
@@ -80,7 +78,7 @@ async def test_a_backlog_above_the_pack_limit_and_a_lasting_failure_are_problems
         with w.paused():
             await ada.commit("us"), await bob.commit("eu")
             await ada.push(), await bob.push()
-        await w.until(lambda: report(w).conflicts and not report(w).problem)
+        await w.wait_for(lambda: report(w).conflicts and not report(w).problem)
         (found,) = await findings(w)
         assert (found.state, found.fix.endswith(f"gitquorum repo conflicts {WEB}")) == ("problem", True)
 
@@ -90,16 +88,16 @@ async def test_a_removal_that_waits_for_a_lost_region_ends_with_the_printed_comm
         await w.add_outpost()
         near, key, home = w.leader(), w.outpost().id, w.site.service
         await w.cut()
-        await w.until(lambda: report(w).problem and home.outposts.of(WEB)[0].report is None)
+        await w.wait_for(lambda: report(w).problem and home.outposts.of(WEB)[0].report is None)
         assert [(each.state, "cannot reach home" in each.detail) for each in await findings(w)] == [("note", True)]
-        await home.delete(await resolved(w), by=OPERATOR, key=None)
+        await home.names.delete(await resolved(w), by=OPERATOR, key=None)
         await w.site.create(WEB)
         (found,) = await findings(w)
         assert (found.state, "restore the link" in found.fix, "accept-loss" in found.fix) == ("problem", True, False)
 
         await home.nodes.update("operator", near, NodeUpdate(draining=True))
-        own = context(w.cluster[A].runtime).outposts.own
-        await w.until(lambda: key in own and own[key].problem == VOTERS_UNREACHABLE)
+        own = w.cluster[A].runtime.cluster.outposts.own
+        await w.wait_for(lambda: key in own and own[key].problem == VOTERS_UNREACHABLE)
         (found,) = await findings(w, [A])
         assert (found.state, f"the removal of {WEB}@eu waits" in found.detail) == ("problem", True)
         command = found.fix.partition("gitquorum ")[2]

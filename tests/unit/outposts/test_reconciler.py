@@ -15,16 +15,15 @@ from node.outposts import reconciler
 from node.outposts.carrier import Carrier
 from node.ports.errors import AccessRefused, PackRefused, ReadUnavailable
 from node.ports.objects import EMPTY_PACK
-from node.ports.service import Command
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.model.change import ChangeKind
 from node.protocol.model.ids import ZERO_OID
 from node.protocol.model.lfs import LfsUpdate
 from node.protocol.model.names import RepositoryName
-from tests.support.in_process.insides import context, registry
+from node.service.write.command import Command
+from tests.support.in_process.insides import registry
 from tests.support.in_process.outposts import MAIN, WEB, world
-from tests.support.in_process.runtime import A, stream
-from tests.support.in_process.site import OPERATOR
+from tests.support.in_process.runtime import OPERATOR, A, stream
 from tests.support.in_process.terminal import Terminal
 
 
@@ -74,13 +73,13 @@ async def test_large_files_travel_both_ways_and_a_dropped_one_returns_only_with_
         await w.add_outpost()
         assert old in w.register("eu").files
         new = await upload(w.leader(), b"from the outpost")
-        await w.until(lambda: new in w.register().files)
+        await w.wait_for(lambda: new in w.register().files)
         await w.equal()
         for node in w.regions:
-            await w.until(lambda node=node: not context(w.cluster[node].runtime).files.wanted)
+            await w.wait_for(lambda node=node: not w.cluster[node].runtime.activity.files.wanted)
             assert (await w.call(node, "GET", f"/{WEB}.git/info/lfs/objects/{new}")).body == b"from the outpost"
 
-        home, voter = w.register(), context(w.cluster[A].runtime).catalog.wanted(WEB)[0]
+        home, voter = w.register(), w.cluster[A].runtime.cluster.catalog.wanted(WEB)[0]
         drop = LfsUpdate(drops=(old, new), searched=home.position.version)
         await w.cluster[voter].service.outposts._scheduler._parts.carrier.change(ChangeKind.DROP, home, lfs=drop)
         bob = await w.clone("bob", w.leader())
@@ -118,7 +117,7 @@ async def test_manual_holds_the_branch_until_it_is_merged_at_home(tmp_path, caps
         with w.paused():
             ours, theirs = await ada.commit("us"), await bob.commit("eu")
             await ada.push(), await bob.push()
-        await w.until(lambda: kept("main", theirs) in w.refs("eu") and w.idle())
+        await w.wait_for(lambda: kept("main", theirs) in w.refs("eu") and w.idle())
         assert (w.refs()[MAIN], w.refs("eu")[MAIN]) == (ours, theirs)
         await bob.commit("more")
         assert f"merge or delete {kept('main', theirs)}" in await bob.push(ok=False)
@@ -149,7 +148,7 @@ async def test_reconciliation_handles_ref_name_clashes_tags_paging_and_a_lost_re
                 ours, theirs = await ada.commit("us"), await bob.commit("eu")
                 await ada.git("tag", "v1"), await bob.git("tag", "-am", "v1", "v1")
                 await ada.push("main:a", "v1", ":gone", "main:trunk", f"main:{long}")
-                await w.site.service.set_head(await resolved(w), "refs/heads/trunk", by=OPERATOR)
+                await w.site.service.writes.set_head(await resolved(w), "refs/heads/trunk", by=OPERATOR)
                 await bob.push(":x")
                 await bob.push("main:a/b", "main:x/y", "v1", f"main:{long}", *(f"main:{ref}" for ref in many))
             refs = await w.equal()
@@ -178,9 +177,9 @@ async def test_a_ref_that_home_refuses_delays_no_other_in_either_direction(tmp_p
             with w.paused():
                 await bob.push("main:large")
                 await bob.push("main:small")
-            await w.until(lambda: "refs/heads/small" in w.refs())
+            await w.wait_for(lambda: "refs/heads/small" in w.refs())
             await ada.push("main:later")
-            await w.until(lambda: "refs/heads/later" in w.refs("eu"))
+            await w.wait_for(lambda: "refs/heads/later" in w.refs("eu"))
             assert w.unsent() == {"refs/heads/large"}
         assert "refs/heads/large" in await w.equal()
 
@@ -207,8 +206,8 @@ async def test_what_reaches_a_repository_in_the_trash_moves_no_branch(tmp_path):
         with w.paused():
             tip = await bob.commit("eu")
             await bob.push()
-            await w.site.service.delete(await resolved(w), by=OPERATOR, key=None)
-        await w.until(lambda: not w.lists.get(WEB).outposts)
+            await w.site.service.names.delete(await resolved(w), by=OPERATOR, key=None)
+        await w.wait_for(lambda: not w.lists.get(WEB).outposts)
         assert w.refs() == {MAIN: w.first, kept("main", tip): tip}
 
 
@@ -219,7 +218,7 @@ async def test_an_outpost_is_removed_only_after_it_stops_accepting_pushes_and_al
         home, name, near, key = w.site.service, await resolved(w), w.leader(), w.outpost().id
         bob, service = await w.clone("bob", near), w.cluster[near].service
         with pytest.raises(RecordRefused, match="remove them first"):
-            await home.delete(name, by=OPERATOR, key=None, permanent=True)
+            await home.names.delete(name, by=OPERATOR, key=None, permanent=True)
         with pytest.raises(AccessRefused):
             await home.outposts.remove(name, "asia", by=Credential.of(w.tokens["ada"]), accept_loss=True)
         await home.outposts.remove(name, "asia", by=OPERATOR, accept_loss=True)
@@ -227,23 +226,25 @@ async def test_an_outpost_is_removed_only_after_it_stops_accepting_pushes_and_al
         with w.paused():
             tip = await bob.commit("eu")
             await bob.push("main:topic")
-            routed, listed = service.access.nearest(await resolved(w, near)), context(w.cluster[near].runtime).catalog.version
-            assert (await home.delete(name, by=OPERATOR, key=None)).kind is OutcomeKind.COMMITTED
+            routed, listed = service.access.nearest(await resolved(w, near)), w.cluster[near].runtime.cluster.catalog.version
+            assert (await home.names.delete(name, by=OPERATOR, key=None)).kind is OutcomeKind.COMMITTED
             with pytest.raises(RecordRefused, match="remove them first"):
                 await home.names.purge(WEB, by=OPERATOR)
-            await w.until(lambda: context(w.cluster[near].runtime).catalog.get(WEB).state == "trash")
-            await w.until(lambda: w.register("eu").labeled)
+            await w.wait_for(lambda: w.cluster[near].runtime.cluster.catalog.get(WEB).state == "trash")
+            await w.wait_for(lambda: w.register("eu").labeled)
 
             async def lagging(*_):
                 return listed
 
-            with patch.object(context(w.cluster[near].runtime).catalog, "confirm", lagging):
-                late = await service.push(routed, [Command("refs/heads/late", ZERO_OID, tip)], stream(EMPTY_PACK), by=OPERATOR)
+            with patch.object(w.cluster[near].runtime.cluster.catalog, "confirm", lagging):
+                late = await service.pushes.push(
+                    routed, [Command("refs/heads/late", ZERO_OID, tip)], stream(EMPTY_PACK), by=OPERATOR
+                )
             assert (late.kind, w.outpost().state) == (OutcomeKind.REJECTED, "removing")
             await home.names.undelete(WEB, None, by=OPERATOR)
             await service.access.refresh()
             with pytest.raises(ReadUnavailable, match="is being removed"):
-                await context(w.cluster[near].runtime).catalog.confirm(routed)
-        await w.until(lambda: w.lists.get(key).state == "erased")
+                await w.cluster[near].runtime.cluster.catalog.confirm(routed)
+        await w.wait_for(lambda: w.lists.get(key).state == "erased")
         assert (w.refs(), w.lists.get(WEB).outposts) == ({MAIN: w.first, "refs/heads/topic": tip}, ())
         assert not registry(w.cluster[near].runtime).peek(key).register.exists

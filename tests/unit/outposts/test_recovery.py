@@ -10,9 +10,9 @@ import pytest
 from node.catalog.node_edits import NodeChangeRefused
 from node.outposts.carrier import Carrier
 from node.ports.errors import PackRefused
-from node.ports.nodes import PlacementUpdate
 from node.protocol.consensus.set_aside import Cause, SetAside
-from tests.support.in_process.insides import context, registry
+from node.service.cluster.nodes import PlacementUpdate
+from tests.support.in_process.insides import registry
 from tests.support.in_process.operator_terminal import OperatorTerminal
 from tests.support.in_process.outposts import MAIN, WEB, world
 from tests.support.in_process.runtime import A
@@ -46,7 +46,9 @@ async def test_the_unsent_pushes_of_a_lost_outpost_are_kept(tmp_path, capsys, ho
         with w.paused():
             unsent = await bob.commit("eu")
             await bob.push()
-            await w.until(lambda: registry(w.cluster[survivor].runtime).peek(outpost).applied_register.refs[MAIN].oid == unsent)
+            await w.wait_for(
+                lambda: registry(w.cluster[survivor].runtime).peek(outpost).applied_register.refs[MAIN].oid == unsent
+            )
             await switch_off(w.site, [dead])
         if home == "trash":
             await shell.run(f"repo delete {WEB} --yes")
@@ -73,7 +75,7 @@ async def test_a_home_is_recovered_with_its_outpost(tmp_path, capsys, copy_is_le
     async with world(tmp_path, ("us", "us", "us", "eu")) as w:
         await w.add_outpost()
         far, outpost = w.leader(), w.outpost().id
-        (dead,) = context(w.cluster[far].runtime).catalog.wanted(WEB)
+        (dead,) = w.cluster[far].runtime.cluster.catalog.wanted(WEB)
         shell, bob = OperatorTerminal(w.site, far, w.tokens["ada"], capsys), await w.clone("bob", far)
         sent = await bob.commit("sent")
         await bob.push()
@@ -93,8 +95,8 @@ async def test_a_home_is_recovered_with_its_outpost(tmp_path, capsys, copy_is_le
                 {ref: each.oid for ref, each in replica.applied_register.refs.items() if "/home/" not in ref} if replica else {}
             )
 
-        new_id = context(w.cluster[far].runtime).catalog.id_of(WEB)
+        new_id = w.cluster[far].runtime.cluster.catalog.id_of(WEB)
         wanted = {MAIN if copy_is_left else f"refs/conflicts/eu/heads/main/{sent[:10]}": sent, "refs/heads/topic": unsent}
-        await w.until(lambda: refs(new_id).items() >= wanted.items() and refs(new_id) == refs(outpost))
+        await w.wait_for(lambda: refs(new_id).items() >= wanted.items() and refs(new_id) == refs(outpost))
         assert (new_id != WEB, refs(new_id)) == (True, wanted)
         await remove(w, dead, far)

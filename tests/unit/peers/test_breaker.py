@@ -11,7 +11,8 @@ from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.messages import Message, Ping, Pong, Prepare, Query
 from node.protocol.model.ids import NodeId, RefName
 from tests.support.in_process.insides import breakers, peers
-from tests.support.in_process.runtime import A, B, C, Cluster, simulated, until
+from tests.support.in_process.runtime import A, B, C, InProcessCluster, simulated
+from tests.support.waiting import until
 
 
 class Changes:
@@ -168,7 +169,7 @@ def test_a_distant_peer_is_asked_again_after_an_outage_and_awaited_when_needed()
 # ---------------------------------------------------------------- on whole nodes
 
 
-async def push_for(cluster: Cluster, seconds: float, numbers: "list[int]") -> list[float]:
+async def push_for(cluster: InProcessCluster, seconds: float, numbers: "list[int]") -> list[float]:
     """Pushes sequentially through A, and returns the duration of each push."""
     loop = asyncio.get_running_loop()
     took: list[float] = []
@@ -188,7 +189,7 @@ async def push_for(cluster: Cluster, seconds: float, numbers: "list[int]") -> li
 async def test_a_slow_or_frozen_peer_slows_only_the_first_pushes_and_comes_back_by_itself(delay_s: float | None) -> None:
     """A delay of 0.6 s is within the heartbeat timeout, so only the breaker can notice it."""
     numbers: list[int] = []
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await cluster.create(A)
         well = statistics.median(await push_for(cluster, 1.0, numbers))
         cluster.network.rule = lambda sender, to, message: delay_s if C in (sender, to) else 0.001
@@ -212,7 +213,7 @@ async def test_a_slow_or_frozen_peer_slows_only_the_first_pushes_and_comes_back_
 
 @simulated
 async def test_reads_do_not_wait_for_a_slow_peer() -> None:
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await cluster.create(A)
         await cluster.settle(1)
         cluster.network.rule = lambda sender, to, message: 3.0 if C in (sender, to) else 0.001
@@ -226,7 +227,7 @@ async def test_reads_do_not_wait_for_a_slow_peer() -> None:
 @simulated
 async def test_a_read_asks_a_slow_peer_while_the_other_is_frozen() -> None:
     """C was slow and has recovered, but its circuit is still open. Then B freezes, before any heartbeat has noticed."""
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await cluster.create(A)
         await cluster.settle(1)
         slow = breakers(cluster[A].runtime)
@@ -243,7 +244,7 @@ async def test_a_read_asks_a_slow_peer_while_the_other_is_frozen() -> None:
 @simulated
 async def test_a_peer_that_answers_only_pings_is_given_up_and_seldom_tried_again() -> None:
     """The quorum does not shrink: once the second peer is down too, nothing is committed."""
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await cluster.create(A)
         await cluster.settle(1)
 

@@ -12,9 +12,10 @@ from node.maintenance.housekeeping import history_compaction, pack_scheduler
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.messages import History, Ping
 from tests.support.in_process.repacked import push
-from tests.support.in_process.runtime import MAIN, NAME, A, B, C, Cluster, simulated, until
+from tests.support.in_process.runtime import MAIN, NAME, A, B, C, InProcessCluster, simulated
 from tests.support.values.git import git, history
 from tests.support.values.lfs import upload
+from tests.support.waiting import until
 
 DAY_MS = 86_400_000
 
@@ -37,7 +38,7 @@ async def deleted_branch(cluster):
 
 
 async def sweep(cluster, node=C):
-    return await cluster[node].service.mark(NAME, by=Credential(), now=False)
+    return await cluster[node].service.writes.mark(NAME, by=Credential(), now=False)
 
 
 @pytest.mark.parametrize(
@@ -53,7 +54,7 @@ async def sweep(cluster, node=C):
 )
 async def test_a_sweep_removes_only_what_a_majority_finds_old(tmp_path, monkeypatch, at_push, at_sweep, down, kept):
     monkeypatch.setattr(pack_scheduler, "TICK_S", 0.02)
-    async with Cluster(disks=tmp_path) as cluster:
+    async with InProcessCluster(disks=tmp_path) as cluster:
         set_clocks(cluster, *at_push)
         commit = await deleted_branch(cluster)
         set_clocks(cluster, *at_sweep)
@@ -73,7 +74,7 @@ async def test_a_sweep_removes_only_what_a_majority_finds_old(tmp_path, monkeypa
 
 
 async def test_a_timestamp_copied_from_a_wrong_clock_does_not_count_as_independent(tmp_path, monkeypatch):
-    async with Cluster(disks=tmp_path) as cluster:
+    async with InProcessCluster(disks=tmp_path) as cluster:
         set_clocks(cluster, 0, 0, -30)
         await deleted_branch(cluster)
         monkeypatch.setattr(cluster[A].journal, "history", cluster[C].journal.history)
@@ -83,7 +84,7 @@ async def test_a_timestamp_copied_from_a_wrong_clock_does_not_count_as_independe
 
 async def test_a_sweep_is_refused_if_no_peer_tells_the_time(tmp_path, monkeypatch):
     monkeypatch.setattr("node.peers.clocks.TIMEOUT_S", 0.05)
-    async with Cluster(disks=tmp_path, suspect_after_s=30) as cluster:
+    async with InProcessCluster(disks=tmp_path, suspect_after_s=30) as cluster:
         await deleted_branch(cluster)
         cluster.network.rule = lambda sender, to, message: None if isinstance(message, Ping) else 0
         outcome = await sweep(cluster)
@@ -102,7 +103,7 @@ async def test_history_is_compressed_by_the_time_of_a_majority_and_not_while_cut
         cutoffs.append(before_ms)
 
     monkeypatch.setattr(history_compaction, "PAUSE_S_MAX", 1.0)
-    async with Cluster(history_days=30) as cluster:
+    async with InProcessCluster(history_days=30) as cluster:
         set_clocks(cluster, 0, 0, 60)
         cluster.network.cut = {frozenset((C, A)), frozenset((C, B))}
         monkeypatch.setattr(cluster[C].journal.integrity, "compressible", compressible)
@@ -117,10 +118,10 @@ async def test_history_is_compressed_by_the_time_of_a_majority_and_not_while_cut
 @pytest.mark.parametrize(("days", "said"), [(30, "30 days ahead of"), (-1, "24 hours behind")])
 @simulated
 async def test_health_metric_and_doctor_name_the_wrong_clock(days, said):
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         cluster[C].clock.ahead_ms = days * DAY_MS
         await cluster.settle()
-        skews = {node: cluster[node].service.state().clock_skew_s for node in cluster.nodes}
+        skews = {node: cluster[node].service.status.state().clock_skew_s for node in cluster.nodes}
         assert skews == {A: 0, B: 0, C: days * 86_400}
         assert [each.value for each in cluster[C].runtime.readings() if each.name == "clock_skew_seconds"] == [skews[C]]
     (check,) = clocks_agree({ClusterNode(node, 0, Path()): {"health": {"clock_skew_s": skews[node]}} for node in skews})

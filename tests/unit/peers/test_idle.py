@@ -3,10 +3,10 @@
 import pytest
 
 from node.peers.heartbeats import IDLE_BEATS, IDLE_SLOWER
-from tests.support.in_process.runtime import A, B, C, Cluster, simulated
+from tests.support.in_process.runtime import A, B, C, InProcessCluster, simulated
 
 
-async def pings(cluster: Cluster, seconds: float) -> int:
+async def pings(cluster: InProcessCluster, seconds: float) -> int:
     before = cluster.network.sent[A, "Ping"]
     await cluster.settle(seconds)
     return cluster.network.sent[A, "Ping"] - before
@@ -15,7 +15,7 @@ async def pings(cluster: Cluster, seconds: float) -> int:
 @pytest.mark.parametrize("what", ["a push", "a look at its health", "a dead peer"])
 @simulated
 async def test_heartbeats_are_rare_until_something_happens(what: str) -> None:
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await cluster.create()
         beat_s = cluster.config(A).heartbeat_s
         await cluster.settle(2 * IDLE_BEATS * beat_s)
@@ -23,9 +23,9 @@ async def test_heartbeats_are_rare_until_something_happens(what: str) -> None:
         if what == "a push":
             await cluster.push(B, 1, content=b"first")
         elif what == "a look at its health":
-            cluster[A].service.state()
+            cluster[A].service.status.state()
         else:
             await cluster[C].crash()
             await cluster.settle(IDLE_SLOWER * beat_s + 0.1)
-            assert cluster[A].runtime._context.peers.suspected == {C}
+            assert cluster[A].runtime.cluster.peers.suspected == {C}
         assert await pings(cluster, 10 * beat_s) >= (9 if what == "a dead peer" else 2 * 9)

@@ -16,7 +16,7 @@ from tests.support.asgi import ask
 from tests.support.fakes.fakes import FakePeers, Network, pack_of
 from tests.support.fakes.service import FakeService, make_config
 from tests.support.in_process.insides import peers
-from tests.support.in_process.runtime import NAME, A, B, Cluster, simulated
+from tests.support.in_process.runtime import NAME, A, B, InProcessCluster, simulated
 
 
 @simulated
@@ -120,7 +120,7 @@ async def test_incoming_requests_are_neither_handled_nor_answered_during_a_parti
 @simulated
 async def test_votes_are_lost_at_the_gate_in_both_directions() -> None:
     """Uses the gated transport in a real runtime. The other nodes continue without the isolated one."""
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         gate = Isolation()
         await cluster.create(A)
         runtime, replica = cluster[B].runtime, await cluster[B].replica()

@@ -7,13 +7,13 @@ import pytest
 from node.peers.router import HEDGE_S
 from node.protocol.messages import Prepare, TransportReply, TransportRequest, Vote
 from tests.support.fakes.fakes import LATENCY_S, Network
-from tests.support.in_process.runtime import A, B, C, Cluster, simulated
+from tests.support.in_process.runtime import A, B, C, InProcessCluster, simulated
 
 NODES = (A, B, C)
 
 
 def with_fallback():
-    cluster = Cluster()
+    cluster = InProcessCluster()
     cluster.fallback = Network()
     return cluster
 

@@ -17,12 +17,12 @@ from node.replica import applier as applying
 from node.replica.catch_up import HISTORY_PAGE
 from node.replica.transfer.packs import Packs
 from tests.support.fakes.fakes import pack_of
-from tests.support.in_process.runtime import NAME, A, B, C, Cluster, simulated
+from tests.support.in_process.runtime import NAME, A, B, C, InProcessCluster, simulated
 
 BEHIND = 150
 
 
-async def leave_behind(cluster: Cluster, pushes: int = BEHIND, size: int = 0) -> None:
+async def leave_behind(cluster: InProcessCluster, pushes: int = BEHIND, size: int = 0) -> None:
     """Stops C and makes ``pushes`` pushes without it."""
     await cluster.create(A)
     await cluster.settle(2)
@@ -37,7 +37,7 @@ async def leave_behind(cluster: Cluster, pushes: int = BEHIND, size: int = 0) ->
 
 @simulated
 async def test_small_packs_come_with_the_pages_and_nothing_is_fetched_one_by_one() -> None:
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await leave_behind(cluster)
         await cluster[C].start()
         await cluster.settle(5)
@@ -52,7 +52,7 @@ async def test_small_packs_come_with_the_pages_and_nothing_is_fetched_one_by_one
 @simulated
 async def test_what_was_learned_survives_a_crash_before_it_was_applied() -> None:
     """The packs are journaled with the commits, so their holders are no longer needed."""
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await leave_behind(cluster, 20)
         await cluster[C].start()
         cluster[C].store.failures["apply"] = DiskRefused("disk failure")
@@ -73,7 +73,7 @@ async def test_what_was_learned_survives_a_crash_before_it_was_applied() -> None
 
 @simulated
 async def test_packs_missing_from_a_page_are_downloaded() -> None:
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await leave_behind(cluster, 20)
         for node in (A, B):
             cluster[node].store.failures["read_small"] = DiskRefused("disk failure")
@@ -85,7 +85,7 @@ async def test_packs_missing_from_a_page_are_downloaded() -> None:
 
 @simulated
 async def test_packs_beyond_the_inline_limit_of_a_page_are_downloaded() -> None:
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await leave_behind(cluster, 30, size=60_000)
         await cluster[C].start()
         await cluster.settle(5)
@@ -96,7 +96,7 @@ async def test_packs_beyond_the_inline_limit_of_a_page_are_downloaded() -> None:
 
 @simulated
 async def test_a_pack_that_its_change_does_not_name_is_refused_and_another_holder_asked() -> None:
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await leave_behind(cluster, 5)
 
         async def rotten(name: str, packs: Sequence[PackRef]) -> tuple[InlinePack, ...]:
@@ -111,7 +111,7 @@ async def test_a_pack_that_its_change_does_not_name_is_refused_and_another_holde
 
 @simulated
 async def test_history_is_learned_up_to_a_change_whose_packs_are_unavailable() -> None:
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await leave_behind(cluster, 3)
         lost = b"L" * 100_000
         await cluster.push(A, 4, 3, content=lost)
@@ -130,7 +130,7 @@ async def test_history_is_learned_up_to_a_change_whose_packs_are_unavailable() -
 @pytest.mark.slow
 @simulated
 async def test_a_node_far_behind_catches_up_while_pushes_continue() -> None:
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await leave_behind(cluster)
         stop = asyncio.Event()
         tip = BEHIND
@@ -156,7 +156,7 @@ async def test_a_node_far_behind_catches_up_while_pushes_continue() -> None:
 
 @simulated
 async def test_deletions_and_creations_on_the_way_are_applied_in_order() -> None:
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await leave_behind(cluster, 3)
         for _ in range(2):
             assert (await cluster.delete(A)).kind is OutcomeKind.COMMITTED
@@ -172,7 +172,7 @@ async def test_deletions_and_creations_on_the_way_are_applied_in_order() -> None
 @simulated
 async def test_a_batch_that_the_disk_refuses_is_applied_one_change_at_a_time() -> None:
     """Changes are applied up to the first one that fails."""
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await leave_behind(cluster, 10)
         await cluster[C].start()
         store = cluster[C].store
@@ -190,13 +190,13 @@ async def test_a_batch_that_the_disk_refuses_is_applied_one_change_at_a_time() -
         assert max(sizes) > 1
         assert (await cluster[C].replica()).applied == 11
         assert len(await cluster.positions()) == 1
-        assert not cluster[C].service.state().problem
+        assert not cluster[C].service.status.state().problem
 
 
 @simulated
 async def test_catch_up_moves_on_from_a_silent_holder_to_another() -> None:
     """A freezes just as C asks it for history. If C kept waiting for A, its votes would block pushes for two deadlines."""
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await leave_behind(cluster, 3)
         frozen: set[NodeId] = set()
         cut = True
@@ -217,7 +217,7 @@ async def test_catch_up_moves_on_from_a_silent_holder_to_another() -> None:
 @simulated
 async def test_what_is_applied_is_synced_while_a_long_catch_up_goes_on() -> None:
     """Large packs leave the stage a minute after they are written, so the sync cannot wait for the end of a long catch-up."""
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await leave_behind(cluster, 20)
         await cluster[C].start()
         store = cluster[C].store
@@ -244,7 +244,7 @@ async def test_what_is_applied_is_synced_while_a_long_catch_up_goes_on() -> None
 
 @simulated
 async def test_a_disk_that_refuses_while_objects_are_staged_is_an_ordinary_failure(monkeypatch: pytest.MonkeyPatch) -> None:
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await leave_behind(cluster, 3)
         with monkeypatch.context() as patch, capture_logs() as logs:
             patch.setattr(Packs, "stage_change", AsyncMock(side_effect=DiskRefused("no room")))

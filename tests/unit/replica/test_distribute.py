@@ -2,14 +2,13 @@
 
 import asyncio
 from types import SimpleNamespace
-from typing import Any
 
 from node.protocol.messages import Stage, Staged
 from node.protocol.model.change import PackRef
 from node.protocol.model.ids import Digest, NodeId
 from node.protocol.model.register import Register
 from node.replica.transfer.distribute import Distributor
-from tests.support.in_process.runtime import A, B, C, Cluster, simulated
+from tests.support.in_process.runtime import A, B, C, InProcessCluster, simulated
 from tests.support.values.git import NAME
 
 LARGE = PackRef("pack-" + "a" * 40, Digest("b" * 64), 324_000_000, Digest("c" * 64), 12_000_000)
@@ -24,10 +23,10 @@ async def checked(takes_s: float, silent: frozenset[NodeId] = frozenset()) -> tu
 
     now = asyncio.get_running_loop().time
     peers = SimpleNamespace(request=ask, suspected=frozenset(), silent=silent)
-    context: Any = SimpleNamespace(config=Cluster().config(A), clock=SimpleNamespace(now=now), peers=peers, quorum=lambda *_: 2)
+    env = SimpleNamespace(config=InProcessCluster().config(A), clock=SimpleNamespace(now=now))
     began_at = now()
-    problem = await Distributor(context).on_peers(
-        Register(NAME.key, context.config.voters), (LARGE,), lambda _: None, replaces=("pack-" + "d" * 40,)
+    problem = await Distributor(env, SimpleNamespace(peers=peers, nodes=SimpleNamespace(quorum=lambda *_: 2))).on_peers(
+        Register(NAME.key, env.config.voters), (LARGE,), lambda _: None, replaces=("pack-" + "d" * 40,)
     )
     return problem, now() - began_at
 

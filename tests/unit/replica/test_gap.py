@@ -7,7 +7,6 @@ from dataclasses import replace
 import pytest
 
 from node.ports.errors import DamagedPart, DiskFailed, DiskFull, JournalDamaged, PackRefused, ReadUnavailable
-from node.ports.service import Consistency
 from node.protocol.consensus.acceptor import CommitOp
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.consensus.set_aside import Cause, SetAside
@@ -15,14 +14,15 @@ from node.protocol.messages import InlinePack
 from node.protocol.model.change import Change, Needs
 from node.protocol.model.register import Register
 from node.protocol.recovery.epochs import MemberState
+from node.service.read.reads import Consistency
 from tests.support.in_process.insides import registry, repair, rows
 from tests.support.in_process.maintenance import FAST, KEY
-from tests.support.in_process.runtime import NAME, A, B, C, Cluster, simulated
+from tests.support.in_process.runtime import NAME, A, B, C, InProcessCluster, simulated
 
 COMMITTED = OutcomeKind.COMMITTED
 
 
-async def gapped(cluster: Cluster) -> None:
+async def gapped(cluster: InProcessCluster) -> None:
     """Leaves B with version 2 committed but not applied, and its pack missing from B's disk."""
     await cluster.create()
     await cluster.settle(3)
@@ -37,7 +37,7 @@ async def gapped(cluster: Cluster) -> None:
 
 @simulated
 async def test_lost_objects_of_a_committed_change_are_fetched_before_later_changes_apply() -> None:
-    async with Cluster(**FAST) as cluster:
+    async with InProcessCluster(**FAST) as cluster:
         await gapped(cluster)
         await cluster[B].start()
         await cluster.settle(1)
@@ -51,7 +51,7 @@ async def test_lost_objects_of_a_committed_change_are_fetched_before_later_chang
 
 @simulated
 async def test_the_scrub_closes_a_gap_in_an_idle_repository() -> None:
-    async with Cluster(**FAST) as cluster:
+    async with InProcessCluster(**FAST) as cluster:
         await gapped(cluster)
         await cluster[B].start()
         cluster[B].runtime.integrity.begin(None)
@@ -62,7 +62,7 @@ async def test_the_scrub_closes_a_gap_in_an_idle_repository() -> None:
 
 @simulated
 async def test_nothing_after_a_gap_is_served_while_its_objects_are_unavailable() -> None:
-    async with Cluster(**FAST) as cluster:
+    async with InProcessCluster(**FAST) as cluster:
         await gapped(cluster)
         kept = {}
         for node in (A, C):
@@ -82,7 +82,7 @@ async def test_nothing_after_a_gap_is_served_while_its_objects_are_unavailable()
         assert await cluster.main(B) == 2
 
 
-async def stage_lost(cluster: Cluster) -> None:
+async def stage_lost(cluster: InProcessCluster) -> None:
     """Empties B's stage after its vote, just before it applies a large pack."""
     await cluster.create()
     await cluster.settle(3)
@@ -101,7 +101,7 @@ async def stage_lost(cluster: Cluster) -> None:
 @simulated
 async def test_a_pack_that_is_lost_between_vote_and_apply_is_fetched() -> None:
     """The replica must recover without a restart of its node."""
-    async with Cluster(**FAST) as cluster:
+    async with InProcessCluster(**FAST) as cluster:
         await stage_lost(cluster)
         await cluster.settle(1)
         assert await cluster.main(B) == 1
@@ -110,7 +110,7 @@ async def test_a_pack_that_is_lost_between_vote_and_apply_is_fetched() -> None:
 @pytest.mark.parametrize("deleted", [False, True])
 @simulated
 async def test_a_lost_pack_that_nobody_has_is_waited_for_unless_a_deletion_comes(deleted: bool) -> None:
-    async with Cluster(**FAST) as cluster:
+    async with InProcessCluster(**FAST) as cluster:
         await stage_lost(cluster)
         cluster[B].store.failures["stage_downloaded"] = PackRefused("a test says so")
         await cluster.settle(60)
@@ -128,7 +128,7 @@ async def test_a_lost_pack_that_nobody_has_is_waited_for_unless_a_deletion_comes
 @simulated
 async def test_a_deletion_ends_the_search_for_unavailable_objects(update_first: bool) -> None:
     """This also holds if another change lies between the gap and the deletion."""
-    async with Cluster(**FAST) as cluster:
+    async with InProcessCluster(**FAST) as cluster:
         await gapped(cluster)
         for node in (A, C):
             cluster[node].store.repositories[str(NAME)].packs.clear()
@@ -146,7 +146,7 @@ async def test_a_deletion_ends_the_search_for_unavailable_objects(update_first: 
 @simulated
 async def test_a_gap_survives_a_rejoin_and_is_closed_afterwards() -> None:
     """A later page of history must not close the gap, or linearizable reads would be served without its objects."""
-    async with Cluster(**FAST) as cluster:
+    async with InProcessCluster(**FAST) as cluster:
         await gapped(cluster)
         pushes = 300  # three pages of history
         for number in range(2, pushes):
@@ -166,7 +166,7 @@ async def test_a_gap_survives_a_rejoin_and_is_closed_afterwards() -> None:
 @simulated
 async def test_a_reloaded_replica_also_rewrites_the_files_of_a_failed_sync() -> None:
     """A rejoin reloads the replica. An fsync after a failed one proves nothing unless the files were rewritten."""
-    async with Cluster(**FAST) as cluster:
+    async with InProcessCluster(**FAST) as cluster:
         await cluster.create()
         await cluster.settle(3)
         box = cluster[B]
@@ -199,7 +199,7 @@ async def test_a_reloaded_replica_also_rewrites_the_files_of_a_failed_sync() -> 
 @simulated
 async def test_after_a_full_disk_a_deletion_is_not_applied_again_to_what_came_later() -> None:
     """Reapplying the deletion would discard the only local copy of later packs, and stop reads and syncs."""
-    async with Cluster(**FAST) as cluster:
+    async with InProcessCluster(**FAST) as cluster:
         await cluster.create()
         await cluster.settle(3)
         box = cluster[B]
@@ -221,7 +221,7 @@ async def test_after_a_full_disk_a_deletion_is_not_applied_again_to_what_came_la
 
 @simulated
 async def test_a_pack_that_is_missing_when_it_must_be_rewritten_is_fetched() -> None:
-    async with Cluster(**FAST) as cluster:
+    async with InProcessCluster(**FAST) as cluster:
         await cluster.create()
         await cluster.settle(3)
         box = cluster[B]
@@ -244,7 +244,7 @@ async def test_a_pack_that_is_missing_when_it_must_be_rewritten_is_fetched() -> 
 @simulated
 async def test_a_change_committed_during_a_repair_is_not_assumed_to_be_applied() -> None:
     """The replica is set aside while it learns a page of history. Its disk is full, so the change is not applied yet."""
-    async with Cluster(**FAST) as cluster:
+    async with InProcessCluster(**FAST) as cluster:
         await cluster.create()
         assert (await cluster.push(A, 1, content=b"first")).kind is COMMITTED
         await cluster.settle(3)
@@ -284,7 +284,7 @@ async def test_a_change_committed_during_a_repair_is_not_assumed_to_be_applied()
 
 @simulated
 async def test_a_replica_that_is_loaded_while_it_is_set_aside_is_set_aside_too() -> None:
-    async with Cluster(**FAST) as cluster:
+    async with InProcessCluster(**FAST) as cluster:
         await cluster.create()
         await cluster.settle(3)
         box = cluster[B]
@@ -303,7 +303,7 @@ async def test_a_replica_that_is_loaded_while_it_is_set_aside_is_set_aside_too()
 @simulated
 async def test_a_repair_rewrites_its_files_after_an_fsync_on_a_full_disk() -> None:
     """The files can be read back, but a second fsync would have nothing to write and would prove nothing."""
-    async with Cluster(**FAST) as cluster:
+    async with InProcessCluster(**FAST) as cluster:
         await cluster.create()
         assert (await cluster.push(A, 1, content=b"first")).kind is COMMITTED
         await cluster.settle(3)
@@ -335,7 +335,7 @@ async def test_a_repair_rewrites_its_files_after_an_fsync_on_a_full_disk() -> No
 
 @simulated
 async def test_a_failed_fsync_in_a_repair_ends_this_nodes_votes_and_is_not_tried_again() -> None:
-    async with Cluster(**FAST) as cluster:
+    async with InProcessCluster(**FAST) as cluster:
         await cluster.create()
         assert (await cluster.push(A, 1, content=b"first")).kind is COMMITTED
         await cluster.settle(3)
@@ -355,7 +355,7 @@ async def test_a_failed_fsync_in_a_repair_ends_this_nodes_votes_and_is_not_tried
 @simulated
 async def test_repairing_a_value_does_not_delete_a_repository_that_was_created_again(alone: bool) -> None:
     """The repair resets the synced version. Reapplying the last deletion would remove the only local copy of the packs."""
-    async with Cluster(**FAST) as cluster:
+    async with InProcessCluster(**FAST) as cluster:
         await cluster.create()
         await cluster.delete(A)
         await cluster.create()

@@ -29,7 +29,7 @@ from node.protocol.model.ids import Ballot
 from node.protocol.model.names import RepositoryName
 from node.protocol.recovery import snapshot
 from node.protocol.unset import UNSET
-from tests.support.in_process.insides import context, rows
+from tests.support.in_process.insides import rows
 from tests.support.in_process.moves import LARGE, Placed
 from tests.support.in_process.runtime import NAME, simulated
 from tests.support.values.lfs import file_of, upload
@@ -79,24 +79,24 @@ async def test_a_copy_moves_whole_and_returns_by_a_snapshot_with_its_history_acr
         await cluster.begin_move()
         await cluster.moved()
         await leaver.runtime.integrity.repair(NAME.key)
-        await cluster.until(lambda: with_logo(cluster) == cluster.holders() == {first, cluster.second, cluster.spare})
+        await cluster.wait_for(lambda: with_logo(cluster) == cluster.holders() == {first, cluster.second, cluster.spare})
         assert not rows(leaver.journal)[NAME.key].history
 
         monkeypatch.setattr(snapshot, "FAR", 0)
         await cluster.push(cluster.spare, 2, 1, content=b"two")
         await cluster.move_back()
-        await cluster.until(lambda: cluster.holders() == {first, cluster.second, leaver.node})
+        await cluster.wait_for(lambda: cluster.holders() == {first, cluster.second, leaver.node})
         assert cluster.network.sent[leaver.node, "SnapshotWanted"]
         history = await leaver.journal.history(NAME.key, 0, 99)
         assert [each.change.kind.value for each in history] == ["create", "update", "upload", "handover", "update", "handover"]
         assert leaver.node in with_logo(cluster)
         assert await cluster.main(leaver.node) == 2
-        assert not any(context(box.runtime).alarms for box in cluster.boxes.values())
+        assert not any(box.runtime.activity.alarms for box in cluster.boxes.values())
 
         repaired, repair = [], leaver.journal.integrity.repair_history
         leaver.journal.integrity.repair_history = lambda entry: repaired.append(entry) or repair(entry)
         leaver.journal.damaged[NAME.key, DamagedPart.HISTORY, 2] = JournalDamaged(NAME.key, DamagedPart.HISTORY, "rot", 2)
-        await cluster.until(lambda: repaired)
+        await cluster.wait_for(lambda: repaired)
         assert repaired[0].certificate == history[1].certificate is not None
 
 
@@ -116,7 +116,7 @@ async def test_a_node_gets_no_vote_before_its_copy_is_complete(monkeypatch, with
         assert cluster.spare in cluster.holders()
         assert cluster.voters().number == 0
         cluster.heal()
-        await cluster.until(lambda: cluster.voters().number == 1)
+        await cluster.wait_for(lambda: cluster.voters().number == 1)
 
 
 @simulated
@@ -133,13 +133,13 @@ async def test_a_replaced_copy_stays_until_every_voter_is_complete():
     async with Placed() as cluster:
         await cluster[cluster.second].crash()
         await cluster.begin_move()
-        await cluster.until(lambda: f"{cluster.second} is unreachable" in cluster.progress(cluster.leaver).problem)
+        await cluster.wait_for(lambda: f"{cluster.second} is unreachable" in cluster.progress(cluster.leaver).problem)
         assert cluster.leaver not in cluster.voters().nodes
         assert cluster.leaver in cluster.holders()
         assert cluster.progress(cluster.leaver).copies
         await cluster[cluster.second].start()
         await cluster.moved()
-        await cluster.until(lambda: not cluster.progress(cluster.leaver).copies)
+        await cluster.wait_for(lambda: not cluster.progress(cluster.leaver).copies)
 
 
 @simulated
@@ -151,7 +151,7 @@ async def test_a_departed_node_never_answers_for_the_old_voters_even_while_it_co
             await leaver.crash()
             await leaver.start()
             await cluster.settle(1)
-            replies, outbox = [], context(leaver.runtime).peers.outbox
+            replies, outbox = [], leaver.runtime.cluster.peers.outbox
             outbox.reply, reply = lambda to, number, message: replies.append(message), outbox.reply
             (await leaver.replica()).request(cluster.second, "1", Claim(NAME.key, old.digest, Ballot(99, cluster.second, 0), 1))
             outbox.reply = reply
@@ -164,7 +164,7 @@ async def test_a_departed_node_never_answers_for_the_old_voters_even_while_it_co
 
         cluster.lose(lambda _, to, message: about(message, Download))
         await cluster.move_back()
-        await cluster.until(lambda: cluster.voters(on=[leaver.node]) == old)
+        await cluster.wait_for(lambda: cluster.voters(on=[leaver.node]) == old)
         assert isinstance(await claim(), Refused)
         assert (await leaver.replica()).status().set_aside
 
@@ -181,7 +181,7 @@ async def test_a_read_that_waits_for_a_handover_asks_the_new_voters():
 
         cluster.lose(hidden)
         for node in stale:
-            context(cluster[node].runtime).peers.heartbeats.since = lambda peer: UNSET
+            cluster[node].runtime.cluster.peers.heartbeats.since = lambda peer: UNSET
         await hand_over(cluster)
         assert (await cluster.push(cluster.first, 2, 1)).kind is OutcomeKind.COMMITTED
         replica, read = await cluster[cluster.second].replica(), asyncio.create_task(cluster.main(cluster.second))
@@ -202,7 +202,7 @@ async def test_a_replaced_voter_that_missed_the_handover_finds_out_without_a_req
         lost = cluster.lose(lambda _, to, message: to == cluster.leaver and about(message, Prepare, Commit))
         await hand_over(cluster)
         assert lost["Prepare"]
-        await cluster.until(lambda: cluster.leaver not in cluster.holders(), 30)
+        await cluster.wait_for(lambda: cluster.leaver not in cluster.holders(), 30)
 
 
 @simulated
@@ -211,13 +211,13 @@ async def test_a_replaced_voter_finds_out_although_the_voters_that_it_knows_are_
         await cluster.settle(3)
         await cluster[cluster.leaver].crash()
         await cluster.begin_move()
-        await cluster.until(lambda: cluster.leaver not in cluster.voters().nodes)
+        await cluster.wait_for(lambda: cluster.leaver not in cluster.voters().nodes)
         await cluster.settle(10)
         await cluster[cluster.first].crash()
         await cluster[cluster.second].crash()
         await cluster[cluster.leaver].start()
         assert cluster.voters(on=[cluster.leaver]) != cluster.voters()
-        await cluster.until(lambda: cluster.voters(on=[cluster.leaver]) == cluster.voters(), 120)
+        await cluster.wait_for(lambda: cluster.voters(on=[cluster.leaver]) == cluster.voters(), 120)
 
 
 @simulated
@@ -232,7 +232,7 @@ async def test_a_replaced_voter_that_lost_its_disk_is_not_restored_while_only_on
         cluster.lose(hidden)
         await hand_over(cluster)
         await lose_disk(box)
-        await cluster.until(lambda: "a majority of its new voters is behind" in box.service.state().problem, 30)
+        await cluster.wait_for(lambda: "a majority of its new voters is behind" in box.service.status.state().problem, 30)
         assert NAME.key in box.journal.epochs.unrestored
         cluster.heal()
         await restored(box)
@@ -254,7 +254,7 @@ async def test_writes_at_a_replaced_voter_are_passed_on_once():
         _, voter, last = [each for each in cluster.network.log if about(each[2], Delegate)][-1]
         assert (await cluster[voter].runtime.serving.on_question(leaver, last)).outcome.position == outcomes[-1].position
 
-        context(cluster[leaver].runtime).locator.pins[NAME.key] += 1
+        cluster[leaver].runtime.cluster.locator.pins[NAME.key] += 1
         lost = cluster.lose(lambda _, to, message: isinstance(message, Delegated))
         unknown = await cluster.push(leaver, 901, 900)
         assert (unknown.kind, unknown.base, lost["Delegated"]) == (OutcomeKind.UNKNOWN, None, 1)
@@ -267,7 +267,7 @@ async def test_writes_at_a_replaced_voter_are_passed_on_once():
 async def test_a_fork_that_moves_links_the_packs_of_its_parent(monkeypatch, far):
     async with Placed() as cluster:
         monkeypatch.setattr(snapshot, "FAR", far)
-        await cluster[cluster.first].service.fork(NAME, fork := RepositoryName("ada", "fork"), by=Credential(), key=None)
+        await cluster[cluster.first].service.forks.fork(NAME, fork := RepositoryName("ada", "fork"), by=Credential(), key=None)
         await cluster.begin_move()
         await cluster.moved(fork)
         downloads = [message for sender, _, message in cluster.network.log if sender == cluster.spare]
@@ -282,10 +282,10 @@ async def test_a_repository_moves_although_one_of_its_large_files_is_lost_everyw
         await cluster.settle(1)
         for box in cluster.boxes.values():
             box.store.files.whole.clear()
-            context(box.runtime).files.activity.set()
+            box.runtime.activity.files.activity.set()
         await cluster.begin_move()
         await cluster.moved()
-        assert cluster[cluster.spare].service.state().lfs_missing == 1
+        assert cluster[cluster.spare].service.status.state().lfs_missing == 1
 
 
 @simulated

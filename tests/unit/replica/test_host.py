@@ -11,7 +11,7 @@ from node.protocol.effects import Effect
 from node.protocol.events import Event, Received, Requested, Submitted, Tick
 from node.replica.host import ReplicaHost
 from tests.support.in_process.insides import rows, unanswered
-from tests.support.in_process.runtime import NAME, A, B, C, Cluster, simulated
+from tests.support.in_process.runtime import NAME, A, B, C, InProcessCluster, simulated
 
 COMMITTED, ABORTED, UNKNOWN = OutcomeKind.COMMITTED, OutcomeKind.ABORTED, OutcomeKind.UNKNOWN
 
@@ -22,8 +22,7 @@ def breaks(replica: ReplicaHost, machine: str, *events: type) -> None:
     def broken(event: Event, now: float) -> Sequence[Effect]:
         if isinstance(event, events):
             raise ValueError("a fault of ours")
-        done: Sequence[Effect] = handle(event, now)
-        return done
+        return handle(event, now)
 
     getattr(replica, machine).handle = broken
 
@@ -34,7 +33,7 @@ def test_a_request_that_broke_its_voter_is_answered(also: type) -> None:
 
     @simulated
     async def answered() -> None:
-        async with Cluster() as cluster:
+        async with InProcessCluster() as cluster:
             await cluster.create()
             await cluster.settle(3)
             replica = await cluster[B].replica()
@@ -57,7 +56,7 @@ def test_a_client_whose_coordinator_broke_gets_an_unknown_outcome(event: type, a
 
     @simulated
     async def answered() -> None:
-        async with Cluster() as cluster:
+        async with InProcessCluster() as cluster:
             await cluster.create()
             await cluster.settle(3)
             replica = await cluster[B].replica()

@@ -30,16 +30,15 @@ class Node:
             reply=lambda to, number, message: self.replies.append((to, number, message)),
             arrived_at=lambda sender, number: 10.0,
         )
-        context = SimpleNamespace(
+        parts = SimpleNamespace(
             config=SimpleNamespace(me=A, prepare_timeout_s=2.0),
-            peers=SimpleNamespace(outbox=outbox, may_repeat=self._may_repeat),
             signer=SimpleNamespace(node=A, sign=lambda message: sign(A, message), verify=genuine),
             store=SimpleNamespace(inline=lambda packs: (SMALL,) if packs else ()),
             journal=SimpleNamespace(identity=SimpleNamespace(incarnation=1)),
             clock=SimpleNamespace(now=lambda: 10.007),
-            report=Report(),
         )
-        self.messages = Messaging(context, REPOSITORY, packs=None, tasks=None)  # type: ignore[arg-type]
+        peers = SimpleNamespace(outbox=outbox, may_repeat=self._may_repeat)
+        self.messages = Messaging(parts, parts, peers, Report(), REPOSITORY, packs=None, tasks=None)
 
     def _may_repeat(self) -> bool:
         self.budget -= 1

@@ -8,16 +8,18 @@ import pytest
 
 from node.access.rules import Credential
 from node.ports.errors import Busy, DiskRefused, StorageError
-from node.ports.service import Command, UploadPackRequest
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.messages import Download, Message, Prepare, Promise, Stage
 from node.protocol.model.ids import ZERO_OID, NodeId, RefName
+from node.service.read.upload_pack import UploadPackRequest
+from node.service.write.command import Command
 from node.storage.git.packs import stage as stage_module
 from node.storage.git.packs.stage import DiskStage
 from node.storage.threads import Threads
 from tests.support.fakes.fakes import pack_of
 from tests.support.in_process.insides import transfers, unanswered
-from tests.support.in_process.runtime import MAIN, NAME, A, B, C, Cluster, oid, simulated, stream, until
+from tests.support.in_process.runtime import MAIN, NAME, A, B, C, InProcessCluster, oid, simulated, stream
+from tests.support.waiting import until
 
 COMMITTED, ABORTED = OutcomeKind.COMMITTED, OutcomeKind.ABORTED
 BIG = b"z" * 2_000_000
@@ -26,7 +28,7 @@ OTHER = RefName("refs/heads/other")
 
 @simulated
 async def test_a_large_pack_is_on_a_quorum_before_the_change_is_prepared() -> None:
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await cluster.create(A)
         order: list[str] = []
 
@@ -45,7 +47,7 @@ async def test_a_large_pack_is_on_a_quorum_before_the_change_is_prepared() -> No
 
 @simulated
 async def test_a_slow_transfer_that_progresses_is_awaited_and_delays_no_other_push() -> None:
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await cluster.create(A)
         cluster.network.rule = lambda sender, to, message: 2.0 if isinstance(message, Download) else 0.001
         slow = asyncio.create_task(cluster.push(A, 1, content=BIG))
@@ -60,7 +62,7 @@ async def test_a_slow_transfer_that_progresses_is_awaited_and_delays_no_other_pu
 
 @simulated
 async def test_a_transfer_that_stands_still_is_given_up_after_the_stall_time() -> None:
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await cluster.create(A)
         cluster.network.rule = lambda sender, to, message: None if isinstance(message, Download) else 0.001
         began = asyncio.get_running_loop().time()
@@ -75,7 +77,7 @@ async def test_a_transfer_that_stands_still_is_given_up_after_the_stall_time() -
 
 @simulated
 async def test_a_straggler_is_waited_for_only_a_moment() -> None:
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await cluster.create(A)
         cluster.network.rule = lambda sender, to, message: 1.0 if isinstance(message, Download) and C in (sender, to) else 0.001
         began = asyncio.get_running_loop().time()
@@ -88,7 +90,7 @@ async def test_a_straggler_is_waited_for_only_a_moment() -> None:
 
 @simulated
 async def test_one_peer_that_cannot_store_a_pack_does_not_prevent_a_quorum() -> None:
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await cluster.create(A)
         cluster[B].store.failures["stage_downloaded"] = DiskRefused("disk full")
         outcome = await cluster.push(A, 1, content=BIG)
@@ -102,7 +104,7 @@ async def test_one_peer_that_cannot_store_a_pack_does_not_prevent_a_quorum() -> 
 
 @simulated
 async def test_a_large_push_without_a_quorum_in_reach_sends_nothing_at_all() -> None:
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await cluster.create(A)
         cluster.network.without_broker(A)
         await cluster.settle(1)
@@ -115,7 +117,7 @@ async def test_a_large_push_without_a_quorum_in_reach_sends_nothing_at_all() -> 
 
 @simulated
 async def test_a_stale_large_push_is_neither_sent_nor_kept() -> None:
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await cluster.create(A)
         await cluster.push(A, 1, content=BIG)
         cluster.network.sent.clear()
@@ -128,7 +130,7 @@ async def test_a_stale_large_push_is_neither_sent_nor_kept() -> None:
 
 @simulated
 async def test_a_large_push_through_a_lagging_node_is_compared_with_what_a_majority_knows() -> None:
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await cluster.create(A)
         await cluster.push(A, 1)
         await cluster.settle(5)
@@ -140,7 +142,7 @@ async def test_a_large_push_through_a_lagging_node_is_compared_with_what_a_major
 
 @simulated
 async def test_a_large_push_that_looks_stale_without_a_majority_is_left_to_the_coordinator() -> None:
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await cluster.create(A)
         await cluster.push(A, 1)
         cluster.network.cut = {frozenset((A, B)), frozenset((A, C)), frozenset((B, C))}
@@ -151,7 +153,7 @@ async def test_a_large_push_that_looks_stale_without_a_majority_is_left_to_the_c
 
 @simulated
 async def test_a_large_atomic_push_with_one_stale_ref_is_recorded_but_not_sent() -> None:
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await cluster.create(A)
         await cluster.push(A, 1)
         await cluster.settle(5)
@@ -159,17 +161,17 @@ async def test_a_large_atomic_push_with_one_stale_ref_is_recorded_but_not_sent()
         commands = [Command(OTHER, ZERO_OID, oid(2)), Command(MAIN, ZERO_OID, oid(2))]
         for atomic, kind in ((True, OutcomeKind.REJECTED), (False, COMMITTED)):
             cluster.network.sent.clear()
-            outcome = await service.push(NAME, commands, stream(BIG), by=Credential(), atomic=atomic)
+            outcome = await service.pushes.push(NAME, commands, stream(BIG), by=Credential(), atomic=atomic)
             assert outcome.kind is kind
             assert bool(cluster.network.sent[A, "Stage"]) != atomic
-            record = await service.transaction(outcome.txn, by=Credential())
+            record = await service.outcomes.transaction(outcome.txn, by=Credential())
             assert record is not None
             assert record.outcome is kind
 
 
 @simulated
 async def test_a_cancelled_push_ends_its_transfers() -> None:
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await cluster.create(A)
         cluster.network.rule = lambda sender, to, message: 1.0 if isinstance(message, Download) else 0.001
         pushing = asyncio.create_task(cluster.push(A, 1, content=BIG))
@@ -186,7 +188,7 @@ async def test_a_cancelled_push_ends_its_transfers() -> None:
 @pytest.mark.parametrize("method", ["missing", "stage_inline"])
 @simulated
 async def test_a_voter_whose_store_fails_says_no_and_is_not_stuck(method: str) -> None:
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await cluster.create(A)
         cluster[B].store.failures[method] = Busy("too many small packs")
         outcome = await cluster.push(A, 1, content=b"x")
@@ -200,7 +202,7 @@ async def test_a_voter_whose_store_fails_says_no_and_is_not_stuck(method: str) -
 
 @simulated
 async def test_a_store_that_breaks_in_an_unforeseen_way_leaves_no_machine_waiting() -> None:
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await cluster.create(A)
         cluster[B].store.failures["stage_inline"] = ZeroDivisionError("a bug")
         outcome = await cluster.push(A, 1, content=b"x")
@@ -214,7 +216,7 @@ async def test_a_store_that_breaks_in_an_unforeseen_way_leaves_no_machine_waitin
 @simulated
 async def test_a_promise_is_given_even_if_the_objects_cannot_be_looked_for() -> None:
     """Otherwise the claim would hang, and with a broker its delivery would block the inbox."""
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await cluster.create(A)
         await cluster.settle(1)
         cluster.network.rule = lambda sender, to, message: None if to == A else 0.001
@@ -243,7 +245,7 @@ async def test_a_promise_is_given_even_if_the_objects_cannot_be_looked_for() -> 
 
 @simulated
 async def test_a_stream_that_a_peer_leaves_is_closed() -> None:
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await cluster.create(A)
         await cluster.push(A, 1, content=BIG)
         pack, _ = pack_of(BIG)
@@ -257,27 +259,27 @@ async def test_a_stream_that_a_peer_leaves_is_closed() -> None:
 
 @simulated
 async def test_fetches_that_are_never_read_release_their_slot() -> None:
-    async with Cluster(fetches_max=2) as cluster:
+    async with InProcessCluster(fetches_max=2) as cluster:
         await cluster.create(A)
         register = await cluster.read(A)
         service = cluster[A].service
         for number in range(5):
-            stream = service.upload_pack(register, UploadPackRequest(b"r", "", b"%d" % number))
+            stream = service.fetches.upload_pack(register, UploadPackRequest(b"r", "", b"%d" % number))
             await stream.aclose()  # type: ignore[attr-defined]
             await stream.aclose()  # type: ignore[attr-defined]
         for number in range(5):
-            answer = service.upload_pack(register, UploadPackRequest(b"r", "", b"%d" % number))
+            answer = service.fetches.upload_pack(register, UploadPackRequest(b"r", "", b"%d" % number))
             assert [piece async for piece in answer] == [b"pack for r"]
 
 
 @simulated
 async def test_the_same_request_gets_another_answer_after_a_push() -> None:
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await cluster.create(A)
         for number in range(2):
             register = await cluster.read(A)
             for _ in range(2):
-                answer = cluster[A].service.upload_pack(register, UploadPackRequest(b"%d" % number, "", b"same"))
+                answer = cluster[A].service.fetches.upload_pack(register, UploadPackRequest(b"%d" % number, "", b"same"))
                 assert [piece async for piece in answer] == [b"pack for %d" % number]
             await cluster.push(A, number + 1)
 

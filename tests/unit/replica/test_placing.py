@@ -8,45 +8,44 @@ from typing import Any
 import pytest
 
 from node.ports.errors import DiskFull, DiskRefused, ReadUnavailable, StorageError
-from node.ports.service import Consistency, UploadPackRequest
 from node.protocol.consensus.acceptor import CommitOp
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.messages import Commit, History, Message, Vote
 from node.protocol.model.ids import NodeId, Oid, RefName
 from node.replica.applier import SYNC_DELAY_S
+from node.service.read.reads import Consistency
+from node.service.read.upload_pack import UploadPackRequest
 from tests.support.in_process.insides import rows
-from tests.support.in_process.runtime import NAME, A, B, C, Cluster, oid, simulated
+from tests.support.in_process.runtime import NAME, A, B, C, InProcessCluster, oid, simulated
 
 COMMITTED = OutcomeKind.COMMITTED
 MAIN = RefName("refs/heads/main")
 NODES = (A, B, C)
 
 
-def written(cluster: Cluster, node: NodeId) -> int:
+def written(cluster: InProcessCluster, node: NodeId) -> int:
     """Returns the version written to the journal. Querying the journal itself would flush its queue."""
-    version: int = rows(cluster[node].journal)[NAME.key].record.committed.version
-    return version
+    return rows(cluster[node].journal)[NAME.key].record.committed.version
 
 
-def on_disk(cluster: Cluster, node: NodeId) -> Oid | None:
-    found: Oid | None = cluster[node].store.repositories[str(NAME)].refs.get(MAIN)
-    return found
+def on_disk(cluster: InProcessCluster, node: NodeId) -> Oid | None:
+    return cluster[node].store.repositories[str(NAME)].refs.get(MAIN)
 
 
-async def created(cluster: Cluster) -> None:
+async def created(cluster: InProcessCluster) -> None:
     await cluster.create(A)
     await cluster.settle(3)
 
 
-async def fetched(cluster: Cluster, node: NodeId, consistency: Consistency = Consistency.LINEARIZABLE) -> None:
+async def fetched(cluster: InProcessCluster, node: NodeId, consistency: Consistency = Consistency.LINEARIZABLE) -> None:
     register = await cluster.read(node, NAME, consistency)
-    pieces: Any = cluster[node].service.upload_pack(register, UploadPackRequest(b"request", "", b"request"))
+    pieces: Any = cluster[node].service.fetches.upload_pack(register, UploadPackRequest(b"request", "", b"request"))
     async with aclosing(pieces):
         async for _ in pieces:
             pass
 
 
-def full_after_accepting(cluster: Cluster, node: NodeId) -> None:
+def full_after_accepting(cluster: InProcessCluster, node: NodeId) -> None:
     def rule(sender: NodeId, to: NodeId, message: Message) -> float:
         if sender == node and isinstance(message, Vote):
             cluster[node].journal.failure = DiskFull("disk full")
@@ -57,7 +56,7 @@ def full_after_accepting(cluster: Cluster, node: NodeId) -> None:
 
 @simulated
 async def test_j1_pushes_that_follow_each_other_cost_each_node_one_transaction() -> None:
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await created(cluster)
         before = [cluster[node].journal.commits for node in NODES]
         for number in range(1, 11):
@@ -71,7 +70,7 @@ async def test_j1_pushes_that_follow_each_other_cost_each_node_one_transaction()
 
 @simulated
 async def test_j1_an_acknowledged_push_outlives_a_crash_of_all_nodes_before_any_commit_is_written() -> None:
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await created(cluster)
         assert (await cluster.push(A, 1, content=b"first")).kind is COMMITTED
         for node in NODES:
@@ -91,7 +90,7 @@ async def test_j1_an_acknowledged_push_outlives_a_crash_of_all_nodes_before_any_
 
 @simulated
 async def test_j2_f1_on_a_full_disk_the_commit_waits_and_no_ref_is_written_before_it() -> None:
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await created(cluster)
         full_after_accepting(cluster, C)
         assert (await cluster.push(A, 1, content=b"first")).kind is COMMITTED
@@ -108,7 +107,7 @@ async def test_j2_f1_on_a_full_disk_the_commit_waits_and_no_ref_is_written_befor
 
 @simulated
 async def test_j2_a_commit_that_fails_for_another_reason_ends_the_votes_of_its_replica() -> None:
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await created(cluster)
         journal, write = cluster[C].journal, cluster[C].journal._write
 
@@ -128,7 +127,7 @@ async def test_j2_a_commit_that_fails_for_another_reason_ends_the_votes_of_its_r
 
 @simulated
 async def test_j3_a_peer_gets_the_history_that_it_was_told_of() -> None:
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await created(cluster)
         await cluster.push(A, 1, content=b"first")
         assert written(cluster, A) == 1
@@ -138,7 +137,7 @@ async def test_j3_a_peer_gets_the_history_that_it_was_told_of() -> None:
 
 @simulated
 async def test_f2_a_fetch_right_after_a_push_finds_its_files_on_every_node() -> None:
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await created(cluster)
         await cluster.push(A, 1, content=b"first")
         for node in NODES:
@@ -149,17 +148,17 @@ async def test_f2_a_fetch_right_after_a_push_finds_its_files_on_every_node() -> 
 
 @simulated
 async def test_f2_files_are_written_while_a_client_looks_at_the_refs() -> None:
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await created(cluster)
         await cluster.push(A, 1, content=b"first")
-        cluster[B].service.expect_fetch(await cluster.read(B))
+        cluster[B].service.fetches.expect_fetch(await cluster.read(B))
         await cluster.settle(SYNC_DELAY_S / 10)
         assert (on_disk(cluster, B), on_disk(cluster, C)) == (oid(1), None)
 
 
 @simulated
 async def test_f2_a_fetch_whose_files_cannot_be_written_is_refused() -> None:
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await created(cluster)
         cluster[B].store.failures["apply"] = DiskFull("disk full")
         await cluster.push(A, 1, content=b"first")
@@ -169,7 +168,7 @@ async def test_f2_a_fetch_whose_files_cannot_be_written_is_refused() -> None:
 
 @simulated
 async def test_f1_f2_git_checks_a_push_against_the_previous_objects_without_waiting_for_a_commit() -> None:
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await created(cluster)
         await cluster.push(A, 1, content=b"first")
         store, receive, seen = cluster[A].store, cluster[A].store.receive, []
@@ -187,7 +186,7 @@ async def test_f1_f2_git_checks_a_push_against_the_previous_objects_without_wait
 
 @simulated
 async def test_f1_objects_of_a_change_in_doubt_are_not_placed() -> None:
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await created(cluster)
         cluster.network.rule = lambda sender, to, message: None if isinstance(message, Commit) else 0.001
         await cluster.push(A, 1, content=b"first")
@@ -199,7 +198,7 @@ async def test_f1_objects_of_a_change_in_doubt_are_not_placed() -> None:
 
 @simulated
 async def test_f3_many_pushes_are_placed_together_and_their_packs_leave_the_journal_after_the_sync() -> None:
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await created(cluster)
         store, apply, runs = cluster[B].store, cluster[B].store.apply, []
 
@@ -221,7 +220,7 @@ async def test_f3_many_pushes_are_placed_together_and_their_packs_leave_the_jour
 
 @simulated
 async def test_a_node_that_stops_leaves_its_repositories_current_for_stock_git() -> None:
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await created(cluster)
         await cluster.push(A, 1, content=b"first")
         await cluster[A].release().stop()
@@ -230,7 +229,7 @@ async def test_a_node_that_stops_leaves_its_repositories_current_for_stock_git()
 
 @simulated
 async def test_a_pack_checked_against_a_deleted_repository_does_not_enter_its_successor() -> None:
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await created(cluster)
         await cluster.push(A, 1, content=b"first")
         store, receive = cluster[A].store, cluster[A].store.receive
@@ -247,7 +246,7 @@ async def test_a_pack_checked_against_a_deleted_repository_does_not_enter_its_su
 
 @simulated
 async def test_j2_a_journal_that_is_busy_for_long_sets_no_replica_aside() -> None:
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await created(cluster)
         assert (await cluster.push(A, 1, content=b"first")).kind is COMMITTED
         cluster[A].journal.failure = DiskRefused("journal overloaded")

@@ -12,13 +12,14 @@ import pytest
 
 from node.peers.majority import HEDGE_S, LATE_MAX
 from node.ports.errors import ReadUnavailable, RepositoryAbsent, StorageError, VersionNotReached
-from node.ports.service import Consistency
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.messages import Abort, Claim, Commit, History, Message, Pong, Prepare, Query, Status
 from node.protocol.model.ids import NodeId, RefName
 from node.protocol.model.quorum import VoterSet
+from node.service.read.reads import Consistency
 from tests.support.in_process.insides import late_answers
-from tests.support.in_process.runtime import NAME, A, B, C, Cluster, SimulatedLoop, simulated, until
+from tests.support.in_process.runtime import NAME, A, B, C, InProcessCluster, SimulatedLoop, simulated
+from tests.support.waiting import until
 
 Got = TypeVar("Got")
 Rule = Callable[[NodeId, NodeId, Message], float | None]
@@ -39,7 +40,7 @@ def late(delay_s: float, *kinds: type[Message]) -> Rule:
 )
 @simulated
 async def test_a_read_on_another_node_sees_an_acknowledged_push(rule: Rule) -> None:
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await cluster.create(A)
         await cluster.settle(1)
         cluster.network.rule = rule
@@ -53,7 +54,7 @@ async def test_a_read_on_another_node_sees_an_acknowledged_push(rule: Rule) -> N
 
 @simulated
 async def test_a_node_that_missed_everything_serves_nothing_old() -> None:
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await cluster.create(A)
         cluster.network.cut = {frozenset((C, A)), frozenset((C, B))}
         for number in range(1, 100):
@@ -67,7 +68,7 @@ async def test_a_node_that_missed_everything_serves_nothing_old() -> None:
 @simulated
 async def test_a_lagging_node_catches_up_from_the_peer_that_answered(frozen: NodeId) -> None:
     """Asking the frozen peer first would outlast a push's wait for this read, so git would see stale refs and be refused."""
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await cluster.create(A)
         await cluster.settle(1)
         cluster.network.rule = lambda sender, to, message: None if A in (sender, to) else 0.001
@@ -81,7 +82,7 @@ async def test_a_lagging_node_catches_up_from_the_peer_that_answered(frozen: Nod
 
 @simulated
 async def test_a_read_with_one_peer_down_needs_only_the_other() -> None:
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await cluster.create(A)
         await cluster.push(A, 1)
         await cluster[C].crash()
@@ -95,7 +96,7 @@ async def test_a_node_that_is_no_voter_of_a_repository_does_not_count_itself() -
     """The member list grew after the repository was created. One voter's answer plus this node's own is not a majority of the
     voters, and could miss what the other two have decided.
     """
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await cluster.create(A)
         await cluster.settle(1)
         for node in cluster.nodes:
@@ -111,7 +112,7 @@ async def test_a_node_that_is_no_voter_of_a_repository_does_not_count_itself() -
 @simulated
 async def test_a_read_while_the_change_is_being_aborted_ends_without_it() -> None:
     """The local acceptance leaves the change in doubt. The abort settles it, so the read need not time out."""
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await cluster.create(A)
         cluster.network.rule = lost(Prepare)
         pushing = asyncio.create_task(cluster.push(A, 1))
@@ -123,7 +124,7 @@ async def test_a_read_while_the_change_is_being_aborted_ends_without_it() -> Non
 @simulated
 async def test_a_read_waits_for_a_change_in_doubt_and_sees_its_outcome() -> None:
     """A dies between the votes and its decision. A read on C asks B, which has accepted the change."""
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await cluster.create(A)
         cluster.network.rule = lambda sender, to, message: None if sender == B and to == A else 0.001
         pushing = asyncio.create_task(cluster.push(A, 1, content=b"x"))
@@ -144,7 +145,7 @@ async def test_a_read_waits_for_a_change_in_doubt_and_sees_its_outcome() -> None
 @simulated
 async def test_a_doubt_that_its_holder_cannot_settle_is_settled_for_a_reader() -> None:
     """B holds the change but can send nothing over its broker; the reader's node settles it (C3)."""
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await cluster.create(A)
         await cluster.settle(1)
         cluster.network.rule = lambda sender, to, message: None if to == C and isinstance(message, Prepare | Claim) else 0.001
@@ -163,7 +164,7 @@ async def test_a_doubt_that_its_holder_cannot_settle_is_settled_for_a_reader() -
 
 @simulated
 async def test_a_read_without_a_majority_is_refused_in_time_and_names_the_silent() -> None:
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await cluster.create(A)
         cluster.network.cut = {frozenset((C, A)), frozenset((C, B))}
         began = asyncio.get_running_loop().time()
@@ -179,7 +180,7 @@ async def test_a_read_without_a_majority_is_refused_in_time_and_names_the_silent
 
 @simulated
 async def test_reads_go_on_while_the_broker_is_gone() -> None:
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await cluster.create(A)
         await cluster.push(A, 1)
         cluster.network.without_broker(A, B, C)
@@ -194,7 +195,7 @@ async def test_reads_go_on_while_the_broker_is_gone() -> None:
 
 @simulated
 async def test_a_node_without_its_broker_refuses_writes_at_once_and_delays_no_other() -> None:
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await cluster.create(A)
         cluster.network.without_broker(C)
         await cluster.settle(2)
@@ -211,7 +212,7 @@ async def test_no_read_is_ever_older_than_an_acknowledged_push(seed: int) -> Non
     """Checks real-time order with writers and readers on all nodes, lost and late messages, and one node at a time cut off."""
     chance = random.Random(seed)
     acknowledged = 0
-    async with Cluster(read_timeout_s=3.0) as cluster:
+    async with InProcessCluster(read_timeout_s=3.0) as cluster:
         await cluster.create(A)
 
         def rule(sender: NodeId, to: NodeId, message: Message) -> float | None:
@@ -279,7 +280,7 @@ async def test_no_read_is_ever_older_than_an_acknowledged_push(seed: int) -> Non
 @simulated
 async def test_each_of_many_reads_asks_one_peer_and_the_other_only_if_the_first_is_slow() -> None:
     """A query is never shared with a later read. The slower answer is neither cancelled nor awaited (R5)."""
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await cluster.create(A)
         await cluster.settle(1)
         cluster.network.rule = lambda sender, to, message: 0.5 if isinstance(message, Query) and to == C else 0.001
@@ -296,7 +297,7 @@ async def test_each_of_many_reads_asks_one_peer_and_the_other_only_if_the_first_
 @simulated
 async def test_a_lost_shared_query_counts_as_one_failure() -> None:
     """Five failures in a row would open the circuit, so reads that share a query must count once (M7)."""
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await cluster.create(A)
         await cluster.settle(1)
         cluster.network.down.add(C)
@@ -313,7 +314,7 @@ async def test_a_lost_shared_query_counts_as_one_failure() -> None:
 @simulated
 async def test_a_read_asks_only_enough_peers_and_replaces_a_failed_one_at_once() -> None:
     nodes = (A, B, C, NodeId("node-4"), NodeId("node-5"))
-    async with Cluster(nodes) as cluster:
+    async with InProcessCluster(nodes) as cluster:
         await cluster.create(A)
         await cluster.settle(1)
         cluster.network.rule = lambda sender, to, message: 0.002
@@ -329,7 +330,7 @@ async def test_a_read_asks_only_enough_peers_and_replaces_a_failed_one_at_once()
 
 @simulated
 async def test_answers_that_nobody_waits_for_are_bounded_and_end_with_the_node() -> None:
-    async with Cluster(reads_max=1000, repository_reads_max=1000) as cluster:
+    async with InProcessCluster(reads_max=1000, repository_reads_max=1000) as cluster:
         await cluster.create(A)
         await cluster.settle(1)
         cluster.network.rule = lambda sender, to, message: None if isinstance(message, Query) and to == C else 0.001
@@ -345,7 +346,7 @@ async def test_answers_that_nobody_waits_for_are_bounded_and_end_with_the_node()
 
 @simulated
 async def test_a_local_read_asks_nobody_and_may_be_old() -> None:
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await cluster.create(A)
         await cluster.settle(1)
         cluster.network.cut = {frozenset((C, A)), frozenset((C, B))}
@@ -359,7 +360,7 @@ async def test_a_local_read_asks_nobody_and_may_be_old() -> None:
 @simulated
 async def test_a_read_that_names_the_version_of_a_push_sees_it_on_every_node(consistency: Consistency) -> None:
     """This holds even if the commit is lost, history must be fetched, or the node was cut off."""
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await cluster.create(A)
         await cluster.settle(1)
         for number, rule in enumerate((lost(Commit), lost(Commit, Prepare), late(1.5, Commit), late(0.3, History)), start=1):
@@ -375,7 +376,7 @@ async def test_a_read_that_names_the_version_of_a_push_sees_it_on_every_node(con
 
 @simulated
 async def test_a_local_read_with_a_minimum_version_triggers_catch_up_after_a_partition() -> None:
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await cluster.create(A)
         await cluster.settle(1)
         cluster.network.cut = {frozenset((C, A)), frozenset((C, B))}
@@ -392,7 +393,7 @@ async def test_a_local_read_with_a_minimum_version_triggers_catch_up_after_a_par
 @pytest.mark.parametrize("consistency", Consistency)
 @simulated
 async def test_a_version_that_no_majority_knows_is_refused_at_once_and_asked_for_once(consistency: Consistency) -> None:
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await cluster.create(A)
         await cluster.settle(1)
         cluster.network.sent.clear()
@@ -413,7 +414,7 @@ async def test_a_version_that_no_majority_knows_is_refused_at_once_and_asked_for
 async def test_without_a_majority_the_wait_for_a_version_is_bounded_and_queries_are_rare(
     cut: bool,
 ) -> None:
-    async with Cluster(read_timeout_s=20.0) as cluster:
+    async with InProcessCluster(read_timeout_s=20.0) as cluster:
         await cluster.create(A)
         await cluster.settle(1)
         cluster.network.rule = lambda sender, to, message: None if isinstance(message, Query | Status) else 0.001
@@ -431,7 +432,7 @@ async def test_without_a_majority_the_wait_for_a_version_is_bounded_and_queries_
 @simulated
 async def test_a_read_waits_for_a_version_being_decided_and_is_refused_an_aborted_one() -> None:
     for end, seen in ((0.2, 1), (100.0, None)):
-        async with Cluster() as cluster:
+        async with InProcessCluster() as cluster:
             await cluster.create(A)
             await cluster.settle(1)
             cluster.network.rule = lost(Prepare)
@@ -451,7 +452,7 @@ async def test_a_read_waits_for_a_version_being_decided_and_is_refused_an_aborte
 @pytest.mark.parametrize("consistency", Consistency)
 @simulated
 async def test_a_replica_that_is_set_aside_serves_nobody(consistency: Consistency) -> None:
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await cluster.create(A)
         await cluster.settle(1)
         replica = await cluster[A].replica()
@@ -461,13 +462,13 @@ async def test_a_replica_that_is_set_aside_serves_nobody(consistency: Consistenc
                 await cluster.main(A, consistency, at_least)
             assert told.value.position is not None
         with pytest.raises(ReadUnavailable, match="set aside"):
-            await cluster[A].service.require_exists(NAME, consistency)
+            await cluster[A].service.reads.require_exists(NAME, consistency)
         assert await cluster.main(B) == 0, "the others read on: two of three"
 
 
 @simulated
 async def test_a_reader_that_waits_is_told_when_its_replica_is_set_aside() -> None:
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await cluster.create(A)
         await cluster.settle(1)
         cluster.network.rule = lambda sender, to, message: None if isinstance(message, Query | Status) else 0.001
@@ -480,26 +481,26 @@ async def test_a_reader_that_waits_is_told_when_its_replica_is_set_aside() -> No
 
 @simulated
 async def test_look_queries_peers_only_if_the_repository_is_unknown_locally() -> None:
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await cluster.settle(1)
         cluster.network.rule = lambda sender, to, message: (
             None if to == C and not isinstance(message, Query | Status) else 0.001
         )
         await cluster.create(A)
         cluster.network.sent.clear()
-        await cluster[A].service.require_exists(NAME, Consistency.LINEARIZABLE)
+        await cluster[A].service.reads.require_exists(NAME, Consistency.LINEARIZABLE)
         assert cluster.network.sent[A, "Query"] == 0
         with pytest.raises(RepositoryAbsent):
-            await cluster[C].service.require_exists(NAME, Consistency.LOCAL)
+            await cluster[C].service.reads.require_exists(NAME, Consistency.LOCAL)
         assert cluster.network.sent[C, "Query"] == 0
         cluster.network.rule = lost(Commit)
-        await cluster[C].service.require_exists(NAME, Consistency.LINEARIZABLE)
+        await cluster[C].service.reads.require_exists(NAME, Consistency.LINEARIZABLE)
         assert cluster.network.sent[C, "Query"] == 1
         cluster.network.cut = {frozenset((C, A)), frozenset((C, B))}
         await cluster.settle(5)
         with pytest.raises(ReadUnavailable, match="no answer from node-1, node-2"):
-            await cluster[C].service.require_exists(NAME, Consistency.LINEARIZABLE)
-        await cluster[C].service.require_exists(NAME, Consistency.LOCAL)
+            await cluster[C].service.reads.require_exists(NAME, Consistency.LINEARIZABLE)
+        await cluster[C].service.reads.require_exists(NAME, Consistency.LOCAL)
 
 
 @pytest.mark.parametrize("seed", range(6))
@@ -510,7 +511,7 @@ async def test_a_client_never_sees_less_than_before_on_any_node_through_crashes_
     """
     chance = random.Random(seed)
     crashes = cuts = served = 0
-    async with Cluster(read_timeout_s=2.0) as cluster:
+    async with InProcessCluster(read_timeout_s=2.0) as cluster:
         await cluster.create(A)
         cluster.network.rule = lambda sender, to, message: None if chance.random() < 0.03 else chance.random() * 0.02
         acknowledged = 0
@@ -590,7 +591,7 @@ async def test_a_client_never_sees_less_than_before_on_any_node_through_crashes_
 @simulated
 async def test_a_node_that_was_stopped_for_a_while_serves_at_once_when_it_is_woken() -> None:
     """After SIGSTOP, the node's own heartbeats have expired. It must not suspect every peer and refuse reads."""
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await cluster.create(A)
         await cluster.push(A, 1)
         await cluster.settle(2)
@@ -607,7 +608,7 @@ async def test_a_node_that_was_stopped_for_a_while_serves_at_once_when_it_is_wok
         await cluster.settle(0.7)
         stand_still(10.0)
         await cluster.settle(2)  # the peers get one more chance, not unlimited ones
-        assert {peer.state for peer in cluster[A].service.state().peers} == {"suspected"}
+        assert {peer.state for peer in cluster[A].service.status.state().peers} == {"suspected"}
 
 
 def stand_still(seconds: float) -> None:

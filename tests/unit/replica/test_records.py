@@ -8,27 +8,28 @@ from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.messages import Abort, Commit, Message, Prepare, Vote
 from node.protocol.model.ids import NodeId, RefName, TxnId
 from tests.support.in_process.insides import transactions
-from tests.support.in_process.runtime import NAME, A, B, C, Cluster, simulated, until
+from tests.support.in_process.runtime import NAME, A, B, C, InProcessCluster, simulated
+from tests.support.waiting import until
 
 COMMITTED, ABORTED, UNKNOWN = OutcomeKind.COMMITTED, OutcomeKind.ABORTED, OutcomeKind.UNKNOWN
 MAIN_OTHER = RefName("refs/heads/other")
 QUICK = 0.001
 
 
-async def record_of(cluster: Cluster, node: NodeId, txn: TxnId) -> TransactionRecord:
-    record = await cluster[node].service.transaction(txn, by=Credential())
+async def record_of(cluster: InProcessCluster, node: NodeId, txn: TxnId) -> TransactionRecord:
+    record = await cluster[node].service.outcomes.transaction(txn, by=Credential())
     assert isinstance(record, TransactionRecord)
     return record
 
 
-async def vanish(cluster: Cluster, push: "asyncio.Task[object]", node: NodeId) -> None:
+async def vanish(cluster: InProcessCluster, push: "asyncio.Task[object]", node: NodeId) -> None:
     await cluster[node].crash()
     await asyncio.gather(push, return_exceptions=True)
 
 
 @simulated
 async def test_every_node_reports_a_committed_transaction_with_its_votes_and_phases() -> None:
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await cluster.create(A)
         outcome = await cluster.push(A, 1, content=b"x")
         await cluster.settle(1)
@@ -45,15 +46,17 @@ async def test_every_node_reports_a_committed_transaction_with_its_votes_and_pha
 
 @simulated
 async def test_a_repository_does_not_show_what_came_before_its_deletion() -> None:
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         outcomes = [await cluster.create(), await cluster.push(A, 1), await cluster.delete(), await cluster.create()]
         outcomes.append(await cluster.push(B, 2))
         await cluster.settle(1)
         service = cluster[A].service
 
         async def seen(**more: bool) -> tuple[list[int], list[bool]]:
-            history = await service.history(NAME, 0, 9, **more)
-            known = [await service.transaction(outcome.txn, by=Credential(), **more) is not None for outcome in outcomes]
+            history = await service.inspector.history(NAME, 0, 9, **more)
+            known = [
+                await service.outcomes.transaction(outcome.txn, by=Credential(), **more) is not None for outcome in outcomes
+            ]
             return [entry.change.position.version for entry in history], known
 
         assert await seen() == ([4, 5], [False, False, True, True, True])
@@ -62,7 +65,7 @@ async def test_a_repository_does_not_show_what_came_before_its_deletion() -> Non
 
 @simulated
 async def test_a_running_transaction_has_no_outcome_yet_on_any_node() -> None:
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await cluster.create(A)
         cluster.network.rule = lambda sender, to, message: 0.3 if isinstance(message, Prepare) else QUICK
         txn = cluster[A].next_txn
@@ -75,7 +78,7 @@ async def test_a_running_transaction_has_no_outcome_yet_on_any_node() -> None:
 
 @simulated
 async def test_an_unknown_push_is_settled_on_the_node_that_took_it() -> None:
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await cluster.create(A)
         cluster.network.rule = lambda sender, to, message: None if isinstance(message, Prepare | Abort) else QUICK
         outcome = await cluster.push(A, 1, content=b"x")
@@ -94,7 +97,7 @@ async def test_an_unknown_push_is_settled_on_the_node_that_took_it() -> None:
 
 @simulated
 async def test_a_push_whose_coordinator_died_after_the_votes_is_committed_everywhere() -> None:
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await cluster.create(A)
         cluster.network.rule = lambda sender, to, message: None if to == A else QUICK
         txn = cluster[A].next_txn
@@ -116,7 +119,7 @@ async def test_a_push_whose_coordinator_died_after_the_votes_is_committed_everyw
 
 @simulated
 async def test_a_push_that_only_its_dead_coordinator_accepted_is_not_called_aborted_early() -> None:
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await cluster.create(A)
         await cluster.settle(1)
         cluster.network.rule = lambda sender, to, message: None if sender == A else QUICK
@@ -127,7 +130,7 @@ async def test_a_push_that_only_its_dead_coordinator_accepted_is_not_called_abor
         await vanish(cluster, pushing, A)
         cluster.network.rule = lambda sender, to, message: QUICK
         await cluster.settle(6)
-        assert await cluster[B].service.transaction(txn, by=Credential()) is None
+        assert await cluster[B].service.outcomes.transaction(txn, by=Credential()) is None
         assert (await cluster.push(B, 2, content=b"y")).kind is COMMITTED
         await cluster[A].start()
         await cluster.settle()
@@ -141,7 +144,7 @@ async def test_a_push_that_only_its_dead_coordinator_accepted_is_not_called_abor
 @simulated
 async def test_the_original_node_learns_the_outcome_that_others_settled() -> None:
     """A crashes with a change that only it has accepted. After its restart, every node reports the same outcome."""
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await cluster.create(A)
         await cluster.settle(1)
         # A's own acceptance is durable, but its prepare reaches no peer before the crash.
@@ -165,7 +168,7 @@ async def test_the_original_node_learns_the_outcome_that_others_settled() -> Non
 @simulated
 async def test_an_abort_can_be_looked_up_while_the_node_that_took_the_push_is_gone() -> None:
     """C accepted the change and B its abort at a higher ballot. They settle it, and only they know the outcome."""
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await cluster.create(A)
         await cluster.settle(1)
 
@@ -195,7 +198,7 @@ async def test_an_abort_can_be_looked_up_while_the_node_that_took_the_push_is_go
 
 @simulated
 async def test_what_was_never_proposed_before_a_crash_is_unknown_and_never_aborted() -> None:
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await cluster.create(A)
         await cluster.settle(1)
         cluster.network.cut = {frozenset((A, B)), frozenset((A, C))}
@@ -213,7 +216,7 @@ async def test_what_was_never_proposed_before_a_crash_is_unknown_and_never_abort
 
 @simulated
 async def test_a_retry_is_reported_under_both_ids() -> None:
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await cluster.create(A)
         outcomes = await asyncio.gather(cluster.push(A, 1), cluster.push(B, 2), cluster.push(C, 3))
         retried = [outcome for outcome in outcomes if "." in outcome.txn]
@@ -230,7 +233,7 @@ async def test_a_retry_is_reported_under_both_ids() -> None:
 @simulated
 async def test_a_retry_whose_node_crashed_is_settled_under_its_first_id_too() -> None:
     """A retry gets a new ID, but the client knows only the first one (C6)."""
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await cluster.create(A)
         await cluster.settle(1)
         replica = await cluster[A].replica()
@@ -273,7 +276,7 @@ async def test_a_retry_whose_node_crashed_is_settled_under_its_first_id_too() ->
 
 @simulated
 async def test_how_a_doubt_was_settled_is_not_forgotten_when_its_coordinator_answers_last() -> None:
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await cluster.create(A)
         await cluster.settle(1)
 

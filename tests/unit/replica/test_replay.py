@@ -5,7 +5,6 @@ from dataclasses import replace
 from pathlib import Path
 from shutil import rmtree
 from types import SimpleNamespace
-from typing import Any
 
 import pytest
 
@@ -25,7 +24,7 @@ from node.storage.git.store import DiskObjects
 from node.storage.journal.journal import SqliteJournal
 from tests.support.fakes.fakes import LoopClock
 from tests.support.in_process.insides import damage, forget_small_packs
-from tests.support.in_process.runtime import A, Cluster
+from tests.support.in_process.runtime import A, InProcessCluster
 from tests.support.values.git import (
     MAIN,
     NAME,
@@ -42,7 +41,7 @@ from tests.support.values.git import (
 )
 
 OTHER = RepositoryName("zoe", "other")
-CONFIG = Cluster().config(A)
+CONFIG = InProcessCluster().config(A)
 
 
 @pytest.fixture
@@ -244,14 +243,15 @@ async def test_a_deletion_is_not_reapplied_over_packs_that_came_after_it(journal
 async def test_an_accepted_loss_keeps_a_copy_of_packs_that_no_journal_knows(journal: SqliteJournal, store: DiskObjects) -> None:
     """Otherwise they would count as obsolete packs and be deleted ten minutes later."""
     value = await pushed(journal, store, NAME)
-    context: Any = SimpleNamespace(config=CONFIG, journal=journal, store=store, clock=LoopClock(), moves=DirtySet(128))
+    storage = SimpleNamespace(journal=journal, store=store, dirty=DirtySet(128))
+    parts = SimpleNamespace(config=CONFIG, clock=LoopClock()), storage, None, SimpleNamespace(transfers=None)
     wanted = Restore(NAME.key, CONFIG.voters, NO_BALLOT, None, value.position, ())
     rescued = store.path(str(NAME)).parents[1] / ".rescued"
-    assert await Restoring(context, wanted, context.config.voters, lossy=True).restore() == ""
+    assert await Restoring(*parts, wanted, CONFIG.voters, lossy=True).restore() == ""
     assert not rescued.exists()
     await journal.epochs.forget(NAME.key)
     for _ in range(2):
-        assert await Restoring(context, replace(wanted, committed=ORIGIN), context.config.voters, lossy=True).restore() == ""
+        assert await Restoring(*parts, replace(wanted, committed=ORIGIN), CONFIG.voters, lossy=True).restore() == ""
     (copy,) = rescued.iterdir()
     assert refs_by_git(copy) == refs_of(value)
     assert len(list(copy.glob("objects/pack/*.pack"))) == 1

@@ -15,29 +15,29 @@ from node.protocol.consensus.outcome import Base, Outcome, OutcomeKind
 from node.protocol.messages import Abort, Claim, Commit, Message, Prepare, Query, Vote
 from node.protocol.model.ids import NodeId, RefName, RepoId, TxnId
 from node.replica.transactions.settling import SETTLE_EVERY_S
-from tests.support.in_process.runtime import NAME, A, B, C, Cluster, simulated, until
+from tests.support.in_process.runtime import NAME, A, B, C, InProcessCluster, simulated
+from tests.support.waiting import until
 
 COMMITTED, ABORTED, UNKNOWN = OutcomeKind.COMMITTED, OutcomeKind.ABORTED, OutcomeKind.UNKNOWN
 OTHER = RefName("refs/heads/other")
 QUICK = 0.001
 
 
-def lose(cluster: Cluster, lost: Callable[[NodeId, NodeId, Message], bool] = lambda *_: False) -> None:
+def lose(cluster: InProcessCluster, lost: Callable[[NodeId, NodeId, Message], bool] = lambda *_: False) -> None:
     cluster.network.rule = lambda sender, to, message: None if lost(sender, to, message) else QUICK
 
 
-async def ask(cluster: Cluster, node: NodeId, told: Outcome) -> TransactionRecord:
-    record: TransactionRecord = await cluster[node].service.outcome_at(told.txn, told.base, by=Credential())
-    return record
+async def ask(cluster: InProcessCluster, node: NodeId, told: Outcome) -> TransactionRecord:
+    return await cluster[node].service.outcomes.at(told.txn, told.base, by=Credential())
 
 
-async def lose_disk(cluster: Cluster, node: NodeId) -> None:
+async def lose_disk(cluster: InProcessCluster, node: NodeId) -> None:
     await cluster[node].crash()
     cluster[node].wipe()
     lose(cluster)
 
 
-async def unknown_that_nobody_got(cluster: Cluster) -> Outcome:
+async def unknown_that_nobody_got(cluster: InProcessCluster) -> Outcome:
     """Makes a push through A that reaches no peer, then wipes A's disk. Returns the unknown outcome."""
     lose(cluster, lambda sender, to, message: isinstance(message, Prepare | Abort))
     told = await cluster.push(A, 1, content=b"x")
@@ -48,11 +48,11 @@ async def unknown_that_nobody_got(cluster: Cluster) -> Outcome:
 
 @simulated
 async def test_a_lost_push_on_the_latest_version_is_aborted_and_never_appears() -> None:
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await cluster.create(A)
         told = await unknown_that_nobody_got(cluster)
         assert told.base == Base(NAME.key, 1)
-        assert await cluster[B].service.transaction(told.txn, by=Credential()) is None
+        assert await cluster[B].service.outcomes.transaction(told.txn, by=Credential()) is None
         prepare = next(message for *_, message in reversed(cluster.network.log) if isinstance(message, Prepare))
         for node in (B, C):
             record = await ask(cluster, node, told)
@@ -67,7 +67,7 @@ async def test_a_lost_push_on_the_latest_version_is_aborted_and_never_appears() 
 
 @simulated
 async def test_history_reports_a_displaced_push_as_aborted_without_a_majority() -> None:
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await cluster.create(A)
         told = await unknown_that_nobody_got(cluster)
         await cluster.push(B, 2, ref=OTHER)
@@ -78,7 +78,7 @@ async def test_history_reports_a_displaced_push_as_aborted_without_a_majority() 
 
 @simulated
 async def test_without_a_majority_the_outcome_stays_unknown() -> None:
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await cluster.create(A)
         told = await unknown_that_nobody_got(cluster)
         await cluster[C].crash()
@@ -88,7 +88,7 @@ async def test_without_a_majority_the_outcome_stays_unknown() -> None:
 
 @simulated
 async def test_a_push_that_one_voter_holds_is_finished_and_reported_as_committed() -> None:
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await cluster.create(A)
         await cluster.settle(1)
         lose(cluster, lambda sender, to, m: isinstance(m, Abort | Vote | Claim) or (isinstance(m, Prepare) and to == B))
@@ -102,7 +102,7 @@ async def test_a_push_that_one_voter_holds_is_finished_and_reported_as_committed
 @simulated
 async def test_an_abort_accepted_before_the_push_proves_nothing() -> None:
     """B and C hold an earlier abort on the same base. The push survives on A, which is down, and is committed later."""
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await cluster.create(A)
         await cluster.settle(1)
         earlier = await ask(cluster, B, Outcome(UNKNOWN, TxnId("earlier"), base=Base(NAME.key, 1)))
@@ -124,7 +124,7 @@ async def test_an_abort_accepted_before_the_push_proves_nothing() -> None:
 
 @simulated
 async def test_an_abort_that_only_this_node_has_accepted_proves_nothing() -> None:
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await cluster.create(A)
         told = await unknown_that_nobody_got(cluster)
         lose(cluster, lambda sender, to, message: isinstance(message, Abort))
@@ -138,7 +138,7 @@ async def test_an_abort_that_only_this_node_has_accepted_proves_nothing() -> Non
 @simulated
 async def test_a_retried_push_is_reported_with_its_last_id_and_base(how: str) -> None:
     """The first try is aborted on base 1, and the second is committed on base 2."""
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await cluster.create(A)
         await cluster.settle(1)
         first = cluster[A].next_txn
@@ -160,7 +160,7 @@ async def test_a_retried_push_is_reported_with_its_last_id_and_base(how: str) ->
 
 @simulated
 async def test_a_wrong_base_never_makes_a_committed_push_look_aborted() -> None:
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await cluster.create(A)
         await cluster.push(A, 1)
         done = await cluster.push(A, 2, 1)
@@ -172,7 +172,7 @@ async def test_a_wrong_base_never_makes_a_committed_push_look_aborted() -> None:
 
 @simulated
 async def test_a_creation_and_a_push_before_a_deletion_are_answered_too() -> None:
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         lose(cluster, lambda sender, to, message: isinstance(message, Prepare | Abort))
         creation = await cluster.create(A)
         assert (creation.kind, creation.base) == (UNKNOWN, Base(NAME.key, 0))
@@ -195,7 +195,7 @@ async def test_a_creation_and_a_push_before_a_deletion_are_answered_too() -> Non
 
 @simulated
 async def test_many_concurrent_lookups_cause_few_proposals() -> None:
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await cluster.create(A)
         began_at = cluster[B].clock.now()
         for batch in range(5):
@@ -210,12 +210,12 @@ async def test_under_random_faults_no_answer_is_ever_contradicted(nodes: int) ->
     """Messages are lost or late while pushes compete, coordinators crash or lose their disks, and all nodes are queried."""
     chance, seen = random.Random(nodes), Counter[str]()
     for _ in range(12):
-        async with Cluster(tuple(NodeId(f"node-{number + 1}") for number in range(nodes))) as cluster:
+        async with InProcessCluster(tuple(NodeId(f"node-{number + 1}") for number in range(nodes))) as cluster:
             await _random_faults(cluster, chance, seen)
     assert min(seen[what] for what in ("committed", "aborted", "unknown", "wiped")) > 0, seen
 
 
-async def _random_faults(cluster: Cluster, chance: random.Random, seen: Counter[str]) -> None:
+async def _random_faults(cluster: InProcessCluster, chance: random.Random, seen: Counter[str]) -> None:
     def rule(sender: NodeId, to: NodeId, message: Message) -> float | None:
         if chance.random() < (
             0.6 if isinstance(message, Prepare | Abort | Vote | Commit) else 0.2 * isinstance(message, Query)

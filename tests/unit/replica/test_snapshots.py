@@ -15,15 +15,15 @@ from node.protocol.consensus.set_aside import Cause, SetAside
 from node.protocol.events import Submitted
 from node.protocol.messages import Download, History, SnapshotPage, SnapshotWanted
 from node.protocol.model.change import ChangeKind, Request
-from node.protocol.model.ids import NodeId, RefName, RepoId
+from node.protocol.model.ids import NodeId, RefName
 from node.protocol.model.names import RepositoryName
 from node.protocol.recovery import snapshot
 from node.replica import catch_up
-from node.replica.context import Context
 from node.service.cluster.peer_history import PeerHistory
 from node.service.cluster.peer_requests import PeerService
-from tests.support.in_process.runtime import NAME, A, B, C, Cluster, simulated, until
+from tests.support.in_process.runtime import NAME, A, B, C, InProcessCluster, simulated
 from tests.support.metrics import Figures
+from tests.support.waiting import until
 
 FAR = 8
 
@@ -61,13 +61,13 @@ def no_backfill(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(backfill, "fill", fill)
 
 
-async def pushes(cluster: Cluster, first: int, last: int, name: RepositoryName = NAME) -> None:
+async def pushes(cluster: InProcessCluster, first: int, last: int, name: RepositoryName = NAME) -> None:
     for number in range(first, last + 1):
         outcome = await cluster.push(A, number, number - 1, content=b"pack %d" % number, name=name)
         assert outcome.kind is OutcomeKind.COMMITTED, outcome
 
 
-async def away(cluster: Cluster, missed: int) -> None:
+async def away(cluster: InProcessCluster, missed: int) -> None:
     """Makes two pushes, stops node-3, and makes ``missed`` more."""
     await cluster.create()
     await pushes(cluster, 1, 2)
@@ -76,7 +76,7 @@ async def away(cluster: Cluster, missed: int) -> None:
     await pushes(cluster, 3, 2 + missed)
 
 
-async def replace_packs(cluster: Cluster) -> None:
+async def replace_packs(cluster: InProcessCluster) -> None:
     """Replaces all packs with one, and deletes the old ones from the running nodes."""
     old = (await cluster[A].replica()).register.needs(0).packs
     joined = await cluster[A].store.receive(NAME, "t", b"joined")
@@ -92,7 +92,7 @@ async def replace_packs(cluster: Cluster) -> None:
                 place.pop(pack.sha256, None)
 
 
-async def level(cluster: Cluster, name: RepositoryName = NAME) -> None:
+async def level(cluster: InProcessCluster, name: RepositoryName = NAME) -> None:
     """Asserts that node-3 has caught up with node-1: the same value, its packs on disk, and all history."""
     await cluster.settle(30)
     here, there = [(await cluster[node].replica(name)).register for node in (C, A)]
@@ -109,7 +109,7 @@ async def level(cluster: Cluster, name: RepositoryName = NAME) -> None:
 @pytest.mark.parametrize("lost_disk", [False, True])
 @simulated
 async def test_a_node_that_is_far_behind_takes_a_snapshot(asked: list[Any], lost_disk: bool) -> None:
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await away(cluster, 3 * FAR)
         if lost_disk:
             cluster[C].wipe()
@@ -124,7 +124,7 @@ async def test_a_node_that_is_far_behind_takes_a_snapshot(asked: list[Any], lost
 
 @simulated
 async def test_a_node_that_is_a_little_behind_learns_history(asked: list[Any]) -> None:
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await away(cluster, FAR - 1)
         await cluster[C].start()
         await level(cluster)
@@ -134,7 +134,7 @@ async def test_a_node_that_is_a_little_behind_learns_history(asked: list[Any]) -
 @pytest.mark.parametrize("lost_disk", [False, True])
 @simulated
 async def test_a_snapshot_is_used_when_needed_packs_are_gone(asked: list[Any], lost_disk: bool) -> None:
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await away(cluster, 2)
         await replace_packs(cluster)
         if lost_disk:
@@ -146,7 +146,7 @@ async def test_a_snapshot_is_used_when_needed_packs_are_gone(asked: list[Any], l
 
 @simulated
 async def test_a_lost_pack_is_not_waited_for_once_it_is_replaced() -> None:
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await cluster.create()
         await pushes(cluster, 1, 2)
         await cluster[C].journal.flush()
@@ -161,7 +161,7 @@ async def test_a_lost_pack_is_not_waited_for_once_it_is_replaced() -> None:
 
 @simulated
 async def test_a_damaged_replica_comes_back_when_its_pack_was_replaced() -> None:
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await away(cluster, 0)
         await cluster[C].journal.set_aside(NAME.key, SetAside(Cause.DAMAGED, "a pack is gone"))
         cluster[C].store.repositories[str(NAME)].packs.clear()
@@ -174,7 +174,7 @@ async def test_a_damaged_replica_comes_back_when_its_pack_was_replaced() -> None
 @simulated
 async def test_a_snapshot_across_a_deletion_leaves_nothing_of_the_old(name: RepositoryName) -> None:
     """The new repository has the first pack of the old one, and not its second."""
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await away(cluster, FAR)
         await cluster.delete()
         await cluster.create(name=name)
@@ -188,7 +188,7 @@ async def test_a_snapshot_across_a_deletion_leaves_nothing_of_the_old(name: Repo
 async def test_a_rejoin_in_several_pages_leaves_nothing_of_a_deleted_repository(monkeypatch: pytest.MonkeyPatch) -> None:
     """One shared pack must not make the old folder pass for the new one, or git would see objects that no other node has."""
     monkeypatch.setattr(catch_up, "HISTORY_PAGE", 3)
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await away(cluster, 0)
         old = cluster[C].copy_disk()
         await cluster[C].start()
@@ -208,7 +208,7 @@ async def test_a_rejoin_in_several_pages_leaves_nothing_of_a_deleted_repository(
 
 @simulated
 async def test_a_snapshot_of_a_deleted_repository_removes_it() -> None:
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await away(cluster, FAR)
         await cluster.delete()
         await cluster[C].start()
@@ -219,7 +219,7 @@ async def test_a_snapshot_of_a_deleted_repository_removes_it() -> None:
 @pytest.mark.usefixtures("no_backfill")
 @simulated
 async def test_skipped_history_is_refused_and_the_node_serves_all_else() -> None:
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await away(cluster, 2 * FAR)
         await cluster[C].start()
         assert await cluster.main(C) == 2 * FAR + 2
@@ -240,19 +240,19 @@ async def test_a_ready_node_reports_whether_its_history_is_complete(monkeypatch:
     async def nobody_has_it(*_: object) -> None:
         raise Unrepaired("no reachable peer")
 
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await away(cluster, 2 * FAR)
         with monkeypatch.context() as patch:
             patch.setattr(backfill, "_download", nobody_has_it)
             for _ in ("after the snapshot", "after a restart"):
                 await cluster[C].start()
                 await cluster.settle()
-                assert cluster[C].service.state().write_ready
-                assert [cluster[node].service.state().history_whole for node in (A, B, C)] == [True, True, False]
+                assert cluster[C].service.status.state().write_ready
+                assert [cluster[node].service.status.state().history_whole for node in (A, B, C)] == [True, True, False]
                 assert [Figures.of(cluster[node].runtime)("history_whole") for node in (A, B, C)] == [1, 1, 0]
                 await cluster[C].crash()
         await cluster[C].start()
-        await until(lambda: cluster[C].service.state().history_whole)
+        await until(lambda: cluster[C].service.status.state().history_whole)
         assert not await cluster[C].journal.skipped(NAME.key)
 
 
@@ -260,23 +260,23 @@ async def test_a_ready_node_reports_whether_its_history_is_complete(monkeypatch:
 async def test_the_download_of_history_goes_on_after_an_internal_error(monkeypatch: pytest.MonkeyPatch) -> None:
     errors = [RuntimeError("planted")]
 
-    async def fill(context: Context, repository: RepoId, real: Any = backfill.fill) -> None:
+    async def fill(*arguments: Any, real: Any = backfill.fill) -> None:
         if errors:
             raise errors.pop()
-        await real(context, repository)
+        await real(*arguments)
 
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await away(cluster, 2 * FAR)
         monkeypatch.setattr(backfill, "fill", fill)
         await cluster[C].start()
         await until(lambda: not errors)
-        await until(lambda: cluster[C].service.state().history_whole)
+        await until(lambda: cluster[C].service.status.state().history_whole)
         assert not await cluster[C].journal.skipped(NAME.key)
 
 
 @simulated
 async def test_history_is_filled_after_a_restart_and_a_second_snapshot(monkeypatch: pytest.MonkeyPatch) -> None:
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         with monkeypatch.context() as patch:
             patch.setattr(backfill.Backfill, "run", lambda _: asyncio.Event().wait())
             await away(cluster, 2 * FAR)
@@ -299,7 +299,7 @@ async def test_a_snapshot_with_a_wrong_ref_is_refused(monkeypatch: pytest.Monkey
         lies.append(page)
         return replace(page, refs=tuple((RefName(f"{name}-2"), *rest) for name, *rest in page.refs))
 
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await away(cluster, 2 * FAR)
         with monkeypatch.context() as patch:
             patch.setattr(PeerHistory, "snapshot", lying)
@@ -312,7 +312,7 @@ async def test_a_snapshot_with_a_wrong_ref_is_refused(monkeypatch: pytest.Monkey
 @simulated
 async def test_a_snapshot_keeps_its_packs_when_the_fsync_fails(monkeypatch: pytest.MonkeyPatch) -> None:
     """The next start may find the snapshot in the journal."""
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await away(cluster, 3 * FAR)
         journal, discarded = cluster[C].journal, list[object]()
         plain = journal.write

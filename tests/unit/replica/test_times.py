@@ -10,23 +10,23 @@ import pytest
 from api.rest.transactions import state_of
 from node.access.rules import Credential
 from node.common import timeline
-from node.ports.service import Command
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.messages import Message, Prepare, Vote
 from node.protocol.model.ids import ZERO_OID, NodeId
 from node.replica.messaging import Messaging
 from node.replica.transactions.times import PHASES
-from tests.support.in_process.runtime import MAIN, NAME, A, B, C, Cluster, oid, simulated
+from node.service.write.command import Command
+from tests.support.in_process.runtime import MAIN, NAME, A, B, C, InProcessCluster, oid, simulated
 
 QUICK = 0.001
 
 
-async def shown(cluster: Cluster, outcome: Outcome) -> dict[str, Any]:
+async def shown(cluster: InProcessCluster, outcome: Outcome) -> dict[str, Any]:
     """Returns the transaction as another node's API reports it."""
-    return state_of(await cluster[B].service.transaction(outcome.txn, by=Credential())).model_dump()
+    return state_of(await cluster[B].service.outcomes.transaction(outcome.txn, by=Credential())).model_dump()
 
 
-async def ready(cluster: Cluster) -> None:
+async def ready(cluster: InProcessCluster) -> None:
     cluster.network.rule = lambda sender, to, message: QUICK
     await cluster.create(A)
     await cluster.settle(1)
@@ -35,7 +35,7 @@ async def ready(cluster: Cluster) -> None:
 @pytest.mark.parametrize("slow", [A, B, C])
 @simulated
 async def test_a_slow_disk_is_named_for_each_of_twenty_pushes(slow: NodeId) -> None:
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await ready(cluster)
         cluster[slow].journal.write_s = 0.05
         for number in range(20):
@@ -45,7 +45,7 @@ async def test_a_slow_disk_is_named_for_each_of_twenty_pushes(slow: NodeId) -> N
 
 @simulated
 async def test_a_slow_link_is_named_for_each_of_twenty_pushes() -> None:
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await ready(cluster)
         cluster.network.rule = lambda sender, to, message: 0.025 if C in (sender, to) else QUICK
         for number in range(20):
@@ -56,7 +56,7 @@ async def test_a_slow_link_is_named_for_each_of_twenty_pushes() -> None:
 
 @simulated
 async def test_the_timeline_has_every_phase_and_they_add_up_to_the_total() -> None:
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await ready(cluster)
         cluster[A].journal.write_s, cluster[B].journal.write_s, cluster[C].journal.write_s = 0.003, 0.005, 0.025
         began_at = cluster[A].clock.now()
@@ -77,7 +77,7 @@ async def test_the_timeline_has_every_phase_and_they_add_up_to_the_total() -> No
 
 @simulated
 async def test_of_two_slow_voters_the_one_that_made_the_quorum_is_named() -> None:
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await ready(cluster)
         cluster[B].journal.write_s, cluster[C].journal.write_s = 0.4, 0.9
         outcome = await cluster.push(A, 1, content=b"x")
@@ -89,7 +89,7 @@ async def test_of_two_slow_voters_the_one_that_made_the_quorum_is_named() -> Non
 
 @simulated
 async def test_a_vote_that_comes_after_the_answer_is_added_to_the_record() -> None:
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await ready(cluster)
         cluster[C].journal.write_s = 0.3
         outcome = await cluster.push(A, 1, content=b"x")
@@ -102,7 +102,7 @@ async def test_a_vote_that_comes_after_the_answer_is_added_to_the_record() -> No
 @pytest.mark.parametrize("way_s", [QUICK / 2, QUICK * 4])
 @simulated
 async def test_a_full_disk_is_named_even_if_its_no_comes_after_the_decision(way_s: float) -> None:
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await ready(cluster)
         cluster[C].store.free = 0
         cluster.network.rule = lambda sender, to, message: way_s if C in (sender, to) else QUICK
@@ -116,7 +116,7 @@ async def test_a_full_disk_is_named_even_if_its_no_comes_after_the_decision(way_
 
 @simulated
 async def test_an_aborted_push_has_the_time_of_its_prepare_and_of_its_abort() -> None:
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await ready(cluster)
         cluster.network.rule = lambda sender, to, message: None if isinstance(message, Prepare) else QUICK
         outcome = await cluster.push(A, 1, content=b"x")
@@ -128,7 +128,7 @@ async def test_an_aborted_push_has_the_time_of_its_prepare_and_of_its_abort() ->
 
 @simulated
 async def test_a_lost_prepare_counts_as_network_time() -> None:
-    async with Cluster(quorum="all") as cluster:
+    async with InProcessCluster(quorum="all") as cluster:
         await ready(cluster)
         lost: list[Message] = []
 
@@ -151,7 +151,7 @@ async def test_a_voter_of_an_older_version_reports_only_its_total_time(monkeypat
         return replace(complete(messages, vote, request), held_ms=None, disk_ms=None)
 
     monkeypatch.setattr(Messaging, "_complete_vote", older)
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await ready(cluster)
         cluster[C].journal.write_s = 0.05
         body = await shown(cluster, await cluster.push(A, 1, content=b"x"))
@@ -167,9 +167,9 @@ async def test_the_upload_time_of_the_client_is_not_counted(size: int) -> None:
             await asyncio.sleep(1)
             yield piece * size
 
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await ready(cluster)
-        outcome = await cluster[A].service.push(NAME, [Command(MAIN, ZERO_OID, oid(1))], slowly(), by=Credential())
+        outcome = await cluster[A].service.pushes.push(NAME, [Command(MAIN, ZERO_OID, oid(1))], slowly(), by=Credential())
         phases = (await shown(cluster, outcome))["phases_ms"]
         assert phases["judge"] == 0
         assert (phases["stage"] > 0) == (size > 10), "a large pack is copied before the vote"

@@ -17,7 +17,6 @@ from node.access.records import REGISTER, RecordRefused, User
 from node.access.rules import CLUSTER, Credential, Right, Ruling
 from node.config import Issuer
 from node.ports.errors import AccessRefused, Busy, DiskFull, PackRefused, ReadUnavailable, RepositoryAbsent
-from node.ports.service import Command, Consistency, TokenRequest
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.messages import INLINE_PACK_BYTES_MAX
 from node.protocol.model.ids import OwnerId
@@ -25,25 +24,28 @@ from node.protocol.model.names import RepositoryName
 from node.protocol.model.quorum import VoterSet
 from node.service.access.authorizer import FOLLOW_SHARE
 from node.service.admin import access_edits
-from tests.support.in_process.runtime import MAIN, NAME, A, B, C, Cluster, oid, simulated, until
+from node.service.admin.access_edits import TokenRequest
+from node.service.read.reads import Consistency
+from node.service.write.command import Command
+from tests.support.in_process.runtime import MAIN, NAME, OPERATOR, A, B, C, InProcessCluster, oid, simulated
 from tests.support.in_process.runtime import stream as pack
 from tests.support.values.access import tokens, user
+from tests.support.waiting import until
 
-OPERATOR = Credential(operator=A)
 ADA = {"ada": user("ada", admin=True)}
 CORP = Issuer(name="corp", url="https://login.example.org", audience="git")
 
 
-def closed(**settings: Any) -> Cluster:
-    return Cluster(access="tokens", **settings)
+def closed(**settings: Any) -> InProcessCluster:
+    return InProcessCluster(access="tokens", **settings)
 
 
-async def edit(cluster: Cluster, patch: dict[str, Any], node: Any = A, by: Credential = OPERATOR) -> None:
-    outcome = await cluster[node].service.edit_access(by, patch)
+async def edit(cluster: InProcessCluster, patch: dict[str, Any], node: Any = A, by: Credential = OPERATOR) -> None:
+    outcome = await cluster[node].service.edits.edit(by, patch)
     assert outcome is None or outcome.kind is OutcomeKind.COMMITTED, outcome
 
 
-async def answer(cluster: Cluster, node: Any, secret: str, right: Right = Right.READ, on: Any = NAME.key) -> Ruling:
+async def answer(cluster: InProcessCluster, node: Any, secret: str, right: Right = Right.READ, on: Any = NAME.key) -> Ruling:
     decision = await cluster[node].service.access.decide(Credential.of(secret), right, on)
     return decision.answer  # type: ignore[no-any-return]
 
@@ -107,12 +109,12 @@ async def test_a_queued_push_is_refused_if_its_user_loses_access() -> None:
     async with closed(repository_writes_max=1) as cluster:
         await edit(cluster, ADA)
         ada = Credential.of("ada-all")
-        await cluster[A].service.create(NAME, by=ada, head=None, key=None)
+        await cluster[A].service.names.create(NAME, by=ada, head=None, key=None)
         cluster.network.rule = lambda sender, to, message: 0.3 if A in (sender, to) else 0.001
-        ahead = asyncio.create_task(cluster[A].service.push(NAME, [], pack(b""), by=ada))
+        ahead = asyncio.create_task(cluster[A].service.pushes.push(NAME, [], pack(b""), by=ada))
         pushes = [
             asyncio.create_task(
-                cluster[A].service.push(NAME, [Command(f"{MAIN}{n}", oid(0), oid(1))], pack(b"%d" % n), by=ada)  # type: ignore[arg-type]
+                cluster[A].service.pushes.push(NAME, [Command(f"{MAIN}{n}", oid(0), oid(1))], pack(b"%d" % n), by=ada)  # type: ignore[arg-type]
             )
             for n in range(2)
         ]
@@ -147,7 +149,7 @@ async def test_a_user_can_be_disabled_with_two_disks_full_and_one_node_dead() ->
         cluster[A].store.free = cluster[B].store.free = 1024
         await edit(cluster, {"ada": {"disabled": True}})
         assert await answer(cluster, B, "ada-read") is Ruling.UNIDENTIFIED
-        register = await cluster[A].service.read(REGISTER, Consistency.LINEARIZABLE)
+        register = await cluster[A].service.reads.read(REGISTER, Consistency.LINEARIZABLE)
         assert register.voters == VoterSet.of((A, B, C))
 
 
@@ -174,7 +176,7 @@ async def test_one_clock_that_jumps_by_a_year_expires_no_token() -> None:
 
 @simulated
 async def test_of_two_clocks_the_earlier_counts() -> None:
-    async with Cluster((A, B)) as cluster:
+    async with InProcessCluster((A, B)) as cluster:
         today = cluster[A].service.access.now.date()
         cluster[B].clock.ahead_ms = YEAR_MS
         await asyncio.sleep(2)
@@ -193,12 +195,12 @@ async def test_a_node_trusts_only_the_issuers_in_its_configuration() -> None:
 @simulated
 async def test_the_log_has_every_change_with_the_record_before_and_after_in_pages() -> None:
     async with closed() as cluster:
-        assert (await cluster[C].service.access_log(0, 10, Consistency.LINEARIZABLE)).changes == ()
+        assert (await cluster[C].service.access_log.page(0, 10, Consistency.LINEARIZABLE)).changes == ()
         await edit(cluster, {"bob": {"kind": "user"}})
         await edit(cluster, {"bob": {"admin": True}}, B, Credential(operator=B))
         pages, since = [], 0
         while since is not None:
-            page = await cluster[C].service.access_log(since, 1, Consistency.LINEARIZABLE)
+            page = await cluster[C].service.access_log.page(since, 1, Consistency.LINEARIZABLE)
             pages.append(page.changes)
             since = page.next
         assert len(pages) == 3, "one of them is the creation of the register"
@@ -214,8 +216,8 @@ def named(text: str) -> RepositoryName:
     return RepositoryName.parse(text)
 
 
-async def make(cluster: Cluster, text: str, secret: str, node: Any = A) -> Any:
-    return await cluster[node].service.create(named(text), by=Credential.of(secret), head=None, key=None)
+async def make(cluster: InProcessCluster, text: str, secret: str, node: Any = A) -> Any:
+    return await cluster[node].service.names.create(named(text), by=Credential.of(secret), head=None, key=None)
 
 
 @simulated
@@ -270,11 +272,11 @@ async def test_a_flood_of_edits_cannot_delay_disabling_a_user() -> None:
             while True:
                 try:
                     if number % 2:
-                        await node.create_token(
+                        await node.edits.create_token(
                             Credential.of("eve-all"), TokenRequest("eve", f"t{number}", "write", 1, rotate=True)
                         )
                     else:
-                        await node.edit_access(Credential.of("mallory-read"), {"eve": {"disabled": False}})
+                        await node.edits.edit(Credential.of("mallory-read"), {"eve": {"disabled": False}})
                 except (AccessRefused, Busy, RecordRefused) as refusal:
                     answers[type(refusal).__name__] += 1
                     await asyncio.sleep(0.05)
@@ -305,8 +307,8 @@ async def test_a_repository_created_during_a_deletion_inherits_nothing() -> None
             await edit(cluster, {"ada/web": {"grants": {"eve": "admin"}}}, by=Credential.of("ada-all"))
             await asyncio.sleep(3)
             cluster.network.rule = lambda sender, to, message: 0.05
-            delete = cluster[A].service.delete if tidy else cluster[A].service.writes.delete
-            create = cluster[node].service.create
+            delete = cluster[A].service.names.delete if tidy else cluster[A].service.writes.delete
+            create = cluster[node].service.names.create
             deleted, made = await asyncio.gather(
                 after(-delay_s, delete(named("ada/web"), by=Credential.of("ada-all"), key=None)),
                 after(delay_s, create(named("ada/web"), by=Credential.of("ada-all"), head=None, key=None)),
@@ -329,7 +331,7 @@ async def test_a_rule_added_while_a_push_waits_applies_to_it() -> None:
         cluster.network.rule = lambda sender, to, message: 0.3 if A in (sender, to) else 0.001
         pushes = [
             asyncio.create_task(
-                cluster[A].service.push(
+                cluster[A].service.pushes.push(
                     NAME, [Command(f"{MAIN}{n}", oid(0), oid(1))], pack(b"%d" % n), by=Credential.of("bob-all")
                 )
             )
@@ -358,7 +360,7 @@ async def test_a_push_that_is_held_open_learns_nothing_after_its_user_is_disable
                 raise failure
 
         with pytest.raises(AccessRefused):
-            await cluster[A].service.push(NAME, [Command(MAIN, oid(7), oid(1))], held(), by=Credential.of("alice-all"))
+            await cluster[A].service.pushes.push(NAME, [Command(MAIN, oid(7), oid(1))], held(), by=Credential.of("alice-all"))
 
 
 @simulated
@@ -381,9 +383,9 @@ async def test_a_record_that_cannot_be_read_is_an_alarm_until_it_is_gone() -> No
             newer.setattr(access_edits, "encode", lambda record: b'{"kind": "robot"}')
             await edit(cluster, ADA)
         await asyncio.sleep(3)
-        assert "alarm on gitquorum/access: the record refs/tags/owner/ada" in cluster[B].service.state().problem
+        assert "alarm on gitquorum/access: the record refs/tags/owner/ada" in cluster[B].service.status.state().problem
         await edit(cluster, {"ada": None})
-        await until(lambda: not cluster[B].service.state().problem)
+        await until(lambda: not cluster[B].service.status.state().problem)
 
 
 @simulated
@@ -392,7 +394,7 @@ async def test_a_rotated_token_keeps_its_rights_by_default() -> None:
         await edit(cluster, ADA)
         wishes = [TokenRequest("ada", name, None, 1, rotate=True) for name in ("read", "new")]
         wishes.append(TokenRequest("ada", "all", "read", 1, rotate=True))
-        made = [await cluster[A].service.create_token(OPERATOR, wish) for wish in wishes]
+        made = [await cluster[A].service.edits.create_token(OPERATOR, wish) for wish in wishes]
         assert [each.token.may for each in made] == ["read", "write", "read"]
 
 
@@ -418,7 +420,7 @@ async def test_deleting_a_repository_revokes_its_tokens() -> None:
         await edit(cluster, ADA | {"bob": user("bob")})
         await make(cluster, "ada/Web", "ada-all")
         await edit(cluster, {"ada/web": {"tokens": tokens("ada/web", "read"), "grants": {"bob": "admin"}}})
-        await cluster[A].service.delete(named("ada/Web"), by=Credential.of("bob-all"), key=None)
+        await cluster[A].service.names.delete(named("ada/Web"), by=Credential.of("bob-all"), key=None)
         await asyncio.sleep(0.02)
         assert await answer(cluster, B, "ada/web-read", on="ada/web") is Ruling.UNIDENTIFIED
 
@@ -431,7 +433,7 @@ async def test_a_deletion_is_committed_though_its_record_cannot_be_removed() -> 
         await edit(cluster, {"ada/web": {"public": True}})
         with capture_logs() as logs:
             (await cluster[A].replica(REGISTER)).alarm("it is wrong", set_aside=True)
-            outcome = await cluster[A].service.delete(named("ada/web"), by=OPERATOR, key=None)
+            outcome = await cluster[A].service.names.delete(named("ada/web"), by=OPERATOR, key=None)
         assert outcome.kind is OutcomeKind.COMMITTED
         assert "access record not removed" in [line["event"] for line in logs]
 
@@ -461,7 +463,7 @@ async def test_a_token_that_is_replaced_while_it_waits_does_not_revoke_the_new_o
         await edit(cluster, ADA)
         await cluster[A].service.access.try_refresh()
         rotating = asyncio.create_task(
-            cluster[A].service.create_token(OPERATOR, TokenRequest("ada", "read", None, 1, rotate=True))
+            cluster[A].service.edits.create_token(OPERATOR, TokenRequest("ada", "read", None, 1, rotate=True))
         )
         await asyncio.sleep(0)
         with pytest.raises(AccessRefused, match="ada/read~ allows only read"):
@@ -505,7 +507,7 @@ async def test_records_that_a_full_disk_could_not_store_are_not_treated_as_damag
         await cluster.settle(3)
         assert not cluster[C].service.access.snapshot.unreadable
         with pytest.raises(ReadUnavailable):
-            await cluster[C].service.access_log(0, 10, Consistency.LINEARIZABLE)
+            await cluster[C].service.access_log.page(0, 10, Consistency.LINEARIZABLE)
         cluster[C].store.failures.clear()
         await cluster.settle(10)
         assert await answer(cluster, C, "ada-all") is Ruling.ALLOWED

@@ -9,8 +9,9 @@ from node.access.rules import Credential
 from node.ports.errors import StorageError
 from node.service.read import bundles
 from tests.support.in_process.repacked import push
-from tests.support.in_process.runtime import A, Cluster, until
+from tests.support.in_process.runtime import A, InProcessCluster
 from tests.support.values.git import MAIN, NAME, history
+from tests.support.waiting import until
 
 
 async def filled(cluster):
@@ -21,7 +22,7 @@ async def filled(cluster):
 
 
 async def test_the_second_clone_gets_a_bundle_and_growth_replaces_it(tmp_path):
-    async with Cluster((A,), disks=tmp_path) as cluster:
+    async with InProcessCluster((A,), disks=tmp_path) as cluster:
         cache, tip = await filled(cluster)
         assert await cache.for_clone(NAME.key) is None
         first = await cache.for_clone(NAME.key)
@@ -37,7 +38,7 @@ async def test_the_second_clone_gets_a_bundle_and_growth_replaces_it(tmp_path):
 
 
 async def test_a_bundle_that_does_not_fit_is_not_tried_for_each_clone(tmp_path):
-    async with Cluster((A,), disks=tmp_path, bundles_bytes_max=10_000) as cluster:
+    async with InProcessCluster((A,), disks=tmp_path, bundles_bytes_max=10_000) as cluster:
         cache, _ = await filled(cluster)
         with capture_logs() as lines:
             assert [await cache.for_clone(NAME.key) for _ in range(4)] == [None] * 4
@@ -47,14 +48,14 @@ async def test_a_bundle_that_does_not_fit_is_not_tried_for_each_clone(tmp_path):
 async def test_a_sweep_ends_downloads_and_frees_the_disk_automatically(tmp_path, monkeypatch):
     monkeypatch.setattr(bundles, "CHECK_S", 0.02)
     monkeypatch.setattr(bundles, "READ_BYTES", 15_000)
-    async with Cluster((A,), disks=tmp_path) as cluster:
+    async with InProcessCluster((A,), disks=tmp_path) as cluster:
         cache, _ = await filled(cluster)
         await cache.for_clone(NAME.key)
         bundle = await cache.for_clone(NAME.key)
         reading = bundle.read(0, bundle.size_bytes)
         assert len(await anext(reading)) == 15_000
         with capture_logs() as lines:
-            await cluster[A].service.mark(NAME, by=Credential(), now=True)
+            await cluster[A].service.writes.mark(NAME, by=Credential(), now=True)
             await until(lambda: any(line["event"] == "bundle withdrawn" for line in lines))
         with pytest.raises(StorageError, match="withdrawn"):
             await anext(reading)

@@ -5,30 +5,30 @@ import pytest
 from node.access.records import REGISTER
 from node.access.rules import Credential
 from node.ports.errors import ReadUnavailable
-from node.ports.routing import Elsewhere, RoutedRequest, require_local
-from node.ports.service import Command
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.model.names import RepositoryName
 from node.service.read import directory
-from tests.support.in_process.runtime import MAIN, NAME, A, Cluster, oid, simulated
+from node.service.routing import Elsewhere, RoutedRequest, require_local
+from node.service.write.command import Command
+from tests.support.in_process.runtime import MAIN, NAME, A, InProcessCluster, oid, simulated
 
 SEVEN = tuple(f"node-{number}" for number in range(1, 8))
 
 
 async def voters_of(cluster, name=NAME, through=A):
-    return (await cluster[through].service.where(name))[0].voters.nodes
+    return (await cluster[through].service.directory.where(name))[0].voters.nodes
 
 
 @simulated
 async def test_every_node_lists_every_repository_also_when_its_voters_are_down(monkeypatch):
     monkeypatch.setattr(directory, "ROWS", 2)
-    async with Cluster(SEVEN, replicas=3) as cluster:
+    async with InProcessCluster(SEVEN, replicas=3) as cluster:
         names = [RepositoryName("ada", f"R{number}") for number in range(9)]
         for name in names:
             await cluster.create(A, name)
             await cluster.settle(0.1)
         for box in cluster.boxes.values():
-            pages = [await box.service.repositories(after, size) for after, size in (("", 5), ("ada/r4", 4))]
+            pages = [await box.service.directory.repositories(after, size) for after, size in (("", 5), ("ada/r4", 4))]
             assert [(each.name, each.position.version) for page in pages for each in page] == [(str(name), 1) for name in names]
             latest = [each.name async for each in box.service.contents.latest() if each.repository != REGISTER.key]
             assert latest == [str(name) for name in reversed(names)]
@@ -36,38 +36,40 @@ async def test_every_node_lists_every_repository_also_when_its_voters_are_down(m
         for voter in await voters_of(cluster, names[0]):
             await cluster[voter].crash()
         service = next(box.service for box in cluster.boxes.values() if box.up)
-        assert [(each.name, each.position.version) for each in await service.repositories("", 1)] == [(str(names[0]), 0)]
+        assert [(each.name, each.position.version) for each in await service.directory.repositories("", 1)] == [
+            (str(names[0]), 0)
+        ]
         with pytest.raises(ReadUnavailable):
-            await service.where(names[0])
+            await service.directory.where(names[0])
 
 
 @simulated
 async def test_followers_read_and_write_the_access_records_and_readiness_depends_on_their_voters():
-    async with Cluster(SEVEN, replicas=3, access="tokens") as cluster:
+    async with InProcessCluster(SEVEN, replicas=3, access="tokens") as cluster:
         operator = Credential(operator=A)
         for number in range(8):
-            await cluster[A].service.create(RepositoryName("ada", f"r{number}"), by=operator, head=None, key=None)
+            await cluster[A].service.names.create(RepositoryName("ada", f"r{number}"), by=operator, head=None, key=None)
         await cluster.rebalanced()
         voters = await voters_of(cluster, REGISTER)
         writer, listener = (cluster[node] for node in SEVEN if node not in voters)
-        assert (await writer.service.edit_access(operator, {"bob": {"kind": "user"}})).kind is OutcomeKind.COMMITTED
+        assert (await writer.service.edits.edit(operator, {"bob": {"kind": "user"}})).kind is OutcomeKind.COMMITTED
         await cluster.settle(0.1)  # less than the lag detector waits
         assert listener.service.access.snapshot.user("bob")
 
         for node in (writer.node, listener.node, *voters[:2]):
             await cluster[node].crash()
         await cluster.settle()
-        states = [cluster[node].service.state() for node in voters[2:]]
+        states = [cluster[node].service.status.state() for node in voters[2:]]
         assert {(state.write_ready, state.voters, state.quorum) for state in states} == {(True, voters, 3)}
         assert "no quorum is reachable for" in max(states, key=lambda state: state.without_quorum).problem
         await cluster[voters[2]].crash()
         await cluster.settle()
-        assert not cluster[voters[3]].service.state().write_ready
+        assert not cluster[voters[3]].service.status.state().write_ready
 
 
 @simulated
 async def test_a_push_outlasts_the_replacement_of_all_its_voters():
-    async with Cluster(SEVEN[:6], replicas=3) as cluster:
+    async with InProcessCluster(SEVEN[:6], replicas=3) as cluster:
         await cluster.create()
         old = await voters_of(cluster)
         new, box = tuple(node for node in cluster.nodes if node not in old), cluster[old[0]]
@@ -82,7 +84,7 @@ async def test_a_push_outlasts_the_replacement_of_all_its_voters():
 
         with RoutedRequest(box.service.routing):
             await require_local(NAME.key)
-            outcome = await box.service.push(NAME, [Command(MAIN, oid(0), oid(1))], slow_pack(), by=Credential())
+            outcome = await box.service.pushes.push(NAME, [Command(MAIN, oid(0), oid(1))], slow_pack(), by=Credential())
         assert outcome.kind is OutcomeKind.COMMITTED
         assert await cluster.main(new[0]) == 1
         await cluster.rebalanced()
@@ -90,4 +92,4 @@ async def test_a_push_outlasts_the_replacement_of_all_its_voters():
         with RoutedRequest(box.service.routing), pytest.raises(Elsewhere):
             await require_local(NAME.key)
         service = cluster[new[0]].service
-        assert [await service.overview.flaw(entry) for entry in await service.history(NAME, 0, 10)] == [None] * 5
+        assert [await service.overview.flaw(entry) for entry in await service.inspector.history(NAME, 0, 10)] == [None] * 5

@@ -6,28 +6,27 @@ from pathlib import Path
 import pytest
 
 from node.access.rules import Credential
-from node.ports.lfs import Forked
-from node.ports.service import Command
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.messages import Download, Prepare, Stage
 from node.protocol.model.ids import ZERO_OID, NodeId, RefName
 from node.protocol.model.names import RepositoryName
 from node.service.repositories import fork as forks
+from node.service.repositories.fork import Forked
+from node.service.write.command import Command
 from tests.support.in_process.repacked import push
-from tests.support.in_process.runtime import MAIN, NAME, A, B, C, Cluster, simulated, stream
+from tests.support.in_process.runtime import MAIN, NAME, A, B, C, InProcessCluster, simulated, stream
 from tests.support.values.git import git, history, pack_of
 from tests.support.values.lfs import download, upload
 
 FORK = RepositoryName("ada", "experiment")
 
 
-async def fork(cluster: Cluster, node: NodeId = B, name: RepositoryName = FORK) -> Forked:
-    forked: Forked = await cluster[node].service.fork(NAME, name, by=Credential(), key=None)
-    return forked
+async def fork(cluster: InProcessCluster, node: NodeId = B, name: RepositoryName = FORK) -> Forked:
+    return await cluster[node].service.forks.fork(NAME, name, by=Credential(), key=None)
 
 
 async def test_forks_made_during_pushes_and_repacks_are_complete_without_their_parent(tmp_path: Path) -> None:
-    async with Cluster(disks=tmp_path, join_packs=3, replaced_packs_keep_s=0.2) as cluster:
+    async with InProcessCluster(disks=tmp_path, join_packs=3, replaced_packs_keep_s=0.2) as cluster:
         await cluster.create()
         things, names = history(60), [RepositoryName("ada", f"fork-{number}") for number in range(6)]
         await push(cluster, A, MAIN, None, things[:3])
@@ -42,7 +41,7 @@ async def test_forks_made_during_pushes_and_repacks_are_complete_without_their_p
             assert (await fork(cluster, name=name)).outcome.kind is OutcomeKind.COMMITTED
             await asyncio.sleep(0.3)
         await pushing
-        assert cluster[A].runtime._context.report.joins
+        assert cluster[A].runtime.activity.report.joins
         await cluster.delete()
         copies = []
         for box in cluster.boxes.values():
@@ -56,7 +55,7 @@ async def test_forks_made_during_pushes_and_repacks_are_complete_without_their_p
 
 @simulated
 async def test_a_fork_has_refs_and_files_but_no_locks_and_needs_no_parent() -> None:
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await cluster.create()
         await cluster.push(A, 1, content=b"x" * 100_000)
         await upload(cluster, A, b"logo")
@@ -78,10 +77,10 @@ async def test_a_fork_has_refs_and_files_but_no_locks_and_needs_no_parent() -> N
 @simulated
 async def test_an_interrupted_fork_resumes_and_a_complete_one_is_not_repeated(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(forks, "REFS_AT_ONCE", 2)
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await cluster.create()
         commands = [Command(f"refs/heads/{branch}", ZERO_OID, "1" * 40) for branch in ("main", "x", "y", "z")]
-        await cluster[A].service.push(NAME, commands, stream(b"pack"), by=Credential())
+        await cluster[A].service.pushes.push(NAME, commands, stream(b"pack"), by=Credential())
 
         def rule(sender: str, to: str, message: object) -> float | None:
             last = isinstance(message, Prepare) and any(update.ref == MAIN for update in message.change.requests[0].updates)
@@ -96,13 +95,13 @@ async def test_an_interrupted_fork_resumes_and_a_complete_one_is_not_repeated(mo
         register = await cluster.read(A, FORK)
         assert (len(register.refs), register.head) == (4, MAIN)
         await cluster.push(A, 2, ref=(dev := RefName("refs/heads/dev")))
-        await cluster[A].service.set_head(NAME, dev, by=Credential())
+        await cluster[A].service.writes.set_head(NAME, dev, by=Credential())
         assert (await fork(cluster)).outcome.kind is OutcomeKind.REJECTED
 
 
 @simulated
 async def test_an_empty_repository_of_somebody_else_is_not_filled() -> None:
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await asyncio.gather(cluster.create(), cluster.create(name=FORK))
         await cluster.push(A, 1, content=pack_of())
         assert (await fork(cluster)).outcome.kind is OutcomeKind.REJECTED
@@ -111,7 +110,7 @@ async def test_an_empty_repository_of_somebody_else_is_not_filled() -> None:
 
 @simulated
 async def test_a_fork_overtaken_by_a_push_is_not_reported_as_complete() -> None:
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await cluster.create()
         await cluster.push(A, 1, content=b"first")
         cluster.network.rule = lambda sender, to, message: 1.0 if isinstance(message, Stage) else 0.001

@@ -3,10 +3,9 @@
 import pytest
 
 from node.access.rules import Credential
-from node.ports.service import Command
 from node.protocol.model.ids import ZERO_OID
-from tests.support.in_process.runtime import MAIN, NAME, A, Cluster, oid, simulated, stream
-from tests.support.in_process.site import OPERATOR
+from node.service.write.command import Command
+from tests.support.in_process.runtime import MAIN, NAME, OPERATOR, A, InProcessCluster, oid, simulated, stream
 from tests.support.values.access import user
 
 
@@ -24,20 +23,20 @@ from tests.support.values.access import user
 @simulated
 async def test_only_admins_may_hide_a_protected_ref(existing, new, refused):
     async def create(ref, by, number=2):
-        return dict((await service.push(NAME, [Command(ref, ZERO_OID, oid(number))], stream(b""), by=by)).rejections)
+        return dict((await service.pushes.push(NAME, [Command(ref, ZERO_OID, oid(number))], stream(b""), by=by)).rejections)
 
-    async with Cluster(access="tokens") as cluster:
+    async with InProcessCluster(access="tokens") as cluster:
         service = cluster[A].service
-        await service.edit_access(OPERATOR, {"bob": user("bob")})
-        await service.create(NAME, by=OPERATOR, head=MAIN, key=None)
+        await service.edits.edit(OPERATOR, {"bob": user("bob")})
+        await service.names.create(NAME, by=OPERATOR, head=MAIN, key=None)
         protect = {pattern: {"push": ["admin"]} for pattern in ("refs/heads/main", "refs/heads/rel*")}
-        await service.edit_access(OPERATOR, {str(NAME): {"grants": {"bob": "write"}, "protect": protect}})
+        await service.edits.edit(OPERATOR, {str(NAME): {"grants": {"bob": "write"}, "protect": protect}})
         assert not await create(existing, OPERATOR, 1)
         rejections = await create(new, Credential.of("bob-all"))
         assert bool(rejections) == refused
         if refused:
             assert f"would hide {existing}" in rejections[new]
             assert not await create(new, OPERATOR)
-            await service.push(NAME, [Command(new, oid(2), ZERO_OID)], stream(b""), by=OPERATOR)
+            await service.pushes.push(NAME, [Command(new, oid(2), ZERO_OID)], stream(b""), by=OPERATOR)
             if new.startswith("refs/tags/"):
                 assert not await create(new, Credential.of("bob-all"), 1), "the tip of the branch may be tagged"

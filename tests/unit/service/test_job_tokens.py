@@ -8,18 +8,18 @@ import pytest
 from node.access.protect import refused
 from node.access.records import RecordRefused, encode
 from node.access.rules import Credential, Right, Ruling, identify, warning
-from node.ports.service import TokenRequest
 from node.protocol.model.change import RefUpdate
 from node.protocol.model.refs import Ref
+from node.service.admin.access_edits import TokenRequest
 from tests.support.asgi import ask
 from tests.support.in_process.levels import at_level_1
-from tests.support.in_process.runtime import MAIN, A, oid, simulated
+from tests.support.in_process.runtime import MAIN, OPERATOR, A, oid, simulated
 from tests.support.in_process.ssh_listener import WEB, ssh_site
 from tests.support.in_process.terminal import terminal
 from tests.support.values.access import NOW, access, shows, tokens
 from tests.support.values.lfs import file_of
 from tests.support.values.ssh import need, new_key
-from tests.unit.hooks.world import BOB, OPERATOR, TARGET, URL, World
+from tests.unit.hooks.hook_cluster import BOB, TARGET, URL, HookCluster
 
 
 def job(name="job", *, may=None, rotate=False, **limits):
@@ -28,8 +28,8 @@ def job(name="job", *, may=None, rotate=False, **limits):
 
 @simulated
 async def test_a_one_minute_token_expires_on_every_node_with_its_session_and_ticket():
-    async with World() as world:
-        by, here = Credential.of((await world.service.create_token(BOB, job(minutes=1))).secret), world.service.access
+    async with HookCluster() as world:
+        by, here = Credential.of((await world.service.edits.create_token(BOB, job(minutes=1))).secret), world.service.access
         ticket = await here.credential(here.ticket(by, "bob/web", Right.WRITE), tickets=True)
         shown = by, ticket, here.session(here.begin_session(by))
         assert not warning(await here.require(by, Right.WRITE, "bob/web"), here.now)
@@ -37,18 +37,18 @@ async def test_a_one_minute_token_expires_on_every_node_with_its_session_and_tic
             await asyncio.sleep(wait_s)
             for box in world.boxes.values():
                 assert {(await box.service.access.decide(each, Right.WRITE, "bob/web")).answer for each in shown} == {ruling}
-        await world.service.create_token(BOB, job("next", minutes=1))
+        await world.service.edits.create_token(BOB, job("next", minutes=1))
         await here.try_refresh()
         assert {"job", "next"} & here.snapshot.user("bob").tokens.keys() == {"next"}
 
 
 @simulated
 async def test_rotation_lifts_no_limit():
-    async with World() as world:
-        old = (await world.service.create_token(BOB, job(minutes=5, refs=(MAIN,)))).token
+    async with HookCluster() as world:
+        old = (await world.service.edits.create_token(BOB, job(minutes=5, refs=(MAIN,)))).token
         with pytest.raises(RecordRefused, match="give minutes or days"):
-            await world.service.create_token(BOB, job(rotate=True, default_lifetime=True))
-        assert (await world.service.create_token(BOB, job(rotate=True, minutes=9))).token.refs == (MAIN,)
+            await world.service.edits.create_token(BOB, job(rotate=True, default_lifetime=True))
+        assert (await world.service.edits.create_token(BOB, job(rotate=True, minutes=9))).token.refs == (MAIN,)
         await world.service.access.try_refresh()
         assert world.service.access.snapshot.user("bob").tokens["job~"] == old
 
@@ -64,17 +64,17 @@ def test_a_token_for_tags_cannot_hide_a_branch():
 async def test_level_1_stores_nothing_that_an_older_node_cannot_read(tmp_path):
     async with at_level_1(access="tokens", hook_targets=(TARGET,)) as cluster:
         service, key = cluster[A].service, {"key": new_key(tmp_path / "key"), "refs": [MAIN]}
-        await service.edit_access(OPERATOR, {"bob": {"kind": "user"}})
+        await service.edits.edit(OPERATOR, {"bob": {"kind": "user"}})
         for write in (
-            lambda: service.create_token(OPERATOR, job(minutes=1)),
-            lambda: service.create_token(OPERATOR, job(refs=(MAIN,))),
-            lambda: service.edit_access(OPERATOR, {"bob": {"keys": {"k": key}}}),
-            lambda: service.edit_access(OPERATOR, {"bob": {"quota_bytes": 0}}),
+            lambda: service.edits.create_token(OPERATOR, job(minutes=1)),
+            lambda: service.edits.create_token(OPERATOR, job(refs=(MAIN,))),
+            lambda: service.edits.edit(OPERATOR, {"bob": {"keys": {"k": key}}}),
+            lambda: service.edits.edit(OPERATOR, {"bob": {"quota_bytes": 0}}),
             lambda: service.hooks.add(OPERATOR, "ci", URL, ["*"], "slack"),
         ):
             with pytest.raises(RecordRefused, match="needs cluster level 2"):
                 await write()
-        await service.create_token(OPERATOR, job())
+        await service.edits.create_token(OPERATOR, job())
         await service.hooks.add(OPERATOR, "ci", URL, ["*"])
         await service.access.try_refresh()
         stored = b"".join(map(encode, service.access.snapshot.records.values()))

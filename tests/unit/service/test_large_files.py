@@ -12,7 +12,7 @@ from node.protocol.messages import Commit, DownloadFile, Prepare, StageFile, Vot
 from node.protocol.model.change import ChangeKind
 from node.protocol.model.names import RepositoryName
 from node.replica.transfer import relay
-from tests.support.in_process.runtime import NAME, A, B, C, Cluster, simulated, stream
+from tests.support.in_process.runtime import NAME, A, B, C, InProcessCluster, simulated, stream
 from tests.support.values.lfs import download, file_of, upload
 
 LOGO = b"logo" * 1000
@@ -20,13 +20,13 @@ OTHER = RepositoryName("alice", "other")
 MIB = 1024**2
 
 
-def holders(cluster: Cluster, content: bytes = LOGO) -> set[str]:
+def holders(cluster: InProcessCluster, content: bytes = LOGO) -> set[str]:
     return {node for node, box in cluster.boxes.items() if file_of(content).sha256 in box.store.files.whole}
 
 
 @simulated
 async def test_an_upload_is_on_all_nodes_and_travels_to_each_once() -> None:
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await cluster.create()
         assert (await upload(cluster, A, LOGO)).confirmed == 3
         await cluster.settle(100)
@@ -36,7 +36,7 @@ async def test_an_upload_is_on_all_nodes_and_travels_to_each_once() -> None:
 
 @simulated
 async def test_uploads_that_end_together_share_a_change() -> None:
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await cluster.create()
         await asyncio.gather(*(upload(cluster, A, b"%d" % n) for n in range(10)), cluster.push(A, 1))
         register = await cluster.read(B)
@@ -47,7 +47,7 @@ async def test_uploads_that_end_together_share_a_change() -> None:
 @simulated
 async def test_voters_that_have_lost_the_file_since_it_was_staged_say_no() -> None:
     """A voter accepts a change only if it has the change's files on its own disk (L1)."""
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await cluster.create()
 
         def rule(sender: str, to: str, message: object) -> float | None:
@@ -64,34 +64,34 @@ async def test_voters_that_have_lost_the_file_since_it_was_staged_say_no() -> No
 @simulated
 async def test_a_node_that_lacks_a_file_applies_the_change_and_reports_the_missing_file() -> None:
     """It fetches the file afterwards (L1), and counts it as missing until then (L6)."""
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await cluster.create()
         cluster[C].store.files.failure = DiskFull("disk full")
         assert (await upload(cluster, A, LOGO)).confirmed == 2
         assert (await cluster.push(C, 1)).confirmed == 3
         assert await download(cluster, C, LOGO) == LOGO
         await cluster.settle()
-        assert [box.service.state().lfs_missing for box in cluster.boxes.values()] == [0, 0, 1]
+        assert [box.service.status.state().lfs_missing for box in cluster.boxes.values()] == [0, 0, 1]
         cluster[C].store.files.failure = None
         await cluster.settle(40)
-        assert (holders(cluster), cluster[C].service.state().lfs_missing) == ({A, B, C}, 0)
+        assert (holders(cluster), cluster[C].service.status.state().lfs_missing) == ({A, B, C}, 0)
 
 
 @simulated
 async def test_a_copy_that_is_being_fetched_does_not_count() -> None:
     """A node that has lost its disk reports a file as missing until its download is complete (L6)."""
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await cluster.create()
         await upload(cluster, A, LOGO)
         await cluster[C].crash()
         cluster[C].wipe()
         cluster[C].store.files.write_s = 60.0
         await cluster[C].start()
-        assert cluster[C].service.state().lfs_missing is None
+        assert cluster[C].service.status.state().lfs_missing is None
         await cluster.settle(30)
-        assert (cluster[C].service.state().standing, cluster[C].service.state().lfs_missing) == ("member", 1)
+        assert (cluster[C].service.status.state().standing, cluster[C].service.status.state().lfs_missing) == ("member", 1)
         await cluster.settle(60)
-        assert (holders(cluster), cluster[C].service.state().lfs_missing) == ({A, B, C}, 0)
+        assert (holders(cluster), cluster[C].service.status.state().lfs_missing) == ({A, B, C}, 0)
 
 
 @simulated
@@ -99,7 +99,7 @@ async def test_the_client_is_never_far_ahead_of_a_quorum(monkeypatch: pytest.Mon
     """Otherwise the final sync could exceed git-lfs's timeout (L2)."""
     monkeypatch.setattr(relay, "SYNC_BYTES", 4 * MIB)
     content, leads = bytes(30 * MIB), []
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await cluster.create()
         await upload(cluster, A, b"")  # starts the background checks for missing files
         cluster[B].store.files.write_s, cluster[C].store.files.write_s = 1.0, 5.0
@@ -112,7 +112,7 @@ async def test_the_client_is_never_far_ahead_of_a_quorum(monkeypatch: pytest.Mon
         assert (await upload(cluster, A, content, pieces=pieces())).kind is OutcomeKind.COMMITTED
         assert 3 * MIB <= max(leads) <= 5 * MIB
         await cluster.settle(5)
-        assert cluster[C].service.state().lfs_missing == 1
+        assert cluster[C].service.status.state().lfs_missing == 1
         await cluster[A].crash()
         await cluster.settle(200)
         assert cluster[C].store.files.written_bytes == len(content), "the slow one has not begun again"
@@ -120,7 +120,7 @@ async def test_the_client_is_never_far_ahead_of_a_quorum(monkeypatch: pytest.Mon
 
 @simulated
 async def test_an_upload_that_no_peer_stores_is_refused_and_names_the_peers() -> None:
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await cluster.create()
         cluster[B].store.files.failure = DiskFull("disk full")
         cluster.network.rule = lambda sender, to, message: None if isinstance(message, StageFile) and to == C else 0.001
@@ -135,7 +135,7 @@ async def test_an_upload_that_no_peer_stores_is_refused_and_names_the_peers() ->
 
 @simulated
 async def test_the_others_finish_the_upload_of_a_coordinator_that_dies() -> None:
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await cluster.create()
         cluster[C].store.files.failure = DiskFull("disk full")
         cluster.network.rule = lambda sender, to, message: None if isinstance(message, Vote | Commit) else 0.001
@@ -152,7 +152,7 @@ async def test_the_others_finish_the_upload_of_a_coordinator_that_dies() -> None
 @simulated
 async def test_a_repository_gains_a_file_only_by_uploading_its_content() -> None:
     """Knowing the hash of another repository's file must not be enough to download it (L3)."""
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await asyncio.gather(cluster.create(), cluster.create(name=OTHER))
         await upload(cluster, A, LOGO)
         files = cluster[B].service.files
@@ -166,7 +166,7 @@ async def test_a_repository_gains_a_file_only_by_uploading_its_content() -> None
 
 @simulated
 async def test_limits_are_reported_before_the_first_byte() -> None:
-    async with Cluster(lfs_file_bytes_max=5000, lfs_repository_bytes_max=9000) as cluster:
+    async with InProcessCluster(lfs_file_bytes_max=5000, lfs_repository_bytes_max=9000) as cluster:
         await cluster.create()
         files = [file_of(letter * size) for letter, size in ((b"a", 5001), (b"b", 5000), (b"c", 4001), (b"d", 4000))]
         refusals = await cluster[A].service.files.offer(await cluster.read(A), files)
@@ -178,7 +178,7 @@ async def test_limits_are_reported_before_the_first_byte() -> None:
 
 @simulated
 async def test_a_file_is_deleted_with_the_last_repository_that_has_it() -> None:
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await asyncio.gather(cluster.create(), cluster.create(name=OTHER))
         await asyncio.gather(upload(cluster, A, LOGO), upload(cluster, B, LOGO, OTHER))
         await cluster.delete()
@@ -191,7 +191,7 @@ async def test_a_file_is_deleted_with_the_last_repository_that_has_it() -> None:
 
 @simulated
 async def test_the_file_of_an_upload_that_was_never_voted_on_is_deleted() -> None:
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await cluster.create()
         register = await cluster.read(A)
         await cluster.delete()
@@ -202,7 +202,7 @@ async def test_the_file_of_an_upload_that_was_never_voted_on_is_deleted() -> Non
 
 @simulated
 async def test_files_left_by_another_journal_are_rescued() -> None:
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await cluster[A].crash()
         cluster[A].store.files.whole[file_of(LOGO).sha256] = LOGO
         await cluster[A].start()
@@ -212,7 +212,7 @@ async def test_files_left_by_another_journal_are_rescued() -> None:
 
 @simulated
 async def test_a_file_that_all_have_lost_can_be_sent_again() -> None:
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await cluster.create()
         await upload(cluster, A, LOGO)
         for box in cluster.boxes.values():
@@ -223,12 +223,12 @@ async def test_a_file_that_all_have_lost_can_be_sent_again() -> None:
         assert file_of(LOGO) in await cluster[A].service.files.offer(await cluster.read(A), [file_of(LOGO)])
         await upload(cluster, A, LOGO)
         await cluster.settle(40)
-        assert [box.service.state().lfs_missing for box in cluster.boxes.values()] == [0, 0, 0]
+        assert [box.service.status.state().lfs_missing for box in cluster.boxes.values()] == [0, 0, 0]
 
 
 @simulated
 async def test_a_snapshot_brings_files_and_locks() -> None:
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await cluster.create()
         await cluster[C].crash()
         await cluster.settle(3)

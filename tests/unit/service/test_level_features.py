@@ -7,8 +7,8 @@ from node.access.records import check_level, name_of, tag_of
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.model.names import NameRefused, RepositoryName, check_writable_ref
 from tests.support.in_process.levels import at_level_1
-from tests.support.in_process.runtime import NAME, A, B, simulated
-from tests.support.in_process.site import OPERATOR, site
+from tests.support.in_process.runtime import NAME, OPERATOR, A, B, simulated
+from tests.support.in_process.site import site
 
 ADVICE = "gitquorum upgrade finalize"
 
@@ -43,11 +43,11 @@ async def test_access_records_that_an_old_node_cannot_read_need_level_2():
     patch = {NAME.key: {"protect": {"refs/meta/*": {"push": ["admin"]}}}}
     async with at_level_1(access="tokens") as cluster:
         service = cluster[A].service
-        await service.create(NAME, by=OPERATOR, head=None, key=None)
+        await service.names.create(NAME, by=OPERATOR, head=None, key=None)
         with pytest.raises(NameRefused, match=ADVICE):
-            await service.edit_access(OPERATOR, patch)
+            await service.edits.edit(OPERATOR, patch)
         await service.upgrade.finalize(3)
-        assert (await service.edit_access(OPERATOR, patch)).kind is OutcomeKind.COMMITTED
+        assert (await service.edits.edit(OPERATOR, patch)).kind is OutcomeKind.COMMITTED
     with pytest.raises(NameRefused, match=ADVICE):
         check_level(Hook("https://ci.example.org", ("acme/*", "acme/.github"), "ada", 0), 1)
 

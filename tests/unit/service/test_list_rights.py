@@ -9,11 +9,11 @@ from node.command.local import authority
 from node.crypto.certificates import AUTHORITY_NAME
 from node.membership.welcome import welcome
 from node.ports.errors import AccessRefused
-from node.ports.service import Command
 from node.protocol.model.ids import ZERO_OID
 from node.service.access.authorizer import EVERYBODY
-from tests.support.in_process.names import OPERATOR, committed
-from tests.support.in_process.runtime import A, Cluster, simulated, stream
+from node.service.write.command import Command
+from tests.support.in_process.names import committed
+from tests.support.in_process.runtime import OPERATOR, A, InProcessCluster, simulated, stream
 from tests.unit.service.test_names import TARGET, WEB, account, with_web
 
 
@@ -22,7 +22,7 @@ async def test_clients_of_an_open_cluster_cannot_write_the_lists():
     async with with_web(access="open") as (cluster, client):
         removal = Command(entry_tag(WEB), client.service.access.refs[entry_tag(WEB)].oid, ZERO_OID)
         for attempt in (
-            lambda: client.service.push(REGISTER, [removal], stream(b""), by=client.by),
+            lambda: client.service.pushes.push(REGISTER, [removal], stream(b""), by=client.by),
             lambda: client.service.writes.mark(REGISTER, by=client.by, now=True),
             lambda: client.create(REGISTER.key),
             lambda: client.delete(REGISTER.key),
@@ -40,7 +40,7 @@ async def test_clients_of_an_open_cluster_cannot_write_the_lists():
 async def test_a_hook_follows_a_transfer_only_if_its_creator_can_still_read(keep_access, shown):
     async with with_web(access="tokens", hook_targets=[TARGET]) as (cluster, client):
         bob = await account(cluster, "bob")
-        await client.service.edit_access(OPERATOR, {WEB: {"grants": {"bob": "admin"}}})
+        await client.service.edits.edit(OPERATOR, {WEB: {"grants": {"bob": "admin"}}})
         await bob.service.hooks.add(bob.by, "ci", TARGET, [WEB])
         committed(await client.rename(WEB, "sales/secret", keep_access=keep_access))
         assert [each.hook.repos for each in await bob.service.hooks.states(bob.by)] == [(shown,)]
@@ -51,6 +51,6 @@ async def test_an_invitation_passes_on_only_the_clusters_own_ca(tmp_path, monkey
     monkeypatch.setattr("node.crypto.authority.AUTHORITY_NAME", issuer)
     authority.create(tmp_path)
     authority.issue(tmp_path, ["localhost"])
-    async with Cluster((A,)) as cluster:
+    async with InProcessCluster((A,)) as cluster:
         config = cluster.config(A).model_copy(update={"tls_certificate": tmp_path / authority.CERTIFICATE})
         assert (authority.CA_KEY in welcome(config, ()).files) == shared

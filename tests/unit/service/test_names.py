@@ -9,18 +9,20 @@ from node.access.records import REGISTER
 from node.access.rules import Credential
 from node.catalog import repository_edits as naming
 from node.catalog.repository_edits import NameTaken
+from node.membership.upgrade import UpgradeRefused
 from node.ports.errors import AccessRefused, ReadUnavailable, RepositoryAbsent
-from node.ports.levels import UpgradeRefused
-from node.ports.service import Consistency, TokenRequest
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.messages import Prepare, Promise
 from node.protocol.model.change import ChangeKind
 from node.protocol.model.register import LABELED_MEANWHILE
 from node.protocol.model.table import SMALL_MAX, Table
+from node.service.admin.access_edits import TokenRequest
+from node.service.read.reads import Consistency
 from tests.support.fakes.fakes import LATENCY_S
 from tests.support.in_process.levels import at_level_1
-from tests.support.in_process.names import OPERATOR, Client, committed, parse, race
-from tests.support.in_process.runtime import A, B, C, Cluster, simulated, until
+from tests.support.in_process.names import Client, committed, parse, race
+from tests.support.in_process.runtime import OPERATOR, A, B, C, InProcessCluster, simulated
+from tests.support.waiting import until
 
 WEB, SITE = "acme/web", "acme/site"
 TARGET = "https://ci.example.org"
@@ -28,7 +30,7 @@ TARGET = "https://ci.example.org"
 
 @asynccontextmanager
 async def with_web(**settings):
-    async with Cluster(**{"trash_days": 7, **settings}) as cluster:
+    async with InProcessCluster(**{"trash_days": 7, **settings}) as cluster:
         client = Client(cluster)
         committed(await client.create(WEB))
         committed(await client.push(WEB, 1))
@@ -37,12 +39,12 @@ async def with_web(**settings):
 
 
 async def account(cluster, name):
-    await cluster[A].service.edit_access(OPERATOR, {name: {"kind": "user"}})
+    await cluster[A].service.edits.edit(OPERATOR, {name: {"kind": "user"}})
     return await holder(cluster, name, "all")
 
 
 async def holder(cluster, name, may="write"):
-    made = await cluster[A].service.create_token(OPERATOR, TokenRequest(name, "t", may, None, False))
+    made = await cluster[A].service.edits.create_token(OPERATOR, TokenRequest(name, "t", may, None, False))
     return Client(cluster, B, Credential.of(made.secret))
 
 
@@ -132,11 +134,11 @@ async def test_the_lists_need_level_2_and_every_member():
 @simulated
 async def test_settings_move_with_the_name_and_the_next_holder_inherits_nothing():
     async with with_web(access="tokens") as (cluster, client):
-        await client.service.edit_access(OPERATOR, {WEB: {"public": True}})
+        await client.service.edits.edit(OPERATOR, {WEB: {"public": True}})
         deployer, stranger = await holder(cluster, WEB), Client(cluster, C, Credential())
         committed(await client.rename(WEB, SITE))
         committed(await deployer.push(WEB, 2, 1))
-        await client.service.edit_access(OPERATOR, {WEB: {"about": "by its old name"}})
+        await client.service.edits.edit(OPERATOR, {WEB: {"about": "by its old name"}})
         committed(await client.create(WEB))
         await cluster.settle(1)
         assert (await stranger.main(SITE), await client.main(WEB)) == (2, 0)
@@ -144,7 +146,7 @@ async def test_settings_move_with_the_name_and_the_next_holder_inherits_nothing(
         for outsider in (stranger, deployer):
             with pytest.raises(AccessRefused):
                 await outsider.main(WEB)
-        log = await client.service.access_log(0, 100, Consistency.LINEARIZABLE)
+        log = await client.service.access_log.page(0, 100, Consistency.LINEARIZABLE)
         assert {each.name for each in log.changes} == {WEB, SITE}
 
 
@@ -154,8 +156,8 @@ async def test_a_setting_that_races_with_a_rename_is_never_left_behind():
         other = Client(cluster, B)
         overtake(other, client.rename(WEB, SITE))
         with pytest.raises(RepositoryAbsent):
-            await other.service.edit_access(OPERATOR, {WEB: {"archived": True}})
-        overtake(client, other.service.edit_access(OPERATOR, {SITE: {"archived": True}}))
+            await other.service.edits.edit(OPERATOR, {WEB: {"archived": True}})
+        overtake(client, other.service.edits.edit(OPERATOR, {SITE: {"archived": True}}))
         committed(await client.rename(SITE, WEB))
         assert set(client.service.access.snapshot.records) == {WEB}
 
@@ -164,7 +166,7 @@ async def test_a_setting_that_races_with_a_rename_is_never_left_behind():
 async def test_a_transfer_needs_both_owners_and_drops_what_the_old_one_granted():
     async with with_web(access="tokens") as (cluster, client):
         old, new, deployer = await account(cluster, "acme"), await account(cluster, "bob"), await holder(cluster, WEB)
-        await client.service.edit_access(OPERATOR, {WEB: {"grants": {"bob": "admin"}, "about": "stays"}})
+        await client.service.edits.edit(OPERATOR, {WEB: {"grants": {"bob": "admin"}, "about": "stays"}})
         for owner in (old, new):
             with pytest.raises(AccessRefused):
                 await owner.rename(WEB, "bob/web")
@@ -229,7 +231,7 @@ async def test_the_trash_frees_the_name_and_keeps_content_and_settings():
         assert (await client.push(WEB, 2, 1)).kind is OutcomeKind.REJECTED
         committed(await client.create(WEB))
         assert (await Client(cluster, B).delete(WEB, key="once")).txn == first.txn
-        await client.service.edit_access(OPERATOR, {WEB: {"grants": {"eve": "admin"}}})
+        await client.service.edits.edit(OPERATOR, {WEB: {"grants": {"eve": "admin"}}})
         assert await eve.service.names.trash(eve.by, "", 10) == []
         with pytest.raises(AccessRefused):
             await eve.undelete(WEB, "eve/mine")
@@ -307,16 +309,16 @@ async def test_others_finish_a_rename_whose_node_has_died():
 
 @simulated
 async def test_first_voters_follow_placement_and_a_fork_joins_its_parent():
-    async with Cluster((A, B, C, "node-4", "node-5"), replicas=3) as cluster:
+    async with InProcessCluster((A, B, C, "node-4", "node-5"), replicas=3) as cluster:
         client = Client(cluster)
         sets = {committed(await client.create(f"acme/r{n}")).change.voters.nodes for n in range(6)}
         assert {len(each) for each in sets} == {3}
         assert any(A not in each for each in sets)
-        assert [len(await client.service.history(parse(f"acme/r{n}"), 0, 9)) for n in range(6)] == [1] * 6
+        assert [len(await client.service.inspector.history(parse(f"acme/r{n}"), 0, 9)) for n in range(6)] == [1] * 6
         voter = Client(cluster, client.lists.get("acme/r0").nodes[0])
         committed(await voter.push("acme/r0", 1))
         committed(await client.rename("acme/r0", SITE))
-        committed((await voter.service.fork(parse(SITE), parse("acme/r0"), by=OPERATOR, key=None)).outcome)
+        committed((await voter.service.forks.fork(parse(SITE), parse("acme/r0"), by=OPERATOR, key=None)).outcome)
         fork = voter.lists.get(voter.lists.id_of("acme/r0"))
         assert (fork.nodes, fork.placed_by, await voter.main("acme/r0")) == (voter.lists.get("acme/r0").nodes, "acme/r0", 1)
 

@@ -7,17 +7,16 @@ from node.access.rules import Credential
 from node.ports.errors import AccessRefused
 from node.protocol.consensus.outcome import Base, OutcomeKind
 from node.protocol.model.ids import RepoId, TxnId
-from tests.support.in_process.runtime import NAME, A, B, C, Cluster, simulated
+from tests.support.in_process.runtime import NAME, OPERATOR, A, B, C, InProcessCluster, simulated
 from tests.support.values.access import user
 
-OPERATOR = Credential(operator=A)
 ABORTED, UNKNOWN = OutcomeKind.ABORTED, OutcomeKind.UNKNOWN
 
 
-async def furnish(cluster: Cluster) -> TxnId:
+async def furnish(cluster: InProcessCluster) -> TxnId:
     """Returns the transaction that created the repository."""
-    await cluster[A].service.edit_access(OPERATOR, {"alice": user("alice"), "eve": user("eve")})
-    created = await cluster[A].service.create(NAME, by=OPERATOR, head=None, key=None)
+    await cluster[A].service.edits.edit(OPERATOR, {"alice": user("alice"), "eve": user("eve")})
+    created = await cluster[A].service.names.create(NAME, by=OPERATOR, head=None, key=None)
     await cluster.settle(1)
     return TxnId(created.txn)
 
@@ -42,26 +41,26 @@ async def furnish(cluster: Cluster) -> TxnId:
 async def test_readers_get_answers_from_history_and_only_writers_trigger_settling(
     secret: str, base: Base, told: OutcomeKind | None
 ) -> None:
-    async with Cluster(access="tokens") as cluster:
+    async with InProcessCluster(access="tokens") as cluster:
         await furnish(cluster)
-        record = await cluster[B].service.outcome_at(TxnId("lost"), base, by=Credential.of(secret) if secret else Credential())
+        record = await cluster[B].service.outcomes.at(TxnId("lost"), base, by=Credential.of(secret) if secret else Credential())
         assert (record and record.outcome) is told
         assert bool(cluster.network.sent[B, "Claim"]) == (told is ABORTED and base.version > 0)
 
 
 @simulated
 async def test_owning_a_repository_reveals_no_transaction_of_another() -> None:
-    async with Cluster(access="tokens") as cluster:
+    async with InProcessCluster(access="tokens") as cluster:
         txn = await furnish(cluster)
-        record = await cluster[B].service.outcome_at(txn, Base(RepoId("eve/own"), 0), by=Credential.of("eve-all"))
+        record = await cluster[B].service.outcomes.at(txn, Base(RepoId("eve/own"), 0), by=Credential.of("eve-all"))
         assert (record.repository, record.outcome, record.position) == ("eve/own", ABORTED, None)
 
 
 @simulated
 async def test_a_node_that_does_not_know_the_rights_says_so() -> None:
-    async with Cluster(access="tokens") as cluster:
+    async with InProcessCluster(access="tokens") as cluster:
         await furnish(cluster)
         cluster.network.cut |= {frozenset((A, C)), frozenset((B, C))}
         await cluster.settle(11)
         with pytest.raises(AccessRefused, match="cannot confirm access rights"):
-            await cluster[C].service.outcome_at(TxnId("lost"), Base(NAME.key, 0), by=Credential.of("alice-all"))
+            await cluster[C].service.outcomes.at(TxnId("lost"), Base(NAME.key, 0), by=Credential.of("alice-all"))

@@ -8,23 +8,24 @@ from types import SimpleNamespace
 import pytest
 
 from node.ports.errors import QuotaExceeded, ReadUnavailable
-from node.ports.service import Command
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.model.change import ChangeKind, Request
 from node.protocol.model.lfs import LfsUpdate
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.register import preferred
 from node.service.lfs import in_bucket
+from node.service.write.command import Command
 from node.service.write.writes import always
-from tests.support.in_process.runtime import A, Cluster, oid, simulated, stream, until
+from tests.support.in_process.runtime import OPERATOR, A, InProcessCluster, oid, simulated, stream
 from tests.support.values.access import user
 from tests.support.values.lfs import file_of
-from tests.unit.hooks.world import ADA, BOB, OPERATOR, TARGET, URL
+from tests.support.waiting import until
+from tests.unit.hooks.hook_cluster import ADA, BOB, TARGET, URL
 
 parse = RepositoryName.parse
 
 
-class Placed(Cluster):
+class Placed(InProcessCluster):
     """A cluster with placement. Its helpers take repository names and act through a voter."""
 
     def __init__(self, count=6):
@@ -33,17 +34,14 @@ class Placed(Cluster):
 
     async def __aenter__(self):
         await super().__aenter__()
-        await until(lambda: all(self.context(node).catalog.complete for node in self.nodes), every_s=0.1)
-        await self[A].service.edit_access(OPERATOR, {"ada": user("ada", admin=True), "bob": user("bob")})
+        await until(lambda: all(self[node].runtime.cluster.catalog.complete for node in self.nodes), every_s=0.1)
+        await self[A].service.edits.edit(OPERATOR, {"ada": user("ada", admin=True), "bob": user("bob")})
         return self
 
-    def context(self, node=A):
-        return self[node].service._context
-
     async def voters(self, name):
-        context = self.context(next(node for node in self.nodes if self[node].up))
-        await context.catalog.refresh()
-        return (await context.locator.find(context.catalog.id_of(name), fresh=True)).voters
+        view = next(box.runtime.cluster for box in self.boxes.values() if box.up)
+        await view.catalog.refresh()
+        return (await view.locator.find(view.catalog.id_of(name), fresh=True)).voters
 
     async def outsider(self, name):
         return min(set(self.nodes) - set((await self.voters(name)).nodes))
@@ -55,12 +53,12 @@ class Placed(Cluster):
 
     async def make(self, *names):
         for name in names:
-            assert (await self[A].service.create(parse(name), by=ADA, head=None, key=None)).kind is OutcomeKind.COMMITTED
+            assert (await self[A].service.names.create(parse(name), by=ADA, head=None, key=None)).kind is OutcomeKind.COMMITTED
 
     async def branch(self, name, branch, size_bytes=0):
         service, found = await self.at(name)
         pack = stream(Random(name + branch).randbytes(size_bytes))
-        return await service.push(found, [Command(f"refs/heads/{branch}", oid(0), oid(1))], pack, by=ADA)
+        return await service.pushes.push(found, [Command(f"refs/heads/{branch}", oid(0), oid(1))], pack, by=ADA)
 
     async def rename(self, name, new):
         service, found = await self.at(name)
@@ -68,7 +66,7 @@ class Placed(Cluster):
 
     async def trash(self, name):
         service, found = await self.at(name)
-        assert (await service.delete(found, by=ADA, key=None)).kind is OutcomeKind.COMMITTED
+        assert (await service.names.delete(found, by=ADA, key=None)).kind is OutcomeKind.COMMITTED
 
     async def told(self, *fields):
         await self.settle(3)
@@ -131,7 +129,7 @@ async def test_an_owners_quota_counts_other_nodes_transfers_and_the_trash():
     async with Placed() as cluster:
         names = [f"bob/r{number}" for number in range(4)]
         await cluster.make(*names, "ada/web")
-        await cluster[A].service.edit_access(ADA, {"bob": {"quota_bytes": 49_000}})
+        await cluster[A].service.edits.edit(ADA, {"bob": {"quota_bytes": 49_000}})
         for name in (*names, "ada/web"):
             await cluster.branch(name, "main", 10_000)
         await cluster.settle(2)
@@ -146,7 +144,7 @@ async def test_an_owners_quota_counts_other_nodes_transfers_and_the_trash():
         await cluster.settle(2)
         await cluster.rename("ada/web", "bob/web")
         assert "bob uses" in (await cluster.branch("bob/web", "more", 10_000)).reason
-        await cluster[A].service.edit_access(ADA, {"bob/r2": {"quota_bytes": 25_000}})
+        await cluster[A].service.edits.edit(ADA, {"bob/r2": {"quota_bytes": 25_000}})
         await cluster.rename("bob/r2", "ada/r2")
         assert (await cluster.branch("ada/r2", "more", 10_000)).kind is OutcomeKind.COMMITTED
         assert "ada/r2 uses" in (await cluster.branch("ada/r2", "most", 10_000)).reason
@@ -182,10 +180,10 @@ async def test_the_bucket_keeps_a_file_that_evades_two_rounds_of_queries(monkeyp
         names, holder, answers, named = (f"bob/r{number}" for number in range(999)), [], [], in_bucket.named
 
         async def evade(node):
-            name = next(each for each in names if node not in cluster.context().nodes.place(each))
+            name = next(each for each in names if node not in cluster[A].runtime.nodes.place(each))
             await cluster.make(name)
             service, found = await cluster.at(name)
-            request = Request(cluster.context().entropy.txn_id(), "ada", A, 1, lfs=LfsUpdate(adds=(file,)))
+            request = Request(cluster[A].runtime.env.entropy.txn_id(), "ada", A, 1, lfs=LfsUpdate(adds=(file,)))
             assert (await service.writes.submit(ChangeKind.UPLOAD, found, request, always)).kind is OutcomeKind.COMMITTED
             for previous in holder:
                 await cluster.trash(previous)
@@ -193,14 +191,15 @@ async def test_the_bucket_keeps_a_file_that_evades_two_rounds_of_queries(monkeyp
             holder[:] = [name]
             await asyncio.sleep(1.5)
 
-        async def evaded(context, prefix):
+        async def evaded(config, *others):
             if len(answers) < 8:
-                await evade(context.config.me)
-            answers.append(await named(context, prefix))
+                await evade(config.me)
+            answers.append(await named(config, *others))
             return answers[-1]
 
         monkeypatch.setattr(in_bucket, "named", evaded)
-        sweep = cluster.context(), SimpleNamespace(older=older), file.sha256[:2]
+        runtime = cluster[A].runtime
+        sweep = runtime.env, runtime.storage, runtime.cluster, SimpleNamespace(older=older), file.sha256[:2]
         assert await in_bucket.unneeded(*sweep) == [garbage]
         assert not any(page.named for page in answers[:8])
 

@@ -7,15 +7,16 @@ from typing import Any
 from node.access.records import REGISTER
 from node.access.rules import Credential
 from node.ports.errors import StorageError
-from node.ports.service import Command, Consistency
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.messages import Commit, Message, Pong, Prepare
 from node.protocol.model.ids import ZERO_OID, NodeId, Oid, RefName
 from node.protocol.model.names import RepositoryName
 from node.service.access.authorizer import FOLLOW_SHARE
+from node.service.read.reads import Consistency
+from node.service.write.command import Command
 from node.service.write.protection import REWINDS_MAX
 from tests.support.in_process.git_node import git
-from tests.support.in_process.runtime import MAIN, NAME, A, B, C, Cluster, oid, simulated, stream
+from tests.support.in_process.runtime import MAIN, NAME, A, B, C, InProcessCluster, oid, simulated, stream
 from tests.support.values.access import user
 
 COMMITTED, REJECTED = OutcomeKind.COMMITTED, OutcomeKind.REJECTED
@@ -26,22 +27,21 @@ FORCE = "protected: force needs admin"
 
 
 async def push(
-    cluster: Cluster, by: Credential, *moves: tuple[str, int, int], node: NodeId = A, atomic: bool = False
+    cluster: InProcessCluster, by: Credential, *moves: tuple[str, int, int], node: NodeId = A, atomic: bool = False
 ) -> Outcome:
     commands = [Command(ref, oid(old), oid(new)) for ref, old, new in moves]
-    outcome: Outcome = await cluster[node].service.push(NAME, commands, stream(b""), by=by, atomic=atomic)
-    return outcome
+    return await cluster[node].service.pushes.push(NAME, commands, stream(b""), by=by, atomic=atomic)
 
 
-async def edit(cluster: Cluster, patch: dict[str, Any]) -> None:
-    outcome = await cluster[A].service.edit_access(OPERATOR, patch)
+async def edit(cluster: InProcessCluster, patch: dict[str, Any]) -> None:
+    outcome = await cluster[A].service.edits.edit(OPERATOR, patch)
     assert outcome.kind is COMMITTED, outcome
 
 
-async def begin(cluster: Cluster) -> None:
+async def begin(cluster: InProcessCluster) -> None:
     """Makes ada an admin and bob a writer, creates three refs at commit 5, and waits until every node knows."""
     await edit(cluster, {"ada": user("ada", admin=True), "bob": user("bob")})
-    await cluster[A].service.create(NAME, by=OPERATOR, head=None, key=None)
+    await cluster[A].service.names.create(NAME, by=OPERATOR, head=None, key=None)
     await edit(cluster, {str(NAME): {"grants": {"bob": "write"}}})
     assert (await push(cluster, BOB, (MAIN, 0, 5), (TOPIC, 0, 5), (TAG, 0, 5))).kind is COMMITTED
     await cluster.settle(FOLLOW_SHARE * cluster.config(A).access_max_age_s + 0.1)
@@ -49,7 +49,7 @@ async def begin(cluster: Cluster) -> None:
 
 @simulated
 async def test_a_protected_ref_is_refused_and_the_others_are_written() -> None:
-    async with Cluster(access="tokens") as cluster:
+    async with InProcessCluster(access="tokens") as cluster:
         await begin(cluster)
         outcome = await push(cluster, BOB, (MAIN, 5, 4), (TOPIC, 5, 4), (TAG, 5, 6))
         assert (outcome.kind, dict(outcome.rejections)) == (COMMITTED, {MAIN: FORCE, TAG: FORCE})
@@ -61,12 +61,12 @@ async def test_a_protected_ref_is_refused_and_the_others_are_written() -> None:
 
 @simulated
 async def test_ancestry_is_checked_only_when_it_matters() -> None:
-    async with Cluster(access="tokens") as cluster:
+    async with InProcessCluster(access="tokens") as cluster:
         await begin(cluster)
         cluster[A].store.failures["descends"] = StorageError("git was asked")
         assert (await push(cluster, BOB, (TOPIC, 5, 4), (RefName("refs/heads/new"), 0, 1))).kind is COMMITTED
         assert (await push(cluster, ADA, (MAIN, 5, 4))).kind is COMMITTED
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         cluster[A].store.failures["descends"] = StorageError("git was asked")
         await cluster.create()
         for old, new in ((0, 5), (5, 4)):
@@ -75,7 +75,7 @@ async def test_ancestry_is_checked_only_when_it_matters() -> None:
 
 @simulated
 async def test_a_rule_that_was_just_changed_applies_on_every_node() -> None:
-    async with Cluster(access="tokens") as cluster:
+    async with InProcessCluster(access="tokens") as cluster:
         await begin(cluster)
         cluster.network.rule = _only_when_asked
         await edit(cluster, {str(NAME): {"protect": {"HEAD": {"force": ["bob"]}}}})
@@ -84,7 +84,7 @@ async def test_a_rule_that_was_just_changed_applies_on_every_node() -> None:
 
 @simulated
 async def test_a_node_that_lacks_the_old_commit_catches_up_before_it_checks() -> None:
-    async with Cluster(access="tokens", suspect_after_s=60) as cluster:
+    async with InProcessCluster(access="tokens", suspect_after_s=60) as cluster:
         await begin(cluster)
         await cluster.read(C)
         cluster.network.rule = _only_when_asked
@@ -97,11 +97,11 @@ async def test_a_node_that_lacks_the_old_commit_catches_up_before_it_checks() ->
 
 @simulated
 async def test_a_node_that_missed_a_new_default_branch_lets_nobody_rewind_it() -> None:
-    async with Cluster(access="tokens", suspect_after_s=60) as cluster:
+    async with InProcessCluster(access="tokens", suspect_after_s=60) as cluster:
         await begin(cluster)
         await cluster.read(C)
         cluster.network.rule = _only_when_asked
-        assert (await cluster[A].service.set_head(NAME, TOPIC, by=ADA)).kind is COMMITTED
+        assert (await cluster[A].service.writes.set_head(NAME, TOPIC, by=ADA)).kind is COMMITTED
         assert (await cluster.read(C, consistency=Consistency.LOCAL)).head == MAIN
         outcome = await push(cluster, BOB, (TOPIC, 5, 4), (RefName("refs/heads/other"), 0, 4), node=C)
         assert (outcome.kind, dict(outcome.rejections)) == (
@@ -113,16 +113,16 @@ async def test_a_node_that_missed_a_new_default_branch_lets_nobody_rewind_it() -
 
 @simulated
 async def test_concurrent_first_pushes_all_commit_although_one_sets_the_default_branch() -> None:
-    async with Cluster(access="tokens", repository_writes_max=1) as cluster:
+    async with InProcessCluster(access="tokens", repository_writes_max=1) as cluster:
         await edit(cluster, {"ada": user("ada", admin=True)})
-        await cluster[A].service.create(NAME, by=ADA, head=None, key=None)
+        await cluster[A].service.names.create(NAME, by=ADA, head=None, key=None)
         outcomes = await asyncio.gather(*(push(cluster, ADA, (f"refs/heads/b{n}", 0, 1)) for n in range(5)))
         assert [outcome.kind for outcome in outcomes] == [COMMITTED] * 5
 
 
 @simulated
 async def test_ancestry_checks_per_push_are_limited_and_the_rest_must_be_pushed_again() -> None:
-    async with Cluster(access="tokens") as cluster:
+    async with InProcessCluster(access="tokens") as cluster:
         await begin(cluster)
         await edit(cluster, {str(NAME): {"protect": {"refs/heads/*": {}}}})
         branches = [f"refs/heads/b{n}" for n in range(REWINDS_MAX + 1)]
@@ -134,9 +134,9 @@ async def test_ancestry_checks_per_push_are_limited_and_the_rest_must_be_pushed_
 
 @simulated
 async def test_access_records_are_not_treated_as_protected_tags() -> None:
-    async with Cluster(access="tokens") as cluster:
+    async with InProcessCluster(access="tokens") as cluster:
         await begin(cluster)
-        outcome = await cluster[B].service.edit_access(BOB, {"bob": {"tokens": {"read": None}}})
+        outcome = await cluster[B].service.edits.edit(BOB, {"bob": {"tokens": {"read": None}}})
         assert outcome.kind is COMMITTED, f"a tag in {REGISTER} moves"
 
 
@@ -154,19 +154,19 @@ async def test_a_slow_pre_receive_hook_does_not_delay_disabling_the_pusher(tmp_p
     git("commit", "--quiet", "--allow-empty", "--message", "first", cwd=work)
     tip = Oid(git("rev-parse", "HEAD", cwd=work).decode().strip())
     whole = git("pack-objects", "--quiet", "--all", "--revs", "--stdout", cwd=work)
-    async with Cluster((A,), disks=tmp_path / "nodes", access="tokens", pre_receive=program) as cluster:
+    async with InProcessCluster((A,), disks=tmp_path / "nodes", access="tokens", pre_receive=program) as cluster:
         service = cluster[A].service
-        await service.edit_access(OPERATOR, {"eve": user("eve")})
-        await service.create(NAME_OF_EVE, by=Credential.of("eve-all"), head=None, key=None)
+        await service.edits.edit(OPERATOR, {"eve": user("eve")})
+        await service.names.create(NAME_OF_EVE, by=Credential.of("eve-all"), head=None, key=None)
 
         async def push(number: int) -> None:
             new = [Command(RefName(f"refs/heads/b{number}"), ZERO_OID, tip)]
-            await service.push(NAME_OF_EVE, new, stream(whole), by=Credential.of("eve-write"))
+            await service.pushes.push(NAME_OF_EVE, new, stream(whole), by=Credential.of("eve-write"))
 
         pushes = [asyncio.create_task(push(number)) for number in range(12)]
         await asyncio.sleep(1)
         async with asyncio.timeout(2):
-            assert (await service.edit_access(OPERATOR, {"eve": {"disabled": True}})).kind is COMMITTED
+            assert (await service.edits.edit(OPERATOR, {"eve": {"disabled": True}})).kind is COMMITTED
         for each in pushes:
             each.cancel()
         await asyncio.gather(*pushes, return_exceptions=True)

@@ -7,9 +7,9 @@ from random import Random
 import pytest
 
 from node.ports.errors import AccessRefused, QuotaExceeded
-from node.ports.service import Command
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.model.names import RepositoryName
+from node.service.write.command import Command
 from node.service.write.quotas import stored_bytes
 from tests.support.asgi import ask
 from tests.support.cluster.harness import git
@@ -17,7 +17,7 @@ from tests.support.in_process.runtime import A, B, oid, simulated, stream
 from tests.support.in_process.site import site
 from tests.support.in_process.terminal import terminal
 from tests.support.values.lfs import file_of
-from tests.unit.hooks.world import ADA, BOB, World
+from tests.unit.hooks.hook_cluster import ADA, BOB, HookCluster
 
 WEB = RepositoryName("bob", "web")
 
@@ -25,14 +25,14 @@ WEB = RepositoryName("bob", "web")
 async def fits(world, name, branch, node=A):
     """Pushes 10 kB, and returns whether the quota allowed it."""
     commands, pack = [Command(f"refs/heads/{branch}", oid(0), oid(1))], Random(branch).randbytes(10_000)
-    outcome = await world[node].service.push(RepositoryName.parse(name), commands, stream(pack), by=ADA)
+    outcome = await world[node].service.pushes.push(RepositoryName.parse(name), commands, stream(pack), by=ADA)
     assert outcome.kind is OutcomeKind.COMMITTED or "quota exceeded" in outcome.reason, outcome
     return outcome.kind is OutcomeKind.COMMITTED
 
 
 @simulated
 async def test_an_owners_quota_covers_all_its_repositories_and_concurrent_pushes():
-    async with World() as world:
+    async with HookCluster() as world:
         await world.make("bob/web", "bob/api", "bobby/web")
         await world.edit({"bob": {"quota_bytes": 39_000}})
         assert await fits(world, "bobby/web", "main")
@@ -47,21 +47,21 @@ async def test_an_owners_quota_covers_all_its_repositories_and_concurrent_pushes
 
 @simulated
 async def test_a_fork_counts_in_full_and_a_refused_one_leaves_nothing():
-    async with World() as world:
+    async with HookCluster() as world:
         await world.make("bob/web")
         await fits(world, "bob/web", "main")
         await world.edit({"bob": {"quota_bytes": 29_000}})
         for _ in range(2):  # the repeated request needs no more room
-            forked = await world.service.fork(WEB, RepositoryName("bob", "one"), by=BOB, key="same")
+            forked = await world.service.forks.fork(WEB, RepositoryName("bob", "one"), by=BOB, key="same")
             assert forked.outcome.kind is OutcomeKind.COMMITTED
         with pytest.raises(QuotaExceeded):
-            await world.service.fork(WEB, RepositoryName("bob", "two"), by=BOB, key=None)
-        assert "bob/two" not in [each.name for each in await world.service.repositories("", 10)]
+            await world.service.forks.fork(WEB, RepositoryName("bob", "two"), by=BOB, key=None)
+        assert "bob/two" not in [each.name for each in await world.service.directory.repositories("", 10)]
 
 
 @simulated
 async def test_only_a_cluster_admin_changes_a_quota():
-    async with World() as world:
+    async with HookCluster() as world:
         await world.make("bob/web")
         group = {"kind": "group", "members": {"bob": "admin"}, "quota_bytes": 1}
         await world.edit({"bob": {"quota_bytes": 1}, "bob/web": {"quota_bytes": 1}, "acme": group}, ADA)
@@ -69,7 +69,7 @@ async def test_only_a_cluster_admin_changes_a_quota():
             with pytest.raises(AccessRefused):
                 await world.edit(patch, BOB)
         await world.edit({"bob/web": {"public": True}}, BOB)
-        assert (await world.service.delete(WEB, by=BOB, key=None)).kind is OutcomeKind.COMMITTED
+        assert (await world.service.names.delete(WEB, by=BOB, key=None)).kind is OutcomeKind.COMMITTED
 
 
 async def test_a_full_repository_accepts_deletions_but_no_new_data(tmp_path, capsys):

@@ -5,12 +5,12 @@ import asyncio
 import pytest
 
 from node.ports.errors import ReadUnavailable, RepositoryAbsent
-from node.ports.service import Consistency
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.consensus.set_aside import Cause, SetAside
 from node.protocol.messages import Query
+from node.service.read.reads import Consistency
 from tests.support.in_process.insides import registry
-from tests.support.in_process.runtime import NAME, A, B, Cluster, simulated
+from tests.support.in_process.runtime import NAME, A, B, InProcessCluster, simulated
 
 COMMITTED = OutcomeKind.COMMITTED
 
@@ -21,7 +21,7 @@ def test_a_queued_read_uses_the_current_replica(look: bool) -> None:
 
     @simulated
     async def reads() -> None:
-        async with Cluster(reads_max=1, repository_reads_max=1) as cluster:
+        async with InProcessCluster(reads_max=1, repository_reads_max=1) as cluster:
             if not look:
                 await cluster.create()
             await cluster.settle(3)
@@ -39,12 +39,12 @@ def test_a_queued_read_uses_the_current_replica(look: bool) -> None:
     reads()
 
 
-async def _outcome(cluster: Cluster, look: bool) -> int:
+async def _outcome(cluster: InProcessCluster, look: bool) -> int:
     """Returns the version that a read finds, or 0 if ``require_exists`` finds no repository."""
     if not look:
         return (await cluster.read(B)).position.version
     with pytest.raises(RepositoryAbsent):
-        await cluster[B].service.require_exists(NAME, Consistency.LINEARIZABLE)
+        await cluster[B].service.reads.require_exists(NAME, Consistency.LINEARIZABLE)
     return 0
 
 
@@ -56,7 +56,7 @@ def test_a_read_that_waited_for_a_version_is_not_served_by_a_set_aside_replica(
 
     @simulated
     async def refused() -> None:
-        async with Cluster() as cluster:
+        async with InProcessCluster() as cluster:
             await cluster.create()
             await cluster.settle(3)
             replica = await cluster[B].replica()

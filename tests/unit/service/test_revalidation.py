@@ -12,18 +12,18 @@ from api.git.pkt import pkt
 from api.git.smart_http import SmartHttp
 from node.ports.errors import ReadUnavailable
 from node.ports.objects import EMPTY_PACK
-from node.ports.service import Consistency
 from node.protocol.messages import INLINE_PACK_BYTES_MAX, Commit, Message, Pong, Prepare
 from node.protocol.model.ids import ZERO_OID, NodeId
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.register import Register
 from node.replica.applier import SYNC_DELAY_S
+from node.service.read.reads import Consistency
 from node.service.write import revalidation
 from node.service.write.revalidation import Revalidation
 from tests.support.asgi import Answer, ask
 from tests.support.in_process.git_node import GitNode, git
 from tests.support.in_process.insides import transactions
-from tests.support.in_process.runtime import NAME, A, B, C, Cluster, simulated
+from tests.support.in_process.runtime import NAME, A, B, C, InProcessCluster, simulated
 from tests.support.wire import PUSH_TYPE, push_body
 
 WHO = {f"GIT_{role}_{what}": "a" for role in ("AUTHOR", "COMMITTER") for what in ("NAME", "EMAIL")}
@@ -32,7 +32,7 @@ WHO = {f"GIT_{role}_{what}": "a" for role in ("AUTHOR", "COMMITTER") for what in
 class Behind:
     """Three nodes. C lacks the newest commit, which the client has seen on A, and learns of changes only by asking."""
 
-    def __init__(self, cluster: Cluster, folder: Path) -> None:
+    def __init__(self, cluster: InProcessCluster, folder: Path) -> None:
         self.cluster = cluster
         self.service = cluster[C].service
         self.store = cluster[C].store
@@ -52,8 +52,7 @@ class Behind:
 
     async def _read(self, name: RepositoryName, consistency: Consistency, at_least: int = 0) -> Register:
         self.questions += consistency is Consistency.LINEARIZABLE
-        register: Register = await self.read(name, consistency, at_least)
-        return register
+        return await self.read(name, consistency, at_least)
 
     def commit(self, text: str, *parents: str, content: bytes = b"line\n" * 200) -> str:
         blob = git("hash-object", "-w", "--stdin", cwd=self.client, stdin=content).decode().strip()
@@ -83,7 +82,7 @@ def _only_when_asked(sender: NodeId, to: NodeId, message: Message) -> float | No
 
 @pytest.fixture
 async def node(tmp_path: Path) -> AsyncIterator[Behind]:
-    async with Cluster(disks=tmp_path / "nodes", suspect_after_s=60) as cluster:
+    async with InProcessCluster(disks=tmp_path / "nodes", suspect_after_s=60) as cluster:
         behind = Behind(cluster, tmp_path)
         await behind.begin()
         yield behind
@@ -204,7 +203,7 @@ async def test_a_push_benefits_from_a_catch_up_that_later_timed_out(node: Behind
 @pytest.mark.alone
 async def test_silent_peers_cost_one_timeout_in_total() -> None:
     """A push may be revalidated for its pack and again for its tip. Both share one time limit."""
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await cluster.create(A)
         register = await cluster.read(A)
         cluster.network.rule = lambda sender, to, message: None
@@ -220,7 +219,7 @@ async def test_silent_peers_cost_one_timeout_in_total() -> None:
 @pytest.mark.parametrize("more", [0, 1])
 @simulated
 async def test_a_pack_is_buffered_up_to_the_inline_limit_and_streamed_beyond_it(more: int) -> None:
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await cluster.create(A)
         store, received = cluster[A].store, []
         receive = store.receive

@@ -6,7 +6,6 @@ from collections.abc import AsyncGenerator, Callable, Hashable
 import pytest
 
 from node.ports.errors import Busy, DiskFull, FetchFailed
-from node.ports.service import Waiting
 from node.service.read import shared_fetches
 from node.service.read.shared_answer import (
     GRACE_S,
@@ -17,6 +16,7 @@ from node.service.read.shared_answer import (
     QUICK_BYTES_PER_S,
     READ_BYTES,
     AnswerReader,
+    Waiting,
 )
 from node.service.read.shared_fetches import KEEP_S, WAIT_S, Fetches
 from tests.support.fakes.fakes import FakeObjects, FakeSpool, LoopClock

@@ -8,16 +8,16 @@ import pytest
 
 from node.peers.retry_budget import FLOOR_PER_S, RATIO, TOKENS_MAX
 from node.ports.errors import Busy, NotAMember
-from node.ports.service import Consistency
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.events import Submitted
 from node.protocol.messages import Claim, Message, Prepare, Refused
 from node.protocol.model.change import ChangeKind, Request
 from node.protocol.model.ids import Ballot, RefName, TxnId
 from node.protocol.model.names import RepositoryName
+from node.service.read.reads import Consistency
 from tests.support.in_process.insides import registry, unanswered
 from tests.support.in_process.messaging import reply_to
-from tests.support.in_process.runtime import NAME, A, B, Cluster, simulated
+from tests.support.in_process.runtime import NAME, A, B, InProcessCluster, simulated
 
 LIMITS = {"writes_max": 8, "repository_writes_max": 4, "writes_waiting_max": 40, "turn_wait_s": 1.0}
 STORM = 200
@@ -27,14 +27,14 @@ def repository(number: int) -> RepositoryName:
     return RepositoryName("alice", f"project-{number}")
 
 
-async def push(cluster: Cluster, number: int, name: RepositoryName) -> Outcome | Busy:
+async def push(cluster: InProcessCluster, number: int, name: RepositoryName) -> Outcome | Busy:
     try:
         return await cluster.push(A, number, 0, ref=RefName(f"refs/heads/{number}"), content=b"%d" % number, name=name)
     except Busy as busy:
         return busy
 
 
-async def latency(cluster: Cluster, first: int) -> float:
+async def latency(cluster: InProcessCluster, first: int) -> float:
     took = []
     for number in range(first, first + 10):
         began_at = asyncio.get_running_loop().time()
@@ -49,7 +49,7 @@ async def latency(cluster: Cluster, first: int) -> float:
 @pytest.mark.parametrize("votes_s", [0.001, 0.7], ids=["quick votes", "slow votes"])
 @simulated
 async def test_every_push_of_a_storm_is_answered_and_nothing_is_left_behind(repositories: int, votes_s: float) -> None:
-    async with Cluster(**LIMITS) as cluster:
+    async with InProcessCluster(**LIMITS) as cluster:
         await cluster.create(A)
         names = [NAME, *(repository(number) for number in range(1, repositories))]
         for name in names[1:]:
@@ -88,7 +88,7 @@ async def test_every_push_of_a_storm_is_answered_and_nothing_is_left_behind(repo
 
 @simulated
 async def test_a_storm_on_one_repository_does_not_keep_another_from_a_push_or_a_read() -> None:
-    async with Cluster(**LIMITS) as cluster:
+    async with InProcessCluster(**LIMITS) as cluster:
         await cluster.create(A)
         await cluster.create(A, repository(1))
         await cluster.settle(1)
@@ -110,7 +110,7 @@ async def test_a_storm_on_one_repository_does_not_keep_another_from_a_push_or_a_
 
 @simulated
 async def test_every_read_of_a_storm_is_answered() -> None:
-    async with Cluster(reads_max=8, repository_reads_max=4, reads_waiting_max=40, turn_wait_s=1.0) as cluster:
+    async with InProcessCluster(reads_max=8, repository_reads_max=4, reads_waiting_max=40, turn_wait_s=1.0) as cluster:
         await cluster.create(A)
         await cluster.settle(1)
 
@@ -130,7 +130,7 @@ async def test_every_read_of_a_storm_is_answered() -> None:
 @simulated
 async def test_retries_to_a_silent_peer_stay_within_the_budget() -> None:
     """Three hundred repositories in doubt at once, each asking again twice a second, would be 1,200 messages a second."""
-    async with Cluster(writes_max=1000) as cluster:
+    async with InProcessCluster(writes_max=1000) as cluster:
         names = [repository(number) for number in range(300)]
         for name in names:
             await cluster.create(A, name)
@@ -148,7 +148,7 @@ async def test_retries_to_a_silent_peer_stay_within_the_budget() -> None:
 @simulated
 async def test_a_push_whose_replica_is_reloaded_while_it_waits_for_its_turn_is_answered() -> None:
     """A repair reloads the replica. A push submitted to the closed one would wait, and hold its slot, for ever."""
-    async with Cluster(repository_writes_max=1, turn_wait_s=5.0) as cluster:
+    async with InProcessCluster(repository_writes_max=1, turn_wait_s=5.0) as cluster:
         await cluster.create(A)
         cluster.network.rule = lambda sender, to, message: 0.5 if isinstance(message, Prepare) else 0.001
         first = asyncio.create_task(push(cluster, 1, NAME))
@@ -166,7 +166,7 @@ async def test_a_push_whose_replica_is_reloaded_while_it_waits_for_its_turn_is_a
 @simulated
 async def test_a_request_for_a_replica_during_a_reload_gets_the_new_one() -> None:
     """A replica loaded while the old one still writes would never learn what that write commits."""
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await cluster.create(A)
         replicas, old = registry(cluster[A].runtime), await cluster[A].replica()
         loading = asyncio.create_task(replicas.reload(NAME.key, "this replica is being repaired"))
@@ -184,7 +184,7 @@ async def test_a_request_for_a_replica_during_a_reload_gets_the_new_one() -> Non
 @simulated
 async def test_a_closed_replica_refuses_requests_immediately() -> None:
     """A rejoin closes all replicas. A caller that has just obtained one must not wait for its answer for ever."""
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await cluster.create(A)
         replica, runtime = await cluster[A].replica(), cluster[A].runtime
         assert runtime is not None

@@ -11,15 +11,16 @@ import pytest
 
 from node.access.rules import Credential
 from node.ports.errors import DiskFailed, DiskRefused, StorageError
-from node.ports.service import Command, Consistency
 from node.protocol.consensus.acceptor import AcceptOp, CommitOp, PromiseOp
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.events import Committed, Event, Written
 from node.protocol.messages import Commit, Message, Prepare, Promise, Vote
 from node.protocol.model.ids import NodeId, RefName
 from node.protocol.model.names import RepositoryName
+from node.service.read.reads import Consistency
+from node.service.write.command import Command
 from tests.support.in_process.insides import rows, unanswered
-from tests.support.in_process.runtime import MAIN, NAME, A, B, C, Cluster, oid, simulated, stream
+from tests.support.in_process.runtime import MAIN, NAME, A, B, C, InProcessCluster, oid, simulated, stream
 
 COMMITTED, ABORTED, UNKNOWN, REJECTED = OutcomeKind.COMMITTED, OutcomeKind.ABORTED, OutcomeKind.UNKNOWN, OutcomeKind.REJECTED
 LONGEST_S = 2.0 + 0.6 + 0.1
@@ -28,7 +29,7 @@ LONGEST_S = 2.0 + 0.6 + 0.1
 
 @simulated
 async def test_a_push_through_any_node_is_on_all_disks() -> None:
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         assert (await cluster.create(B)).kind is COMMITTED
         for number, node in enumerate((A, B, C, A), start=1):
             outcome = await cluster.push(node, number, number - 1, content=b"pack %d" % number)
@@ -41,23 +42,23 @@ async def test_a_push_through_any_node_is_on_all_disks() -> None:
 @pytest.mark.parametrize(("refs", "committed"), [(2_500, False), (10_000, True)])
 @simulated
 async def test_a_push_of_many_refs_waits_longer_for_its_votes(refs: int, committed: bool) -> None:
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await cluster.create()
         cluster.network.rule = lambda sender, to, message: 3.0 if isinstance(message, Vote) else 0.003
         commands = [Command(ref=f"refs/tags/v{number}", old=oid(0), new=oid(1)) for number in range(refs)]
-        outcome = await cluster[A].service.push(NAME, commands, stream(b"pack"), by=Credential())
+        outcome = await cluster[A].service.pushes.push(NAME, commands, stream(b"pack"), by=Credential())
         assert (outcome.kind is COMMITTED) is committed, outcome.reason
 
 
 @simulated
 async def test_the_default_branch_moves_and_the_old_one_can_be_deleted() -> None:
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await cluster.create()
         topic = RefName("refs/heads/topic")
         await cluster.push(A, 1, ref=topic)  # the first branch becomes the default
         await cluster.push(B, 2)
         assert (await cluster.push(B, 0, 1, ref=topic)).kind is REJECTED
-        set_head = cluster[C].service.set_head
+        set_head = cluster[C].service.writes.set_head
         absent = await set_head(NAME, RefName("refs/heads/absent"), by=Credential())
         assert (absent.kind, absent.reason) == (REJECTED, "refs/heads/absent is not a branch here: push it first")
         assert (await set_head(NAME, MAIN, by=Credential())).kind is COMMITTED
@@ -69,7 +70,7 @@ async def test_the_default_branch_moves_and_the_old_one_can_be_deleted() -> None
 
 @simulated
 async def test_nothing_is_promised_or_voted_before_it_is_durable() -> None:
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         broken: list[str] = []
 
         def watch(sender: NodeId, to: NodeId, message: Message) -> float:
@@ -122,7 +123,7 @@ async def test_both_state_machines_get_every_version_once_and_in_order(monkeypat
             return handle(self, event, now)
 
         monkeypatch.setattr(machine, "handle", told)
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await cluster.create()
         cluster.network.rule = lambda sender, to, message: None if isinstance(message, Commit) and to == C else 0.002
         pushes = (cluster.push((A, B)[n % 2], 1, ref=RefName(f"refs/heads/b{n}")) for n in range(20))
@@ -136,7 +137,7 @@ async def test_both_state_machines_get_every_version_once_and_in_order(monkeypat
 
 @simulated
 async def test_one_silent_peer_costs_nothing_but_its_vote() -> None:
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await cluster.create()
         await cluster[C].crash()
         await cluster.settle(3.0)
@@ -148,7 +149,7 @@ async def test_one_silent_peer_costs_nothing_but_its_vote() -> None:
 
 @simulated
 async def test_without_a_majority_a_push_ends_in_time_and_names_the_nodes() -> None:
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await cluster.create()
         cluster.network.cut = {frozenset((A, B)), frozenset((A, C))}
         began = asyncio.get_running_loop().time()
@@ -173,7 +174,7 @@ FAILING = ("PromiseOp", "AcceptOp", "CommitOp")
 @pytest.mark.parametrize("error", [StorageError("fsync failed"), DiskRefused("disk full"), RuntimeError("a bug")])
 @simulated
 async def test_a_client_is_answered_in_time_whatever_write_fails_on_its_node(op: str, error: Exception) -> None:
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await cluster.create(B)
         await cluster.push(B, 1, content=b"first")
         await cluster.settle(1)
@@ -196,7 +197,7 @@ async def test_a_client_is_answered_in_time_whatever_write_fails_on_its_node(op:
 @pytest.mark.parametrize("op", FAILING)
 @simulated
 async def test_a_peer_whose_journal_fails_delays_nobody(op: str) -> None:
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await cluster.create(A)
         _fail(cluster, C, op, StorageError("fsync failed"))
         for number in range(1, 5):
@@ -210,7 +211,7 @@ async def test_a_peer_whose_journal_fails_delays_nobody(op: str) -> None:
 
 @simulated
 async def test_a_journal_that_fails_for_a_moment_is_used_again() -> None:
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await cluster.create(A)
         await cluster.settle()
 
@@ -219,7 +220,7 @@ async def test_a_journal_that_fails_for_a_moment_is_used_again() -> None:
             asyncio.get_running_loop().call_later(0.5, lambda: setattr(cluster[A].journal, "failure", None))
             yield b"x"
 
-        await cluster[A].service.push(NAME, [Command(MAIN, oid(0), oid(1))], pack(), by=Credential())
+        await cluster[A].service.pushes.push(NAME, [Command(MAIN, oid(0), oid(1))], pack(), by=Credential())
         await cluster.settle()
         main = await cluster.main(A)
         assert (await cluster.push(A, 7, main, content=b"y")).kind is COMMITTED
@@ -229,7 +230,7 @@ async def test_a_journal_that_fails_for_a_moment_is_used_again() -> None:
 
 @simulated
 async def test_a_change_that_cannot_be_applied_at_once_is_applied_later() -> None:
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await cluster.create(A)
         cluster[B].store.failures["apply"] = DiskRefused("disk failure: a moment")
         asyncio.get_running_loop().call_later(1.0, cluster[B].store.failures.clear)
@@ -240,7 +241,7 @@ async def test_a_change_that_cannot_be_applied_at_once_is_applied_later() -> Non
 
 @simulated
 async def test_a_change_is_also_retried_after_a_bug_in_applying_it() -> None:
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await cluster.create(A)
         await cluster.settle(3)
         cluster[B].store.failures["apply"] = ValueError("a fault of ours")
@@ -257,14 +258,14 @@ async def test_a_change_is_also_retried_after_a_bug_in_applying_it() -> None:
 
 @simulated
 async def test_a_persistently_failing_disk_sets_the_replica_aside_until_restart() -> None:
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await cluster.create(A)
         cluster[B].store.failures["apply"] = DiskFailed("disk failure: input/output error")
         assert (await cluster.push(A, 1, content=b"x")).kind is COMMITTED
         await cluster.settle(20)
         replica = await cluster[B].replica()
         assert "cannot be applied" in str(replica.aside)
-        assert "cannot be applied" in cluster[B].service.state().problem
+        assert "cannot be applied" in cluster[B].service.status.state().problem
         assert (await cluster.push(A, 2, 1, content=b"y")).kind is COMMITTED, "the other two go on"
         began = asyncio.get_running_loop().time()
         with pytest.raises(Exception, match="set aside"):
@@ -280,7 +281,7 @@ async def test_a_persistently_failing_disk_sets_the_replica_aside_until_restart(
 
 @simulated
 async def test_a_push_is_answered_when_its_own_node_cannot_apply_it() -> None:
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await cluster.create(A)
         cluster[A].store.failures["apply"] = DiskRefused("disk failure")
         began = asyncio.get_running_loop().time()
@@ -290,7 +291,7 @@ async def test_a_push_is_answered_when_its_own_node_cannot_apply_it() -> None:
 
 @simulated
 async def test_a_push_completes_after_its_client_disconnects() -> None:
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await cluster.create(A)
         cluster.network.rule = lambda sender, to, message: 0.2
         client = asyncio.create_task(cluster.push(A, 1, content=b"x"))
@@ -306,7 +307,7 @@ async def test_a_push_completes_after_its_client_disconnects() -> None:
 
 @simulated
 async def test_a_request_whose_record_cannot_be_stored_is_never_submitted() -> None:
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await cluster.create(A)
 
         def overloaded(record: object) -> None:
@@ -325,7 +326,7 @@ async def test_a_request_whose_record_cannot_be_stored_is_never_submitted() -> N
 
 @simulated
 async def test_a_nearly_full_disk_votes_no_and_says_so() -> None:
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await cluster.create(A)
         cluster[B].store.free = cluster[C].store.free = 1024
         outcome = await cluster.push(A, 1, content=b"x")
@@ -343,7 +344,7 @@ async def test_a_nearly_full_disk_votes_no_and_says_so() -> None:
 @simulated
 async def test_names_that_differ_by_capitals_are_one_repository() -> None:
     shouted = RepositoryName("Alice", "Project")
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await cluster.create(A)
         assert (await cluster.create(B, shouted)).kind is REJECTED
         assert (await cluster.push(C, 1, name=shouted)).kind is COMMITTED
@@ -355,7 +356,7 @@ async def test_names_that_differ_by_capitals_are_one_repository() -> None:
 
 @simulated
 async def test_an_idempotency_key_makes_one_repository_whichever_nodes_are_asked() -> None:
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         cluster.network.rule = lambda sender, to, message: 0.01
         outcomes = await asyncio.gather(*(cluster.create(node, key="k1") for node in (A, B, C, A, B, C)))
         assert {outcome.kind for outcome in outcomes} == {COMMITTED}
@@ -372,7 +373,7 @@ async def test_an_idempotency_key_makes_one_repository_whichever_nodes_are_asked
 
 @simulated
 async def test_racing_pushes_to_one_ref_have_one_winner_each_round() -> None:
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await cluster.create(A)
         now = 0
         for number in range(1, 21):
@@ -392,13 +393,13 @@ async def test_racing_pushes_to_one_ref_have_one_winner_each_round() -> None:
 @simulated
 async def test_the_cost_of_a_push_grows_with_its_refs_and_not_with_their_square() -> None:
     """Searching all refs for each new one would block every node's event loop for over a second at 5,000 refs."""
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await cluster.create(A)
 
         async def cost(refs: int) -> float:
             commands = [Command(f"refs/tags/{refs}/{number}", oid(0), oid(number)) for number in range(1, refs + 1)]
             began = time.thread_time()
-            outcome = await cluster[A].service.push(NAME, commands, stream(b""), by=Credential())
+            outcome = await cluster[A].service.pushes.push(NAME, commands, stream(b""), by=Credential())
             assert outcome.kind is COMMITTED
             return time.thread_time() - began
 
@@ -413,7 +414,7 @@ async def test_the_cost_of_a_push_grows_with_its_refs_and_not_with_their_square(
 
 @simulated
 async def test_shutdown_answers_waiting_clients_and_ends_every_task() -> None:
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await cluster.create(A)
         cluster.network.rule = lambda sender, to, message: None if isinstance(message, Prepare) else 0.001
         waiting = [asyncio.create_task(cluster.push(A, 1, ref=RefName(f"refs/heads/b{n}"))) for n in range(3)]
@@ -431,13 +432,13 @@ async def test_shutdown_answers_waiting_clients_and_ends_every_task() -> None:
         await cluster.settle()
         assert len(await cluster.positions()) == 1
         for outcome in outcomes:
-            record = await cluster[B].service.transaction(outcome.txn, by=Credential())
+            record = await cluster[B].service.outcomes.transaction(outcome.txn, by=Credential())
             assert record is not None, "what became of it is known on another node"
 
 
 @simulated
 async def test_a_local_read_never_waits() -> None:
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await cluster.create(A)
         await cluster.push(A, 1)
         await cluster.settle(1)
@@ -448,7 +449,7 @@ async def test_a_local_read_never_waits() -> None:
         assert asyncio.get_running_loop().time() == began
 
 
-def _fail(cluster: Cluster, node: NodeId, op: str, error: Exception) -> None:
+def _fail(cluster: InProcessCluster, node: NodeId, op: str, error: Exception) -> None:
     """Makes every later write of the operation ``op`` fail in ``node``'s journal."""
     journal = cluster[node].journal
     write: Any = journal.write

@@ -10,18 +10,18 @@ from node.maintenance.housekeeping import usage
 from node.protocol.messages import Commit, History, Message, Ping, Prepare, Query, Vote
 from node.protocol.model.ids import NodeId, RefName
 from node.protocol.model.names import RepositoryName
-from tests.support.in_process.runtime import NAME, A, B, C, Cluster, simulated
+from tests.support.in_process.runtime import NAME, A, B, C, InProcessCluster, simulated
 from tests.support.metrics import Figures
 from tests.support.values.certificates import certify
 
 
-def figures(cluster: Cluster, node: NodeId = A) -> Figures:
+def figures(cluster: InProcessCluster, node: NodeId = A) -> Figures:
     return Figures.of(cluster[node].runtime)
 
 
 @simulated
 async def test_a_healthy_node_reports_health_even_after_an_idle_hour() -> None:
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await cluster.create()
         await cluster.push(A, 1)
         await asyncio.sleep(3600)
@@ -34,7 +34,7 @@ async def test_a_healthy_node_reports_health_even_after_an_idle_hour() -> None:
 
 @simulated
 async def test_scrapes_ask_nobody_and_do_not_wake_an_idle_node() -> None:
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await asyncio.sleep(60)
         before = cluster.network.sent[A, Ping.__name__]
         for _ in range(10):
@@ -46,7 +46,7 @@ async def test_scrapes_ask_nobody_and_do_not_wake_an_idle_node() -> None:
 @simulated
 async def test_a_partitioned_node_reports_how_stale_it_may_be() -> None:
     """It knows of no missing change, but cannot confirm that its data or access rights are current (W2)."""
-    async with Cluster(access="tokens") as cluster:
+    async with InProcessCluster(access="tokens") as cluster:
         cluster.network.cut = {frozenset((A, B)), frozenset((A, C))}
         await asyncio.sleep(100)
         alone, other = figures(cluster), figures(cluster, B)
@@ -62,7 +62,7 @@ async def test_a_partitioned_node_reports_how_stale_it_may_be() -> None:
 
 @simulated
 async def test_a_node_that_cannot_get_a_change_is_behind_until_it_has_it() -> None:
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await cluster.create()
         await cluster[C].crash()
         await cluster.push(A, 1)
@@ -78,7 +78,7 @@ async def test_a_node_that_cannot_get_a_change_is_behind_until_it_has_it() -> No
 
 @simulated
 async def test_a_node_that_keeps_up_with_lasting_load_is_not_behind_and_not_in_doubt() -> None:
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await cluster.create()
         for number in range(1, 60):
             await cluster.push(A, number, number - 1)
@@ -92,7 +92,7 @@ async def test_a_doubt_ages_until_it_is_settled() -> None:
     def deaf(sender: NodeId, to: NodeId, message: Message) -> float | None:
         return 0.001 if B not in (sender, to) or not isinstance(message, Commit | Query | History) else None
 
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await cluster.create()
         await asyncio.sleep(100)
         cluster.network.rule = deaf
@@ -107,7 +107,7 @@ async def test_a_doubt_ages_until_it_is_settled() -> None:
 
 @simulated
 async def test_a_peer_without_its_broker_still_answers_heartbeats() -> None:
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         cluster.network.without_broker(A)
         await asyncio.sleep(5)
         assert (figures(cluster)("broker_up"), figures(cluster)("ready", role="write")) == (0, 0)
@@ -117,7 +117,7 @@ async def test_a_peer_without_its_broker_still_answers_heartbeats() -> None:
 @simulated
 async def test_an_alarm_is_counted_without_the_name_of_its_repository() -> None:
     """Metrics do not contain repository names by default (W3)."""
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await cluster.create()
         (await cluster[A].replica()).alarm("a test says so", set_aside=False)
         figures(cluster)
@@ -129,7 +129,7 @@ async def test_an_alarm_is_counted_without_the_name_of_its_repository() -> None:
 
 @simulated
 async def test_sizes_are_measured_only_for_a_scrape_and_named_only_if_configured() -> None:
-    async with Cluster(metrics_names=True) as cluster:
+    async with InProcessCluster(metrics_names=True) as cluster:
         count = usage.PAGE + 5
         for number in range(count):
             await cluster.create(name=RepositoryName("alice", f"r{number}"))
@@ -155,7 +155,7 @@ async def test_sizes_are_measured_only_for_a_scrape_and_named_only_if_configured
 
 @simulated
 async def test_the_scrub_reports_the_time_of_its_last_pass() -> None:
-    async with Cluster(scrub_interval_s=1000) as cluster:
+    async with InProcessCluster(scrub_interval_s=1000) as cluster:
         await cluster.create()
         before = figures(cluster)("looked_timestamp_seconds")
         await asyncio.sleep(3000)
@@ -164,7 +164,7 @@ async def test_the_scrub_reports_the_time_of_its_last_pass() -> None:
 
 @simulated
 async def test_writes_and_votes_are_counted_including_votes_after_the_answer() -> None:
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await cluster.create()
         cluster.network.rule = lambda sender, to, message: 0.3 if sender == C and isinstance(message, Vote) else 0.001
         await cluster.push(A, 1)
@@ -180,7 +180,7 @@ async def test_writes_and_votes_are_counted_including_votes_after_the_answer() -
 
 @simulated
 async def test_a_prepare_that_is_repeated_is_counted_once_and_silence_is_no_vote() -> None:
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await cluster.create()
         cluster.network.rule = lambda sender, to, message: None if isinstance(message, Prepare) else 0.001
         outcome = await cluster.push(A, 1)
@@ -192,7 +192,7 @@ async def test_a_prepare_that_is_repeated_is_counted_once_and_silence_is_no_vote
 
 @simulated
 async def test_a_no_is_counted_by_the_coordinator_and_logged_by_the_voter() -> None:
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await cluster.create()
         cluster[C].store.free_bytes = lambda: 0
         with capture_logs() as lines:
@@ -205,7 +205,7 @@ async def test_a_no_is_counted_by_the_coordinator_and_logged_by_the_voter() -> N
 
 @simulated
 async def test_a_full_limiter_reports_running_waiting_and_refused_requests() -> None:
-    async with Cluster(writes_max=1, writes_waiting_max=4) as cluster:
+    async with InProcessCluster(writes_max=1, writes_waiting_max=4) as cluster:
         await cluster.create()
         cluster.network.rule = lambda sender, to, message: 0.2
         pushes = asyncio.gather(
@@ -220,7 +220,7 @@ async def test_a_full_limiter_reports_running_waiting_and_refused_requests() -> 
 
 @simulated
 async def test_a_disk_that_has_failed_is_shown() -> None:
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         cluster[A].journal.fail("an I/O error")
         assert (figures(cluster)("disk_failed"), figures(cluster)("ready")) == (1, 0)
         await cluster[A].crash()
@@ -229,7 +229,7 @@ async def test_a_disk_that_has_failed_is_shown() -> None:
 @simulated
 async def test_the_certificate_expiry_is_reported_if_there_is_a_certificate(tmp_path: Path) -> None:
     certificate, key = certify(tmp_path)
-    async with Cluster((A,), tls_certificate=certificate, tls_key=key) as cluster, Cluster((A,)) as plain:
+    async with InProcessCluster((A,), tls_certificate=certificate, tls_key=key) as cluster, InProcessCluster((A,)) as plain:
         ends_at = x509.load_pem_x509_certificate(certificate.read_bytes()).not_valid_after_utc
         assert figures(cluster)("certificate_end_timestamp_seconds") == ends_at.timestamp()
         assert "certificate_end_timestamp_seconds" not in figures(plain)

@@ -7,7 +7,6 @@ from contextlib import asynccontextmanager
 from dataclasses import replace
 from hashlib import sha256
 from types import SimpleNamespace
-from typing import Any
 
 import pytest
 from structlog.testing import capture_logs
@@ -21,7 +20,8 @@ from node.telemetry.traces import BATCH_MAX, WAITING_MAX, Traces
 from tests.support.fakes.fakes import SeededEntropy
 from tests.support.fakes.journal import MemoryJournal
 from tests.support.fakes.otlp import Receiver, attributes, parsed, receiver
-from tests.support.in_process.runtime import A, B, C, until
+from tests.support.in_process.runtime import A, B, C
+from tests.support.waiting import until
 
 CLIENT = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01"
 VOTES = (
@@ -46,8 +46,7 @@ def jaeger(monkeypatch: pytest.MonkeyPatch) -> Iterator[Receiver]:
 @asynccontextmanager
 async def sending(url: str, share: float = 0.0, journal: MemoryJournal | None = None) -> AsyncIterator[Traces]:
     config = SimpleNamespace(otlp_url=url, trace_share=share, cluster="test", me=A)
-    context: Any = SimpleNamespace(config=config, entropy=SeededEntropy("traces"), journal=journal or MemoryJournal(A))
-    made = Traces(context)
+    made = Traces(SimpleNamespace(config=config, entropy=SeededEntropy("traces")), journal or MemoryJournal(A))
     task = asyncio.create_task(made.run())
     try:
         yield made

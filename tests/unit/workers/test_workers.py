@@ -15,7 +15,7 @@ from node.ports.errors import Busy
 from node.workers import pool as module
 from node.workers.html.job import PageJob
 from node.workers.pool import Workers
-from tests.support.in_process.runtime import until
+from tests.support.waiting import until
 
 
 @pytest.fixture

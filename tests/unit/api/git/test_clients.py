@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from node.ports.errors import Busy, ReadUnavailable
-from node.ports.service import Consistency
+from node.service.read.reads import Consistency
 from node.storage.git.process import Git
 from tests.support.in_process.git_server import Ran, Server, serve
 
@@ -138,6 +138,7 @@ def test_one_reachable_commit_is_fetched_by_name(filled: Server) -> None:
     oid = filled.git("rev-parse", "main~2", cwd=filled.folder / "work").out.strip()
     filled.git("init", "--quiet", "one")
     filled.git("-c", "protocol.version=0", "fetch", "--quiet", filled.url(), oid, cwd=filled.folder / "one")
+    assert filled.git("rev-parse", "FETCH_HEAD", cwd=filled.folder / "one").out.strip() == oid
 
 
 def test_push_from_a_shallow_clone(filled: Server) -> None:
@@ -415,11 +416,11 @@ def test_a_push_to_a_busy_node_is_refused_early_and_with_a_reason(server: Server
     """The first request gets a status, whose text git shows. Later ones need a report, since git shows only the status code."""
     work = server.work()
     why = "64 writes of this repository are running and 128 queued; try again in a second"
-    server.service.fails["check_push"] = Busy(why)
+    server.service.fails["check"] = Busy(why)
     early = server.git("push", "origin", "main", cwd=work, ok=False)
     assert f"remote: {why}" in early.err
     assert "returned error: 503" in early.err
-    del server.service.fails["check_push"]
+    del server.service.fails["check"]
     server.service.fails["push"] = Busy(why)
     late = server.git("push", "origin", "main", cwd=work, ok=False)
     assert "! [remote rejected] main -> main (too busy, nothing was written)" in late.err

@@ -12,10 +12,10 @@ from api.git.pkt import BadPktLine, TooManyBytes, packets, pkt
 from api.git.push_parser import PUSH_OPTION_BYTES_MAX, PUSH_OPTIONS_MAX, BadPushRequest, PushRequest, PushRequestParser
 from api.git.report_status import remark, report
 from node.ports.errors import Busy, NodeError, PackRefused
-from node.ports.service import Command
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.model.ids import ZERO_OID, Oid, RefName, TxnId
 from node.service.write.bad_refs import select
+from node.service.write.command import Command
 from tests.support.fakes.service import committed
 
 A, B = Oid("a" * 40), Oid("b" * 40)

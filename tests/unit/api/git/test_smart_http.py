@@ -17,12 +17,12 @@ from api.git.pkt import packets, pkt
 from api.git.smart_http import SmartHttp
 from node.ports.errors import Busy, DiskRefused, PackRefused, ReadUnavailable, RepositoryAbsent, StorageError
 from node.ports.objects import EMPTY_PACK
-from node.ports.service import Consistency
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.model.ids import ZERO_OID, Position, RefName, TxnId, digest_of
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.refs import Ref
 from node.protocol.model.register import Register
+from node.service.read.reads import Consistency
 from tests.support.asgi import Answer, ask
 from tests.support.in_process.git_node import GitNode, git, git_node
 from tests.support.in_process.runtime import A, chunks_of, stream
@@ -78,11 +78,11 @@ def delay(service: GitNode, wait: Callable[[Callable[[str], None]], Awaitable[No
     ) -> Outcome:
         whole = await chunks_of(pack)
         await wait(progress)
-        outcome: Outcome = await service.cluster[A].service.push(name, commands, stream(whole), progress=progress, **others)
+        outcome = await service.cluster[A].service.pushes.push(name, commands, stream(whole), progress=progress, **others)
         await service.place(str(name))
         return outcome
 
-    service.push = push  # type: ignore[attr-defined]
+    service.pushes.push = push  # type: ignore[attr-defined]
 
 
 async def push(app: SmartHttp, body: bytes | list[bytes], *headers: tuple[str, str], **options: Any) -> Answer:
@@ -241,7 +241,7 @@ async def test_an_invalid_request_is_refused_with_a_problem_document(
     problem = json.loads(answer.body)
     assert problem["status"] == status
     assert problem["detail"]
-    assert set(service.calls) <= {"check_push", "read"}
+    assert set(service.calls) <= {"check", "read"}
 
 
 @pytest.mark.parametrize("lonely", [False, True], ids=["others are slow", "no majority"])
@@ -260,7 +260,7 @@ async def test_a_push_gets_no_404_before_the_peers_have_answered(
         return await GitNode.read(service, name, consistency, at_least)
 
     monkeypatch.setattr("api.git.reads.READ_TO_PUSH_S", 0.02)
-    monkeypatch.setattr(service, "read", read)
+    monkeypatch.setattr(service.reads, "read", read)
     answer = await ask(app, "GET", f"{REPOSITORY}/info/refs?service=git-receive-pack")
     assert answer.status == (503 if lonely else 200)
 
@@ -317,7 +317,7 @@ async def test_malformed_and_oversized_bodies_are_refused_before_anything_is_sta
 ) -> None:
     answer = await ask(app, "POST", target, body, [content_type, *headers])
     assert (answer.status, answer.complete) == (status, True)
-    assert set(service.calls) <= {"check_push", "read"}
+    assert set(service.calls) <= {"check", "read"}
 
 
 async def test_a_client_that_stalls_gets_408_and_is_disconnected(app: SmartHttp) -> None:
@@ -362,7 +362,7 @@ async def test_two_hundred_garbage_pushes_are_all_refused_and_cost_nothing(app: 
 @pytest.mark.parametrize("length", [1, 1000])
 async def test_an_advertisement_comes_in_small_pieces_however_long_its_names_are(service: GitNode, length: int) -> None:
     tags = {RefName(f"refs/tags/{'x' * length}{number}"): Ref(ZERO_OID, ZERO_OID) for number in range(3000)}
-    register = replace(await service.read(RepositoryName.parse("alice/project"), Consistency.LOCAL), refs=tags)
+    register = replace(await service.reads.read(RepositoryName.parse("alice/project"), Consistency.LOCAL), refs=tags)
     pieces = list(advertise.upload_pack_v0(register))
     assert sum(piece.count(b" refs/tags/") for piece in pieces) == 2 * len(tags)
     assert max(map(len, pieces)) < 2.1 * advertise.PIECE_BYTES
@@ -453,7 +453,7 @@ async def test_the_quorums_outcome_is_reported_for_the_ref(
     async def decided(*_: object, **__: object) -> Outcome:
         return outcome
 
-    service.push = decided  # type: ignore[attr-defined]
+    service.pushes.push = decided  # type: ignore[attr-defined]
     answer = await push(app, push_of(service, "refs/heads/x"))
     assert bands(answer)[1] == pkt(b"unpack ok\n") + pkt(b"ng refs/heads/x " + reason + b"\n") + b"0000"
     assert b"committed" not in bands(answer)[2]
@@ -573,7 +573,7 @@ async def test_a_client_that_hangs_up_ends_its_upload_pack(app: SmartHttp, servi
     def upload_pack(*_: Any, client: str) -> Any:
         return endless()
 
-    service.upload_pack = upload_pack  # type: ignore[method-assign]
+    service.fetches.upload_pack = upload_pack  # type: ignore[method-assign]
     body = pkt(b"want " + main_of(service).encode() + b" ofs-delta\n") + b"0000" + pkt(b"done\n")
 
     async def receive() -> dict[str, Any]:
@@ -612,7 +612,7 @@ async def test_a_failed_response_is_left_incomplete(app: SmartHttp, service: Git
     def upload_pack(*_: Any, client: str) -> Any:
         return broken()
 
-    service.upload_pack = upload_pack  # type: ignore[method-assign]
+    service.fetches.upload_pack = upload_pack  # type: ignore[method-assign]
     body = pkt(b"want " + main_of(service).encode() + b" ofs-delta\n") + b"0000" + pkt(b"done\n")
     answer = await ask(app, "POST", UPLOAD, body, [UPLOAD_TYPE])
     assert (answer.body, answer.complete) == (b"PACK", False)

@@ -7,16 +7,17 @@ from unittest.mock import AsyncMock
 from api.github.request import BODY_BYTES_MAX
 from node.command.audit import audit
 from node.maintenance.housekeeping import obsolete_packs, pack_scheduler
-from node.ports.service import Consistency, TokenRequest
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.model.names import RepositoryName
 from node.replica import applier
+from node.service.admin.access_edits import TokenRequest
+from node.service.read.reads import Consistency
 from node.storage.git.packs import repacker
 from node.workers.git import EMPTY_TREE
 from tests.support.github import NATIVE, WEB, Api, file, files
 from tests.support.in_process.git_node import git
-from tests.support.in_process.runtime import A, B, C
-from tests.support.in_process.site import OPERATOR, site
+from tests.support.in_process.runtime import OPERATOR, A, B, C
+from tests.support.in_process.site import site
 
 NAME = RepositoryName.parse(WEB)
 ABSENT = "1" * 40
@@ -24,7 +25,7 @@ JSON = {"content_type": "application/json"}
 
 
 async def version(here):
-    return (await here.service.read(NAME, Consistency.LINEARIZABLE)).position.version
+    return (await here.service.reads.read(NAME, Consistency.LINEARIZABLE)).position.version
 
 
 async def test_bad_input_is_explained_and_changes_nothing(tmp_path):
@@ -104,18 +105,18 @@ async def test_protection_tokens_quotas_and_pre_receive_apply(tmp_path):
         await here.edit({"acme": {"kind": "user"}})
         tip = await here.create(WEB, {"a": "1"}, protect={"refs/heads/bot/safe": {"push": ["admin"]}})
         await here.commit(WEB, {"b": "1"}, branch="topic", onto=tip)
-        token = await here.service.create_token(
+        token = await here.service.edits.create_token(
             OPERATOR, TokenRequest(WEB, "ci", "write", 1, False, refs=("refs/heads/bot/*",))
         )
         api = Api(here, token=token.secret)
         blob = await api.create("blobs", content="any writer may store one")
-        (entry,) = await here.service.history(NAME, await version(here) - 1, 1)
+        (entry,) = await here.service.inspector.history(NAME, await version(here) - 1, 1)
         (row,) = audit._of_request(entry.change, *entry.change.requests)
         assert (row["who"], row["what"], row["change"]) == ("acme/web/ci", f"object {blob}", "stored without a ref")
         await api.create("refs", ref="refs/heads/bot/1", sha=tip)
         await api("PUT", "contents/x", file(branch="bot/1"), 201)
         before = await version(here)
-        (entry,) = await here.service.history(NAME, before - 1, 1)
+        (entry,) = await here.service.inspector.history(NAME, before - 1, 1)
         assert entry.change.requests[0].actor == "acme/web/ci"
         for method, path, body, said in (
             ("PUT", "contents/x", file(), b"the token"),
@@ -140,13 +141,13 @@ async def test_an_idempotency_key_creates_one_commit_across_all_nodes(tmp_path, 
     async with site(tmp_path, (A, B, C), access="open") as here:
         one, two, tip = Api(here), Api(here, B), await here.create(WEB, {"d/e/a": "1"})
         body = files({"d/e/a": None, "d": "now a file"}, expected_head=tip)
-        push = here.service.push
+        push = here.service.pushes.push
 
         async def in_doubt(*args, **options):
             return replace(await push(*args, **options), kind=OutcomeKind.UNKNOWN)
 
         with monkeypatch.context() as patch:
-            patch.setattr(here.service, "push", in_doubt)
+            patch.setattr(here.service.pushes, "push", in_doubt)
             lost = (await one("POST", NATIVE, body, 202, idempotency_key="k")).json
             assert "/transactions/" in (await one("PUT", "contents/x", file(), 504)).json["transaction_url"]
         again = (await two("POST", NATIVE, body, 201, idempotency_key="k")).json
@@ -168,7 +169,7 @@ async def test_an_idempotency_key_used_with_a_repository_token_survives_a_rename
     async with site(tmp_path, trash_days=7) as here:
         await here.edit({"acme": {"kind": "user"}})
         await here.create(WEB)
-        token = await here.service.create_token(OPERATOR, TokenRequest(WEB, "ci", "write", 1, False))
+        token = await here.service.edits.create_token(OPERATOR, TokenRequest(WEB, "ci", "write", 1, False))
         api, body = Api(here, token=token.secret), files({"a": "1"})
         first = (await api("POST", NATIVE, body, idempotency_key="k")).json["commit"]
         name = await here.service.access.resolve(NAME, OPERATOR)

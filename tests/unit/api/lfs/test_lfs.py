@@ -13,19 +13,18 @@ from api.git.smart_http import SmartHttp
 from api.lfs.app import ROUTES
 from node.access import tickets
 from node.access.rules import Credential
-from node.ports.service import TokenRequest
+from node.service.admin.access_edits import TokenRequest
 from tests.support.asgi import Answer, ask
 from tests.support.in_process.git_node import git_node
-from tests.support.in_process.runtime import A
+from tests.support.in_process.runtime import OPERATOR, A
 from tests.support.values.lfs import file_of
 
 LOGO = b"0123456789"
 OID = file_of(LOGO).sha256
-OPERATOR = Credential(operator=A)
 
 
 @dataclass
-class Site:
+class LfsNode:
     """A node on which ada may write to acme/web and acme/other, bob may read acme/web, and eve has no rights."""
 
     app: Any
@@ -42,7 +41,7 @@ class Site:
         return await ask(self.app, method, f"/{on}.git/info/lfs/{path}", body, headers)
 
     async def edit(self, patch: Mapping[str, object]) -> None:
-        await self.service.edit_access(OPERATOR, patch)
+        await self.service.edits.edit(OPERATOR, patch)
         await self.service.access.try_refresh()
 
     async def batch(self, who: str, operation: str, on: str = "acme/web", size: int = len(LOGO)) -> Answer:
@@ -56,18 +55,19 @@ class Site:
 
 
 @pytest.fixture
-async def site(tmp_path: Path) -> AsyncIterator[Site]:
+async def site(tmp_path: Path) -> AsyncIterator[LfsNode]:
     async with git_node(tmp_path, access="tokens") as node:
-        await node.edit_access(OPERATOR, {name: {"kind": "user"} for name in ("ada", "bob", "eve")})
+        await node.edits.edit(OPERATOR, {name: {"kind": "user"} for name in ("ada", "bob", "eve")})
         for name, grants in (("acme/web", {"ada": "write", "bob": "read"}), ("acme/other", {"ada": "write"})):
             await node.make(name)
-            await node.edit_access(OPERATOR, {name: {"grants": grants}})
+            await node.edits.edit(OPERATOR, {name: {"grants": grants}})
         made = {
-            who: await node.create_token(OPERATOR, TokenRequest(who, "t", "all", None, False)) for who in ("ada", "bob", "eve")
+            who: await node.edits.create_token(OPERATOR, TokenRequest(who, "t", "all", None, False))
+            for who in ("ada", "bob", "eve")
         }
         service = node.cluster[A].service
         app = create_app(service, node.config, smart_http=SmartHttp(service, node.config))
-        found = Site(app, service, {who: token.secret for who, token in made.items()})
+        found = LfsNode(app, service, {who: token.secret for who, token in made.items()})
         assert (await found.ask("ada", "PUT", f"objects/{OID}", LOGO)).status == 200
         yield found
 
@@ -86,7 +86,7 @@ REQUESTS = [
 """Each request ends with the status for a reader, and for an anonymous client if the repository is public."""
 
 
-async def test_every_route_requires_its_right(site: Site) -> None:
+async def test_every_route_requires_its_right(site: LfsNode) -> None:
     assert len({request[:2] for request in REQUESTS}) == sum(map(len, ROUTES.values()))
     for method, path, body, reader, _ in REQUESTS:
         assert [(await site.ask(who, method, path, body)).status for who in ("", "eve", "bob")] == [401, 404, reader], path
@@ -98,7 +98,7 @@ async def test_every_route_requires_its_right(site: Site) -> None:
         assert ("lfs-authenticate" in answer.headers, "www-authenticate" in answer.headers) == (stranger == 401, False)
 
 
-async def test_a_files_hash_gives_no_access_through_another_repository(site: Site) -> None:
+async def test_a_files_hash_gives_no_access_through_another_repository(site: LfsNode) -> None:
     """A repository serves only the files that were uploaded to it (L3)."""
     assert (await site.batch("ada", "download", "acme/other")).json["objects"][0]["error"]["code"] == 404
     assert (await site.ask("ada", "GET", f"objects/{OID}", on="acme/other")).status == 404
@@ -106,7 +106,7 @@ async def test_a_files_hash_gives_no_access_through_another_repository(site: Sit
     assert "actions" not in (await site.batch("ada", "upload")).json["objects"][0]
 
 
-async def test_a_ticket_is_valid_for_one_repository_and_one_direction(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_ticket_is_valid_for_one_repository_and_one_direction(site: LfsNode, monkeypatch: pytest.MonkeyPatch) -> None:
     down, up = await site.ticket("ada", "download"), await site.ticket("ada", "upload", "acme/other")
     assert (await site.ask(down, "GET", f"objects/{OID}")).body == LOGO
     assert (await site.ask(down, "PUT", f"objects/{OID}", LOGO)).status == 403
@@ -124,16 +124,16 @@ async def test_a_ticket_is_valid_for_one_repository_and_one_direction(site: Site
     assert (await site.ask(down, "GET", f"objects/{OID}")).status == 401
 
 
-async def test_links_use_the_requests_host_unless_public_url_is_set(site: Site, tmp_path: Path) -> None:
+async def test_links_use_the_requests_host_unless_public_url_is_set(site: LfsNode, tmp_path: Path) -> None:
     """Links must point to an address that the client can reach (L7)."""
     config = site.app.state.config.model_copy(update={"public_url": "https://localhost/git"})
-    behind = Site(create_app(site.service, config, smart_http=SmartHttp(site.service, config)), site.service, site.tokens)
+    behind = LfsNode(create_app(site.service, config, smart_http=SmartHttp(site.service, config)), site.service, site.tokens)
     for each, url in ((site, "http://localhost:7"), (behind, "https://localhost/git")):
         action = (await each.batch("bob", "download")).json["objects"][0]["actions"]["download"]
         assert action["href"] == f"{url}/acme/web.git/info/lfs/objects/{OID}"
 
 
-async def test_ranges_are_served(site: Site) -> None:
+async def test_ranges_are_served(site: LfsNode) -> None:
     for asked, status, body in (
         ("3-", 206, LOGO[3:]),
         ("0-3", 206, LOGO[:4]),
@@ -146,7 +146,7 @@ async def test_ranges_are_served(site: Site) -> None:
         assert int(answer.headers["content-length"]) == len(answer.body)
 
 
-async def test_bad_requests_get_a_status_and_a_message(site: Site) -> None:
+async def test_bad_requests_get_a_status_and_a_message(site: LfsNode) -> None:
     batch = {"operation": "upload", "objects": [{"oid": OID, "size": 1}]}
     for method, path, body, status in (
         ("POST", "objects/batch", {**batch, "objects": [{"oid": "../../x", "size": 1}]}, 422),
@@ -165,11 +165,11 @@ async def test_bad_requests_get_a_status_and_a_message(site: Site) -> None:
         answer = await site.ask("ada", method, path, body)
         assert (answer.status, bool(answer.json["message"])) == (status, True), (path, answer.json)
     assert (await site.batch("ada", "upload", "acme/other", 5 * 1024**3)).json["objects"][0]["error"]["code"] == 413
-    site.service.files._context.store.free_bytes = lambda: 0
+    site.service.files._storage.store.free_bytes = lambda: 0
     assert (await site.batch("ada", "upload", "acme/other")).json["objects"][0]["error"]["code"] == 507
 
 
-async def test_locks_come_in_pages_and_only_an_admin_breaks_one(site: Site) -> None:
+async def test_locks_come_in_pages_and_only_an_admin_breaks_one(site: LfsNode) -> None:
     await site.edit({"acme/web": {"grants": {"bob": "write", "eve": "admin"}}})
     ids = [
         (await site.ask(who, "POST", "locks", {"path": path})).json["lock"]["id"]
@@ -195,7 +195,7 @@ async def test_locks_come_in_pages_and_only_an_admin_breaks_one(site: Site) -> N
     assert [lock["id"] for lock in (await site.ask("ada", "GET", "locks?path=c")).json["locks"]] == ids[2:]
 
 
-async def test_a_fork_needs_write_on_its_parent_and_is_private(site: Site) -> None:
+async def test_a_fork_needs_write_on_its_parent_and_is_private(site: LfsNode) -> None:
     async def fork(who: str, name: str) -> Answer:
         headers = {"Host": "localhost", "Authorization": f"Bearer {site.tokens[who]}"}
         return await ask(site.app, "POST", "/repos", headers=headers, json_body={"repo_id": name, "from": "acme/web"})

@@ -10,7 +10,7 @@ import pytest
 
 from api.app import create_app
 from node.common.platform.machine import Sampler, read_sample
-from node.ports.service import PeerState
+from node.peers.heartbeats import PeerState
 from tests.support.asgi import ask
 from tests.support.fakes.service import SECOND, FakeService, make_config
 
@@ -36,7 +36,7 @@ async def test_health_reports_the_node_its_peers_and_its_broker(app: Any) -> Non
 
 async def test_health_is_200_and_says_degraded_when_a_peer_is_suspected(app: Any, service: FakeService) -> None:
     peer = PeerState(SECOND, "http://127.0.0.1:3002", "suspected", "no answer for 3 s")
-    service.node = replace(service.state(), peers=(peer,))
+    service.node = replace(service.status.state(), peers=(peer,))
     answer = await ask(app, "GET", "/health")
     assert (answer.status, answer.json["status"]) == (200, "degraded")
 
@@ -47,7 +47,7 @@ async def test_health_is_200_and_says_degraded_when_a_peer_is_suspected(app: Any
 async def test_readiness_follows_the_role(
     app: Any, service: FakeService, ready: bool, write_ready: bool, read: int, write: int
 ) -> None:
-    service.node = replace(service.state(), ready=ready, write_ready=write_ready)
+    service.node = replace(service.status.state(), ready=ready, write_ready=write_ready)
     assert (await ask(app, "GET", "/readyz")).status == read
     assert (await ask(app, "GET", "/readyz?role=read")).status == read
     answer = await ask(app, "GET", "/readyz?role=write")
@@ -84,5 +84,5 @@ async def test_the_sampler_notices_when_the_pre_receive_program_changes(tmp_path
 
 
 async def test_a_node_is_not_ready_until_it_has_restored_every_repository(app, service):
-    service.node = replace(service.state(), unrestored=1)
+    service.node = replace(service.status.state(), unrestored=1)
     assert (await ask(app, "GET", "/readyz")).status == 503

@@ -373,7 +373,7 @@ async def test_an_exception_becomes_a_problem_that_does_not_leak_its_text(
 
 async def test_an_answer_from_history_without_votes_counts_the_certificates(service: FakeService, tmp_path: Path) -> None:
     app = create_app(service, make_config(tmp_path, node_id="node-3"))
-    await service.create(RepositoryName("a", "b"), by=Credential(), head=None, key="k")
+    await service.names.create(RepositoryName("a", "b"), by=Credential(), head=None, key="k")
     answer = await create(app, "a/b", **{"Idempotency-Key": "k"})
     assert (answer.json["committed_on"], answer.json["peers_confirmed"]) == (["node-1", "node-2"], 1)
 

@@ -37,8 +37,7 @@ def no_server_error_but_a_version_not_reached(ctx: Any, response: Any, case: Any
     if asked and response.status_code == 503 and response.json()["type"] == "/problems/version-not-reached":
         assert int(response.headers["retry-after"][0]) > 0
         return None
-    verdict: bool | None = SERVER_ERRORS(ctx, response, case)
-    return verdict
+    return SERVER_ERRORS(ctx, response, case)
 
 
 EXPECTED = [

@@ -10,7 +10,7 @@ from node.ports.errors import AccessRefused
 from node.protocol.consensus.outcome import Base
 from node.protocol.model.ids import NodeId, RepoId, TxnId
 from node.protocol.model.names import RepositoryName
-from tests.support.in_process.runtime import NAME, A, B, C, Cluster, simulated
+from tests.support.in_process.runtime import NAME, A, B, C, InProcessCluster, simulated
 from tests.support.values.access import user
 
 OPERATOR, EVE = Credential(operator=A), Credential.of("eve-all")
@@ -19,19 +19,19 @@ NONE = TxnId("none")
 BEATS = ("Ping", "Pong")
 
 
-async def furnish(cluster: Cluster) -> dict[str, TxnId]:
+async def furnish(cluster: InProcessCluster) -> dict[str, TxnId]:
     """Creates transactions that eve may not see."""
     service = cluster[A].service
-    rights = await service.edit_access(OPERATOR, {"alice": user("alice"), "eve": user("eve")})
-    private = await service.create(NAME, by=OPERATOR, head=None, key=None)
-    await service.create(OWN, by=OPERATOR, head=None, key=None)
-    earlier = await service.create(again := RepositoryName.parse("eve/again"), by=OPERATOR, head=None, key=None)
-    await service.delete(again, by=OPERATOR, key=None)
+    rights = await service.edits.edit(OPERATOR, {"alice": user("alice"), "eve": user("eve")})
+    private = await service.names.create(NAME, by=OPERATOR, head=None, key=None)
+    await service.names.create(OWN, by=OPERATOR, head=None, key=None)
+    earlier = await service.names.create(again := RepositoryName.parse("eve/again"), by=OPERATOR, head=None, key=None)
+    await service.names.delete(again, by=OPERATOR, key=None)
     await cluster.settle(1)
     return {"rights": rights.txn, "private": private.txn, "before a deletion": earlier.txn}
 
 
-async def steps(cluster: Cluster, node: NodeId, txn: TxnId, base: Base | None) -> tuple[object, dict[str, int]]:
+async def steps(cluster: InProcessCluster, node: NodeId, txn: TxnId, base: Base | None) -> tuple[object, dict[str, int]]:
     """Returns the result of a lookup and the number of messages of each kind that the node sent."""
     await cluster.settle(1)
     before = Counter(cluster.network.sent)
@@ -51,7 +51,7 @@ async def steps(cluster: Cluster, node: NodeId, txn: TxnId, base: Base | None) -
 )
 @simulated
 async def test_a_hidden_transaction_is_looked_up_like_a_nonexistent_one(node: NodeId, base: Base | None) -> None:
-    async with Cluster(access="tokens", access_max_age_s=600) as cluster:
+    async with InProcessCluster(access="tokens", access_max_age_s=600) as cluster:
         hidden = await furnish(cluster)
         await steps(cluster, node, NONE, base)  # the first query makes this node the coordinator
         nothing = await steps(cluster, node, NONE, base)
@@ -63,7 +63,7 @@ async def test_a_hidden_transaction_is_looked_up_like_a_nonexistent_one(node: No
 
 @simulated
 async def test_without_a_majority_no_transaction_is_reported_absent() -> None:
-    async with Cluster(access="tokens") as cluster:
+    async with InProcessCluster(access="tokens") as cluster:
         hidden = await furnish(cluster)
         cluster.network.cut |= {frozenset((A, B)), frozenset((A, C))}
         for txn in (NONE, hidden["private"]):
@@ -73,10 +73,10 @@ async def test_without_a_majority_no_transaction_is_reported_absent() -> None:
 
 @simulated
 async def test_a_grant_that_this_node_has_missed_applies_immediately() -> None:
-    async with Cluster(access="tokens", access_max_age_s=600) as cluster:
+    async with InProcessCluster(access="tokens", access_max_age_s=600) as cluster:
         hidden = await furnish(cluster)
         cluster.network.cut |= {frozenset((A, C)), frozenset((B, C))}
-        await cluster[A].service.edit_access(OPERATOR, {NAME.key: {"grants": {"eve": "read"}}})
+        await cluster[A].service.edits.edit(OPERATOR, {NAME.key: {"grants": {"eve": "read"}}})
         await cluster.settle(0.05)
         cluster.network.cut.clear()
         assert not cluster[C].service.access.snapshot.repository(NAME.key).grants

@@ -19,9 +19,9 @@ from api.app import create_app
 from api.server.client_transport import ClientTransport
 from api.server.limits import Limits
 from api.server.server import listen, serve
-from node.ports.service import Consistency
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.register import Register
+from node.service.read.reads import Consistency
 from tests import ROOT
 from tests.support.fakes.service import FakeService, make_config
 from tests.support.in_process.front_end import QUICK, Client, Server, lifespan, serving

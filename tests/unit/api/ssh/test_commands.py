@@ -15,7 +15,7 @@ from node.protocol.model.ids import ZERO_OID
 from node.protocol.model.names import RepositoryName
 from tests.support.cluster.harness import git
 from tests.support.in_process.runtime import A
-from tests.support.in_process.ssh_listener import WEB, SshSite, children, ssh_site, started, until
+from tests.support.in_process.ssh_listener import WEB, SshSite, children, ssh_site, started, wait_for
 from tests.support.values.git import history, pack_of
 
 V0 = ("-c", "protocol.version=0")
@@ -128,7 +128,7 @@ async def test_a_key_has_the_rights_of_its_holder_and_its_own_limits(here: SshSi
         assert said in (await here.git("push", url, "main:new", key=key, cwd=client, ok=False)).err
     await here.git("push", here.url, "main:refs/tags/v1", cwd=client)
     assert "force needs admin; no SSH key acts as admin" in (await here.git("push", here.url, ":v1", cwd=client, ok=False)).err
-    (change,) = await here.site.service.history(RepositoryName.parse(WEB), 2, 1)
+    (change,) = await here.site.service.inspector.history(RepositoryName.parse(WEB), 2, 1)
     assert change.change.requests[0].actor == "ada/ada"
     await here.site.edit({"ada": {"disabled": True}})
     assert "the account ada is disabled" in (await here.git("ls-remote", here.url, ok=False)).err
@@ -137,17 +137,16 @@ async def test_a_key_has_the_rights_of_its_holder_and_its_own_limits(here: SshSi
 @pytest.mark.parametrize("sent", [0, 15], ids=["while git packs", "within the pack"])
 async def test_a_node_that_stops_finishes_the_push_that_is_under_way(tmp_path: Path, sent: int) -> None:
     async def finish() -> bytes:
-        await until(lambda: not here.listener._listener)
+        await wait_for(lambda: not here.listener._listener)
         await asyncio.sleep(0.2)
         process.stdin.write(pack_of()[sent:])
-        said: bytes = (await process.wait()).stdout
-        return said
+        return (await process.wait()).stdout
 
     async with ssh_site(tmp_path) as here:
         connection = await here.connect("ada")
         process = await started(connection, "receive-pack")
         process.stdin.write(command(here.tip, "late") + pack_of()[:sent])
-        await until(lambda: here.request_log.counts["refs", "ok"] == 2)
+        await wait_for(lambda: here.request_log.counts["refs", "ok"] == 2)
         finishing = asyncio.create_task(finish())
         here.listener.drain(60)
     assert b"ok refs/heads/late" in await finishing
@@ -161,7 +160,7 @@ async def test_a_connection_is_not_idle_while_its_client_still_reads(here: SshSi
         process = await started(connection, "upload-pack", window=4096)
         monkeypatch.setattr(ssh_connection, "IDLE_S", 0.05)
         process.stdin.write(pkt(f"want {tip}".encode()) + FLUSH_PKT + pkt(b"done"))
-        await until(lambda: here.request_log.counts["clone", "ok"])
+        await wait_for(lambda: here.request_log.counts["clone", "ok"])
         await asyncio.sleep(0.5)
         ran = await process.wait()
     assert (ran.exit_status, len(ran.stdout) > 40_000) == (0, True)

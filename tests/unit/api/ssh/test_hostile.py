@@ -23,7 +23,7 @@ from api.ssh import listener, negotiation
 from api.ssh.connection_limiter import ConnectionLimiter, network_of
 from node.protocol.model.ids import ZERO_OID, NodeId
 from node.ssh import ipc
-from tests.support.in_process.ssh_listener import WEB, SshSite, children, ssh_site, started, until
+from tests.support.in_process.ssh_listener import WEB, SshSite, children, ssh_site, started, wait_for
 from tests.support.values.git import pack_of
 from tests.support.values.ssh import new_key
 
@@ -171,7 +171,7 @@ async def test_connections_that_never_sign_in_block_no_client(tmp_path: Path, mo
         assert here.tip in (await here.git("ls-remote", here.url)).out
         await closed(silent[0])
         assert not any(reader.at_eof() for reader in silent[1:])
-        await until(lambda: here.listener.load.waiting == 3)
+        await wait_for(lambda: here.listener.load.waiting == 3)
         monkeypatch.setattr(ipc, "SIGN_IN_S", 0.1)
         await closed(await knock())
         assert here.listener.load.refused == 2
@@ -186,7 +186,7 @@ async def test_one_account_cannot_keep_all_connections(tmp_path: Path, monkeypat
         bobs = []
         for key in ("one", "bob", "two"):
             bobs.append(await stack.enter_async_context(here.connect(key)))
-            await until(lambda: here.listener.load.running == len(bobs))
+            await wait_for(lambda: here.listener.load.running == len(bobs))
         with suppress(asyncssh.Error):
             await asyncio.wait_for((await stack.enter_async_context(here.connect("bob"))).wait_closed(), 60)
         assert here.tip in (await here.git("ls-remote", here.url)).out
@@ -206,7 +206,7 @@ async def test_a_connection_allows_ten_commands_and_closes_when_idle(here: SshSi
         running[0].stdin.write(FLUSH_PKT)
         assert (await running[0].wait()).exit_status == 0
         await asyncio.wait_for(connection.wait_closed(), 30)
-    await until(lambda: not children() and not here.listener.load.running)
+    await wait_for(lambda: not children() and not here.listener.load.running)
 
 
 async def test_a_client_that_does_not_read_uses_bounded_memory_and_holds_no_fetch_slot(tmp_path: Path) -> None:
@@ -222,9 +222,9 @@ async def test_a_client_that_does_not_read_uses_bounded_memory_and_holds_no_fetc
             await here.git("clone", "--bare", here.url, "copy")
             assert child.memory_info().rss - before < 6 * 1024**2
             connection.abort()
-        await until(lambda: not here.listener.busy() and not children())
+        await wait_for(lambda: not here.listener.busy() and not children())
         assert here.request_log.counts["clone", "left"] == 1
-        assert not here.site.service.loads["fetches"].running
+        assert not here.site.service.fetches.shared.load.running
 
 
 async def test_a_crashed_process_ends_only_its_own_connection(here: SshSite) -> None:
@@ -235,7 +235,7 @@ async def test_a_crashed_process_ends_only_its_own_connection(here: SshSite) -> 
             child.send_signal(signal.SIGSEGV)
             await asyncio.wait_for(first.wait_closed(), 60)
             fork_server.kill()
-            await until(lambda: not psutil.pid_exists(fork_server.pid))
+            await wait_for(lambda: not psutil.pid_exists(fork_server.pid))
             assert await greeting(second) == b"Hello ada"
     assert here.tip in (await here.git("ls-remote", here.url)).out
 
@@ -244,7 +244,9 @@ async def test_the_port_is_open_only_while_the_node_serves_and_a_peer_knows_its_
     """Clients must see neither host keys that no peer knows (S8) nor a node that cannot serve them (S9)."""
 
     async def expect(word: str, problem: str = "") -> None:
-        await until(lambda: here.state.word == word and problem in here.state.problem and (problem or not here.state.problem))
+        await wait_for(
+            lambda: here.state.word == word and problem in here.state.problem and (problem or not here.state.problem)
+        )
         with socket.socket() as probe:
             assert (probe.connect_ex(("127.0.0.1", here.config.ssh_port)) == 0) == (word == "open")
 
@@ -272,20 +274,20 @@ async def test_a_command_ends_with_its_channel_also_while_it_waits(here: SshSite
     async with here.connect("ada") as connection:
         process = await started(connection, "upload-pack")
         process.stdin.write(pkt(f"want {here.tip}".encode()) * 2000)
-        await until(waits.is_set)
+        await wait_for(waits.is_set)
         process.close()
-        await until(lambda: here.request_log.counts["clone", "left"])
+        await wait_for(lambda: here.request_log.counts["clone", "left"])
     assert here.request_log.counts["clone", "left"] == 1
 
 
 async def test_git_is_asked_about_a_bounded_number_of_haves(here: SshSite, monkeypatch: pytest.MonkeyPatch) -> None:
     service, sizes = here.site.service, []
 
-    def upload_pack(register: Any, wanted: Any, ask: Any = service.upload_pack, **options: Any) -> Any:
+    def upload_pack(register: Any, wanted: Any, ask: Any = service.fetches.upload_pack, **options: Any) -> Any:
         sizes.append(len(wanted.body))
         return ask(register, wanted, **options)
 
-    monkeypatch.setattr(service, "upload_pack", upload_pack)
+    monkeypatch.setattr(service.fetches, "upload_pack", upload_pack)
     wants, command = pkt(f"want {here.tip} multi_ack".encode()) + FLUSH_PKT, f"git-upload-pack '{WEB}'"
     haves = b"".join(pkt(b"have %040x" % number) for number in range(1, 20_000))
     async with here.connect("ada") as connection:

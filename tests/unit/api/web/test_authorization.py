@@ -14,8 +14,8 @@ from node.access import sessions
 from node.access.rules import Credential
 from node.protocol.model.names import RepositoryName
 from tests.support.asgi import Answer, ask
-from tests.support.in_process.runtime import A, B, C
-from tests.support.in_process.site import OPERATOR, Site, Visitor, site, words
+from tests.support.in_process.runtime import OPERATOR, A, B, C
+from tests.support.in_process.site import Visitor, WebSite, site, words
 
 SECRET = "the-secret-words"
 
@@ -56,12 +56,12 @@ ROLES = {
 
 
 @dataclass
-class World:
-    here: Site
+class SiteWithViewers:
+    here: WebSite
     viewers: dict[str, Visitor]
 
 
-async def populate(here: Site) -> World:
+async def populate(here: WebSite) -> SiteWithViewers:
     viewers = {name: await here.account(name, admin=name == "boss") for name in ("eve", "reader", "owner", "boss")}
     await here.edit({"acme": {"kind": "group", "members": {"owner": "admin"}}})
     for name, text, record in (
@@ -72,11 +72,11 @@ async def populate(here: Site) -> World:
         await here.commit(name, {"b": text}, text, "topic", onto=first)
     viewers["stranger"] = here.stranger()
     viewers["operator"] = Visitor(here.apps[A], here.service.access.begin_session(OPERATOR))
-    return World(here, viewers)
+    return SiteWithViewers(here, viewers)
 
 
 @pytest.fixture
-async def world(tmp_path: Path) -> AsyncIterator[World]:
+async def world(tmp_path: Path) -> AsyncIterator[SiteWithViewers]:
     async with site(tmp_path) as here:
         yield await populate(here)
 
@@ -107,12 +107,12 @@ def test_the_table_has_every_address() -> None:
     assert [each.pattern.pattern for each in addresses.ADDRESSES if each.method == "GET" and each not in met] == []
 
 
-async def test_each_viewer_gets_what_the_table_allows_even_from_the_cache(world: World) -> None:
+async def test_each_viewer_gets_what_the_table_allows_even_from_the_cache(world: SiteWithViewers) -> None:
     for role in reversed(ROLES):  # privileged viewers go first and fill the cache
         await check(world.viewers[role], role)
 
 
-async def test_an_expired_or_revoked_session_is_treated_as_anonymous(world: World) -> None:
+async def test_an_expired_or_revoked_session_is_treated_as_anonymous(world: SiteWithViewers) -> None:
     here, reader = world.here, world.viewers["reader"]
     await check(reader, "reader")
     long_ago_s = here.cluster[A].clock.wall_ms() // 1000 - sessions.ACCOUNT_S - 1
@@ -124,7 +124,7 @@ async def test_an_expired_or_revoked_session_is_treated_as_anonymous(world: Worl
     await asyncio.gather(*(check(world.viewers[role], "stranger") for role in ("reader", "owner", "boss")))
 
 
-async def test_a_browser_is_told_to_drop_a_session_that_has_lost_its_token(world: World) -> None:
+async def test_a_browser_is_told_to_drop_a_session_that_has_lost_its_token(world: SiteWithViewers) -> None:
     reader = world.viewers["reader"]
     for visitor in (reader, world.here.stranger(), Visitor(reader.app, "of-another-cluster")):
         assert "set-cookie" not in (await visitor.get("/")).headers
@@ -135,7 +135,7 @@ async def test_a_browser_is_told_to_drop_a_session_that_has_lost_its_token(world
     assert (await reader.get("/acme/hidden")).status == 200
 
 
-async def test_a_revoked_permission_applies_immediately_to_cached_pages(world: World) -> None:
+async def test_a_revoked_permission_applies_immediately_to_cached_pages(world: SiteWithViewers) -> None:
     reader = world.viewers["reader"]
     tags = {path: (await reader.get(path)).headers["etag"] for path in ("/acme/hidden/log", "/acme/hidden/raw/main:README.md")}
     assert [(await reader.get(path, If_None_Match=tag)).status for path, tag in tags.items()] == [304, 304]
@@ -143,7 +143,7 @@ async def test_a_revoked_permission_applies_immediately_to_cached_pages(world: W
     assert [(await reader.get(path, If_None_Match=tag)).status for path, tag in tags.items()] == [404, 404]
 
 
-async def test_a_permission_revoked_during_rendering_applies_to_that_page(world: World) -> None:
+async def test_a_permission_revoked_during_rendering_applies_to_that_page(world: SiteWithViewers) -> None:
     workers = world.here.workers[A]
     run = workers.run
 
@@ -155,19 +155,19 @@ async def test_a_permission_revoked_during_rendering_applies_to_that_page(world:
     assert (await world.viewers["reader"].get("/acme/hidden")).status == 404
 
 
-async def test_a_reused_name_shows_nothing_of_the_deleted_repository(world: World) -> None:
+async def test_a_reused_name_shows_nothing_of_the_deleted_repository(world: SiteWithViewers) -> None:
     here, boss = world.here, world.viewers["boss"]
     commit = re.search(r"/commit/(\w{40})", (await boss.get("/acme/hidden")).body.decode())[1]  # type: ignore[index]
     paths = [f"/acme/hidden/{page}/{commit}:README.md" for page in ("files", "raw", "raw")]
     assert [(await boss.get(path)).status for path in paths] == [200] * 3
-    await here.service.delete(RepositoryName.parse("acme/hidden"), by=OPERATOR, key=None)
+    await here.service.names.delete(RepositoryName.parse("acme/hidden"), by=OPERATOR, key=None)
     await here.create("acme/hidden", public=True)
     for path in paths:
         answer = await here.stranger().get(path)
         assert (answer.status, SECRET.encode() in answer.body) == (404, False)
 
 
-async def test_a_download_accepts_a_token_and_a_page_does_not(world: World) -> None:
+async def test_a_download_accepts_a_token_and_a_page_does_not(world: SiteWithViewers) -> None:
     app, bearer = world.here.apps[A], {"Authorization": f"Bearer {world.viewers['reader'].token}"}
     assert (await ask(app, "GET", "/acme/hidden/raw/main:README.md", headers=bearer)).body == SECRET.encode()
     assert (await ask(app, "GET", "/acme/public/raw/main:README.md", headers={"Authorization": "Bearer x"})).status == 401

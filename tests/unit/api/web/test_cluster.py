@@ -12,20 +12,21 @@ from structlog.testing import capture_logs
 from api.web import authorization, pushes
 from node.access.rules import Credential
 from node.ports.errors import StorageError
-from node.ports.service import Command
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.model.ids import Oid
 from node.protocol.model.names import RepositoryName
+from node.service.write.command import Command
 from tests.support.in_process.git_node import git
-from tests.support.in_process.runtime import A, B, C, stream, until
-from tests.support.in_process.site import OPERATOR, Site, Visitor, site
+from tests.support.in_process.runtime import OPERATOR, A, B, C, stream
+from tests.support.in_process.site import Visitor, WebSite, site
+from tests.support.waiting import until
 
 WEB = RepositoryName.parse("ada/Web")
 ABSENT = "/-/push/20260101-000000000000"
 
 
 @pytest.fixture
-async def here(tmp_path: Path) -> AsyncIterator[Site]:
+async def here(tmp_path: Path) -> AsyncIterator[WebSite]:
     async with site(tmp_path) as made:
         yield made
 
@@ -35,20 +36,20 @@ async def listed(visitor: Visitor, path: str = "/-/cluster") -> list[str]:
     return re.findall(r'href="(/-/push/[^"]+)"', (await visitor.get(path)).body.decode())
 
 
-async def refuse(here: Site, ref: str) -> str:
+async def refuse(here: WebSite, ref: str) -> str:
     """Makes a push that is rejected for its stale old value, and returns its URL."""
     pack = git("pack-objects", "--quiet", "--stdout", cwd=here.client(str(WEB)), stdin=b"")
     tip = git("rev-parse", "main", cwd=here.client(str(WEB))).decode().strip()
-    outcome = await here.service.push(WEB, [Command(ref, Oid("1" * 40), Oid(tip))], stream(pack), by=OPERATOR)
+    outcome = await here.service.pushes.push(WEB, [Command(ref, Oid("1" * 40), Oid(tip))], stream(pack), by=OPERATOR)
     assert outcome.kind is OutcomeKind.REJECTED
     return f"/-/push/{outcome.txn}"
 
 
-async def test_each_role_sees_its_part_of_the_cluster(here: Site) -> None:
+async def test_each_role_sees_its_part_of_the_cluster(here: WebSite) -> None:
     ada, bob, root = await here.account("ada"), await here.account("bob"), await here.account("root", admin=True)
     await here.create("ada/Web", {"a": "1"})
     await refuse(here, "refs/heads/topic")
-    here.cluster[A].runtime.readings.context.alarms.record(WEB.key, "its history differs")
+    here.cluster[A].runtime.activity.alarms.record(WEB.key, "its history differs")
     await until(lambda: bool(here.service.overview.largest()), every_s=0.05)
     assert await here.stranger().reads("/-/cluster") == "Accepting pushes. Sign in to see more."
     own, other, everything = [await each.reads("/-/cluster") for each in (ada, bob, root)]
@@ -59,7 +60,7 @@ async def test_each_role_sees_its_part_of_the_cluster(here: Site) -> None:
         assert (words in everything, words in own) == (True, False), words
 
 
-async def test_a_hidden_push_looks_like_a_nonexistent_one(here: Site) -> None:
+async def test_a_hidden_push_looks_like_a_nonexistent_one(here: WebSite) -> None:
     ada, bob = await here.account("ada"), await here.account("bob")
     await here.create("ada/Web", {"a": "1"})
     await refuse(here, "refs/heads/topic")
@@ -72,7 +73,7 @@ async def test_a_hidden_push_looks_like_a_nonexistent_one(here: Site) -> None:
     assert [(await here.stranger().get(address)).status for address in (addresses[0], ABSENT)] == [401, 401]
 
 
-async def test_revoking_a_grant_removes_its_pushes_from_the_list(here: Site) -> None:
+async def test_revoking_a_grant_removes_its_pushes_from_the_list(here: WebSite) -> None:
     await here.account("ada")
     bob = await here.account("bob")
     await here.create("ada/Web", {"a": "1"}, grants={"bob": "read"})
@@ -83,12 +84,12 @@ async def test_revoking_a_grant_removes_its_pushes_from_the_list(here: Site) -> 
     assert await listed(bob) == []
 
 
-async def test_only_cluster_admins_see_pushes_from_before_a_deletion(here: Site) -> None:
+async def test_only_cluster_admins_see_pushes_from_before_a_deletion(here: WebSite) -> None:
     ada, root = await here.account("ada"), await here.account("root", admin=True)
     await here.create("ada/Web", {"a": "1"})
     refused = await refuse(here, "refs/heads/topic")
     earlier = await listed(ada)
-    await here.service.delete(WEB, by=OPERATOR, key=None)
+    await here.service.names.delete(WEB, by=OPERATOR, key=None)
     await here.create("ada/Web")
     for path in ("/-/cluster", "/ada/Web/pushes"):
         assert len(await listed(ada, path)) == 1
@@ -99,7 +100,7 @@ async def test_only_cluster_admins_see_pushes_from_before_a_deletion(here: Site)
         assert [(await each.get(address)).status for each in (ada, root)] == [404, 200]
 
 
-async def test_older_pushes_are_on_further_pages(here: Site, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_older_pushes_are_on_further_pages(here: WebSite, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(pushes, "CHANGES_SHOWN", 2)
     ada = await here.account("ada")
     first = await here.create("ada/Web", {"a": "1"})
@@ -125,12 +126,12 @@ async def test_every_node_shows_and_verifies_the_details_of_a_push(tmp_path: Pat
             assert all(words in said for words in ("Push to ada/Web", "committed as version 2", "node-1 ✓ yes", "prepare"))
             assert b"<rect" in (await visitor.get(address)).body
         assert "Signatures verified" in await ada.reads(address)
-        created, entry = await here.service.history(WEB, 0, 2)
+        created, entry = await here.service.inspector.history(WEB, 0, 2)
         forged = replace(entry.certificate, decision=created.certificate.decision)
         assert "signature of node-1 is wrong" in await here.service.overview.flaw(replace(entry, certificate=forged))
 
 
-async def test_the_url_of_an_unknown_outcome_resolves_without_a_record(here: Site) -> None:
+async def test_the_url_of_an_unknown_outcome_resolves_without_a_record(here: WebSite) -> None:
     ada = await here.account("ada")
     await here.create("ada/Web", {"a": "1"})
     assert "✗ not committed" in await ada.reads(f"{ABSENT}?repo=ada/web&base=1")
@@ -152,11 +153,11 @@ async def test_without_a_majority_a_push_says_who_was_missing(tmp_path: Path) ->
         assert "node-3 ✗ does not answer" in await operator.reads("/ada/Web/pushes")
 
 
-async def test_a_node_that_cannot_read_its_history_still_shows_the_nodes(here: Site, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_node_that_cannot_read_its_history_still_shows_the_nodes(
+    here: WebSite, monkeypatch: pytest.MonkeyPatch
+) -> None:
     ada, root = await here.account("ada"), await here.account("root", admin=True)
-    monkeypatch.setattr(
-        here.cluster[A].runtime.readings.context.journal, "recent", AsyncMock(side_effect=StorageError("bob/x"))
-    )
+    monkeypatch.setattr(here.cluster[A].runtime.storage.journal, "recent", AsyncMock(side_effect=StorageError("bob/x")))
     assert (await ada.reads("/-/cluster")).endswith("Pushes This node cannot list them now.")
     assert "cannot list them now: bob/x" in await root.reads("/-/cluster")
 
@@ -170,11 +171,11 @@ async def test_admins_see_all_webhooks_without_the_path_of_their_address(tmp_pat
         assert "Webhooks" not in await ada.reads("/-/cluster")
 
 
-async def test_the_refresh_interval_grows_with_the_number_of_viewers(here: Site) -> None:
+async def test_the_refresh_interval_grows_with_the_number_of_viewers(here: WebSite) -> None:
     assert [here.service.overview.pause_s() for _ in range(50)][19::10] == [2, 3, 4, 5]
 
 
-async def test_a_first_push_that_sets_the_default_branch_names_it_once(here: Site) -> None:
+async def test_a_first_push_that_sets_the_default_branch_names_it_once(here: WebSite) -> None:
     ada = await here.account("ada")
     await here.create("ada/Web")
     await here.commit("ada/Web", {"a": "1"}, branch="master")
@@ -182,7 +183,9 @@ async def test_a_first_push_that_sets_the_default_branch_names_it_once(here: Sit
     assert "ada/Web master ✓ committed" in await ada.reads("/-/cluster")
 
 
-async def test_an_operator_who_watches_the_cluster_is_logged_once_a_minute(here: Site, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_an_operator_who_watches_the_cluster_is_logged_once_a_minute(
+    here: WebSite, monkeypatch: pytest.MonkeyPatch
+) -> None:
     operator = Visitor(here.apps[A], here.service.access.begin_session(OPERATOR))
     with capture_logs() as logs:
         for path in ("/-/cluster", "/", "/-/cluster", "/", "/-/cluster"):

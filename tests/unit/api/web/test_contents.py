@@ -15,20 +15,20 @@ from node.workers.html import diffs
 from tests.support.asgi import ask
 from tests.support.in_process.git_node import git
 from tests.support.in_process.runtime import A
-from tests.support.in_process.site import BROWSER, Site, Visitor, site, words
+from tests.support.in_process.site import BROWSER, Visitor, WebSite, site, words
 
 WEB = "acme/web"
 PNG = b"\x89PNG\r\n\x1a\n\0\0\0\rIHDR"
 
 
 @pytest.fixture
-async def here(tmp_path: Path) -> AsyncIterator[Site]:
+async def here(tmp_path: Path) -> AsyncIterator[WebSite]:
     async with site(tmp_path, access="open") as made:
         yield made
 
 
 @pytest.fixture
-def you(here: Site) -> Visitor:
+def you(here: WebSite) -> Visitor:
     return here.stranger()
 
 
@@ -38,7 +38,7 @@ async def html(you: Visitor, path: str) -> str:
     return answer.body.decode()
 
 
-async def test_the_front_page_has_files_their_last_changes_and_the_readme(here: Site, you: Visitor) -> None:
+async def test_the_front_page_has_files_their_last_changes_and_the_readme(here: WebSite, you: Visitor) -> None:
     await here.create(WEB)
     assert "git push -u origin HEAD:main" in await you.reads(f"/{WEB}")
     await here.commit(WEB, {"README.md": "# Shop\nHello", "z/a.py": "1", "z/b.py": "1", "a": "1"}, "First")
@@ -50,7 +50,7 @@ async def test_the_front_page_has_files_their_last_changes_and_the_readme(here: 
     assert re.search("a.py First .* b.py Second", await you.reads(f"/{WEB}/files/main:z/"))
 
 
-async def test_a_revision_is_a_branch_a_tag_or_an_id_and_never_an_option(here: Site, you: Visitor) -> None:
+async def test_a_revision_is_a_branch_a_tag_or_an_id_and_never_an_option(here: WebSite, you: Visitor) -> None:
     first = await here.create(WEB, {"a": "one"})
     tags = b"tag v1\nfrom %b\ntagger A <a@b> 1 +0000\ndata 0\n\nreset refs/tags/feature/x\nfrom %b\n\n" % (
         (first.encode(),) * 2
@@ -81,7 +81,7 @@ async def test_a_revision_is_a_branch_a_tag_or_an_id_and_never_an_option(here: S
             assert (await you.get(f"/{WEB}/{page}/{place}")).status == 404, (page, place)
 
 
-async def test_familiar_urls_redirect_to_the_right_page(here: Site, you: Visitor) -> None:
+async def test_familiar_urls_redirect_to_the_right_page(here: WebSite, you: Visitor) -> None:
     await here.create(WEB)
     await here.commit(WEB, {"src/a": "1"}, branch="feature/x")
     assert "src/" in await you.reads(f"/{WEB}"), "the default branch was never pushed"
@@ -100,7 +100,7 @@ async def test_familiar_urls_redirect_to_the_right_page(here: Site, you: Visitor
     assert (await you.get("/health")).json["ready"], "REST stays REST for a browser"
 
 
-async def test_repositories_are_listed_with_the_last_pushed_first(here: Site, you: Visitor) -> None:
+async def test_repositories_are_listed_with_the_last_pushed_first(here: WebSite, you: Visitor) -> None:
     for number in range(52):
         await here.create(f"acme/r{number}")
     await here.commit("acme/r0", {"a": "1"})
@@ -128,7 +128,7 @@ import os
 """
 
 
-async def test_a_readme_runs_no_script_and_loads_nothing_external(here: Site, you: Visitor) -> None:
+async def test_a_readme_runs_no_script_and_loads_nothing_external(here: WebSite, you: Visitor) -> None:
     await here.create(WEB, {"docs/README.md": "\n" * 8000 + HOSTILE, "docs/img/logo.png": PNG, "x.md": "# Top"})
     prose = (await html(you, "/files/main:docs")).partition("<article")[2].rpartition("</article>")[0]
     assert not re.search(
@@ -149,7 +149,7 @@ async def test_a_readme_runs_no_script_and_loads_nothing_external(here: Site, yo
     assert "unsafe" not in policy
 
 
-async def test_hostile_names_are_shown_as_they_are_and_their_files_can_be_reached(here: Site, you: Visitor) -> None:
+async def test_hostile_names_are_shown_as_they_are_and_their_files_can_be_reached(here: WebSite, you: Visitor) -> None:
     names = [
         "<b>&\"'.txt",
         "a\u202egnp.exe",
@@ -178,7 +178,7 @@ async def test_hostile_names_are_shown_as_they_are_and_their_files_can_be_reache
     assert "\\xff\\xfe" in front
 
 
-async def test_each_kind_of_file_is_shown_or_explained(here: Site, you: Visitor) -> None:
+async def test_each_kind_of_file_is_shown_or_explained(here: WebSite, you: Visitor) -> None:
     pointer = f"version https://git-lfs.github.com/spec/v1\noid sha256:{'a' * 64}\nsize 12000000\n"
     files = {
         "a.py": "if 1:\r\n  '''x\n  y'''",
@@ -210,7 +210,7 @@ async def test_each_kind_of_file_is_shown_or_explained(here: Site, you: Visitor)
     assert "was not uploaded here" in await you.reads(f"/{WEB}/raw/main:big", 404), "a pointer is not the file"
 
 
-async def test_a_raw_file_is_an_image_text_or_a_download_and_never_a_page(here: Site, you: Visitor) -> None:
+async def test_a_raw_file_is_an_image_text_or_a_download_and_never_a_page(here: WebSite, you: Visitor) -> None:
     await here.create(WEB, {"a.html": "<script>", "a.svg": "<svg/>", "a.js": "x", 'a"ü.bin': b"\0"})
     kinds = {
         "a.html": "text/plain",
@@ -225,7 +225,7 @@ async def test_a_raw_file_is_an_image_text_or_a_download_and_never_a_page(here: 
     assert headers["content-disposition"] == "attachment; filename=\"a__.bin\"; filename*=UTF-8''a%22%C3%BC.bin"
 
 
-async def test_a_file_that_pygments_never_finishes_is_plain_text_and_pushes_go_on(here: Site, you: Visitor) -> None:
+async def test_a_file_that_pygments_never_finishes_is_plain_text_and_pushes_go_on(here: WebSite, you: Visitor) -> None:
     await here.create(WEB, {"slow.html": "<!--" * 100_000})  # the lexer scans to the end of the file for each one
     page, longest_s = asyncio.ensure_future(you.reads(f"/{WEB}/files/main:slow.html")), 0.0
     await here.commit(WEB, {"b": "1"})
@@ -239,7 +239,7 @@ async def test_a_file_that_pygments_never_finishes_is_plain_text_and_pushes_go_o
     assert kept[0].hurried, "the alarm has rung"
 
 
-async def test_a_commit_shows_message_parents_refs_and_a_diff(here: Site, you: Visitor) -> None:
+async def test_a_commit_shows_message_parents_refs_and_a_diff(here: WebSite, you: Visitor) -> None:
     first = await here.create(WEB, {"a": "1\n2\n3\n", "old": "same\n" * 9, "spaces": "a b\n"})
     many = "".join(f"{number}\n" for number in range(diffs.FOLDED_ABOVE + 1))
     await here.commit(
@@ -253,7 +253,7 @@ async def test_a_commit_shows_message_parents_refs_and_a_diff(here: Site, you: V
     assert "3 files" in await you.reads(f"/{WEB}/commit/{first}")
 
 
-async def test_a_patch_applies_and_an_archive_has_the_tree(here: Site, you: Visitor, tmp_path: Path) -> None:
+async def test_a_patch_applies_and_an_archive_has_the_tree(here: WebSite, you: Visitor, tmp_path: Path) -> None:
     first = await here.create(WEB, {"a": "1\n"})
     second = await here.commit(WEB, {"a": "2\n", "src/b": b"\0"})
     git("clone", "--quiet", str(here.client(WEB)), str(work := tmp_path / "work"))
@@ -267,7 +267,7 @@ async def test_a_patch_applies_and_an_archive_has_the_tree(here: Site, you: Visi
     assert zipfile.ZipFile(io.BytesIO((await you.get(f"/{WEB}/archive/main.zip")).body)).read("web-main/a") == b"2\n"
 
 
-async def test_compare_log_and_refs_follow_each_push(here: Site, you: Visitor) -> None:
+async def test_compare_log_and_refs_follow_each_push(here: WebSite, you: Visitor) -> None:
     first = await here.create(WEB, {"a": "1\n"})
     await here.commit(WEB, {"b": "1\n"}, "On topic", "topic", onto=first)
     assert "topic is 1 commit ahead of main Swap" in await you.reads(f"/{WEB}/compare/topic")
@@ -287,7 +287,7 @@ async def test_compare_log_and_refs_follow_each_push(here: Site, you: Visitor) -
     assert "n0" not in await you.reads(f"/{WEB}/log/main:a")
 
 
-async def test_find_lists_names_and_then_lines_and_blame_names_each_lines_commit(here: Site, you: Visitor) -> None:
+async def test_find_lists_names_and_then_lines_and_blame_names_each_lines_commit(here: WebSite, you: Visitor) -> None:
     await here.create(WEB, {"pkt/a.py": "one\nread(PKT)\n", "src/pkt.py": "x\n", "bin": b"pkt\0"})
     await here.commit(WEB, {"pkt/a.py": "eins\nread(PKT)\n"}, "German")
     assert re.search(r"src/pkt.py ?pkt/a.py Lines pkt/a.py 2read\(PKT\)$", await you.reads(f"/{WEB}/find/main:?q=pkt"))
@@ -311,7 +311,7 @@ async def test_a_damaged_replica_is_repaired_and_no_wrong_page_is_cached(tmp_pat
         assert "the text" in words(answer)
 
 
-async def test_a_reader_who_hangs_up_leaves_the_queue(here: Site, you: Visitor) -> None:
+async def test_a_reader_who_hangs_up_leaves_the_queue(here: WebSite, you: Visitor) -> None:
     await here.create(WEB, {"a": "1"})
     limiter = here.workers[A].limiter
     async with limiter.turn("one"), limiter.turn("another"):
@@ -320,7 +320,7 @@ async def test_a_reader_who_hangs_up_leaves_the_queue(here: Site, you: Visitor) 
     assert "a Work" in await you.reads(f"/{WEB}")
 
 
-async def test_refs_can_be_searched_by_part_of_their_name(here: Site, you: Visitor) -> None:
+async def test_refs_can_be_searched_by_part_of_their_name(here: WebSite, you: Visitor) -> None:
     first = await here.create(WEB, {"a": "1"})
     assert 'name="q" type="search" value=""' not in (await html(you, "/refs")).partition("<main")[2]
     names = [*(f"heads/topic/{number}" for number in range(101)), "heads/a/Fix/b", "heads/hotfix", "tags/fixed"]

@@ -13,10 +13,11 @@ import pytest
 from node.access import operators
 from node.access.records import REGISTER
 from node.access.rules import Credential
-from node.ports.service import Consistency, TokenRequest
 from node.protocol.model.names import RepositoryName
-from tests.support.in_process.runtime import A, B, C
-from tests.support.in_process.site import HOST, OPERATOR, Site, Visitor, site, words
+from node.service.admin.access_edits import TokenRequest
+from node.service.read.reads import Consistency
+from tests.support.in_process.runtime import OPERATOR, A, B, C
+from tests.support.in_process.site import HOST, Visitor, WebSite, site, words
 
 SETTINGS, TARGET, KEY = "/ada/web/settings", "https://ci.example.org", "0" * 32
 NEW = {"key": KEY, "owner": "ada", "name": "shop", "about": "The shop", "branch": "trunk"}
@@ -24,8 +25,8 @@ TOKEN = {"do": "make", "name": "laptop", "may": "read", "days": "30"}
 
 
 @dataclass
-class World:
-    site: Site
+class SignedInSite:
+    site: WebSite
     ada: Visitor
 
     @property
@@ -33,11 +34,11 @@ class World:
         return self.site.service.access.snapshot
 
     async def register(self, name: str) -> Any:
-        return await self.site.service.read(RepositoryName.parse(name), Consistency.LINEARIZABLE)
+        return await self.site.service.reads.read(RepositoryName.parse(name), Consistency.LINEARIZABLE)
 
     async def versions(self) -> dict[str, int]:
         await self.register(str(REGISTER))
-        return {each.name: each.position.version for each in await self.site.service.repositories("", 100)}
+        return {each.name: each.position.version for each in await self.site.service.directory.repositories("", 100)}
 
     def sure(self, fields: dict[str, str]) -> dict[str, str]:
         return {**fields, "sure": "yes", "token": self.ada.token}
@@ -72,36 +73,36 @@ FORMS = {
 }
 
 
-async def furnished(here: Site) -> World:
+async def furnished(here: WebSite) -> SignedInSite:
     ada = await here.account("ada")
-    await here.service.create_token(OPERATOR, TokenRequest("ada", "old", "all", None, False))
+    await here.service.edits.create_token(OPERATOR, TokenRequest("ada", "old", "all", None, False))
     await here.create("ada/web", {"a": "a"}, protect={"refs/heads/qa": {"push": ["admin"]}})
     await here.commit("ada/web", {"b": "b"}, branch="next")
     await here.service.hooks.add(Credential.of(ada.token), "ci", f"{TARGET}/secret-path", ["ada/*"])
     await here.service.access.try_refresh()
-    return World(here, ada)
+    return SignedInSite(here, ada)
 
 
 @pytest.fixture
-async def world(tmp_path: Path) -> AsyncIterator[World]:
+async def world(tmp_path: Path) -> AsyncIterator[SignedInSite]:
     async with site(tmp_path, hook_targets=(TARGET,)) as here:
         yield await furnished(here)
 
 
 @pytest.fixture
-async def three(tmp_path: Path) -> AsyncIterator[World]:
+async def three(tmp_path: Path) -> AsyncIterator[SignedInSite]:
     async with site(tmp_path, (A, B, C), hook_targets=(TARGET,)) as here:
         yield await furnished(here)
 
 
-async def all_done(world: World) -> None:
+async def all_done(world: SignedInSite) -> None:
     await world.site.service.access.try_refresh()
     assert [name for name, form in FORMS.items() if not form.done(world.records)] == []
     assert (await world.register("ada/web")).head == "refs/heads/next"
     assert (await world.register("ada/shop")).head == "refs/heads/trunk"
 
 
-async def test_forms_are_refused_from_other_origins_and_unauthorized_users(world: World) -> None:
+async def test_forms_are_refused_from_other_origins_and_unauthorized_users(world: SignedInSite) -> None:
     bob, reader = await world.site.account("bob"), await world.site.account("ada", may="write", token="weak")
     before = await world.versions()
     for name, form in FORMS.items():
@@ -118,7 +119,7 @@ async def test_forms_are_refused_from_other_origins_and_unauthorized_users(world
 
 
 @pytest.mark.parametrize("second", [A, B])
-async def test_a_form_sent_twice_concurrently_is_applied_once(three: World, second: Any) -> None:
+async def test_a_form_sent_twice_concurrently_is_applied_once(three: SignedInSite, second: Any) -> None:
     visitors = three.ada, Visitor(three.site.apps[second], three.ada.cookie)
     before = await three.versions()
     for name, form in FORMS.items():
@@ -129,14 +130,14 @@ async def test_a_form_sent_twice_concurrently_is_applied_once(three: World, seco
     assert (after["ada/shop"], after[str(REGISTER)] - before[str(REGISTER)]) == (1, len(FORMS) - 1)
 
 
-async def test_a_form_preserves_concurrent_changes_to_the_same_record(three: World) -> None:
+async def test_a_form_preserves_concurrent_changes_to_the_same_record(three: SignedInSite) -> None:
     other = three.site.cluster[B].service
     for name, form in FORMS.items():
         patch = {"ada/web": {"protect": {f"refs/heads/{name}": {}}}}
         answer, *_ = await asyncio.gather(
             three.ada.post(form.path, three.sure(form.fields)),
-            other.edit_access(OPERATOR, patch),
-            other.create_token(OPERATOR, TokenRequest("ada", name, "read", None, False)),
+            other.edits.edit(OPERATOR, patch),
+            other.edits.create_token(OPERATOR, TokenRequest("ada", name, "read", None, False)),
         )
         assert answer.status == form.twice[0], (name, words(answer))
     await all_done(three)
@@ -144,7 +145,7 @@ async def test_a_form_preserves_concurrent_changes_to_the_same_record(three: Wor
     assert FORMS.keys() <= three.records.user("ada").tokens.keys()
 
 
-async def test_a_stolen_cookie_cannot_widen_access(world: World) -> None:
+async def test_a_stolen_cookie_cannot_widen_access(world: SignedInSite) -> None:
     thief, weak = await world.site.account("eve"), await world.site.account("ada", may="read", token="weak")
     before = await world.versions()
     loosen = Form(SETTINGS, {"do": "protect", "pattern": "HEAD", "force": "write"}, bool)
@@ -158,14 +159,14 @@ async def test_a_stolen_cookie_cannot_widen_access(world: World) -> None:
     assert await world.versions() == before
 
 
-async def test_irreversible_actions_ask_for_confirmation(world: World) -> None:
+async def test_irreversible_actions_ask_for_confirmation(world: SignedInSite) -> None:
     before = await world.versions()
     for name, said in (("revoke", "Revoke old?"), ("hook", "Remove the webhook ci?")):
         assert said in words(await world.ada.post(FORMS[name].path, FORMS[name].fields))
     assert await world.versions() == before
 
 
-async def test_a_new_token_works_and_is_shown_once(world: World) -> None:
+async def test_a_new_token_works_and_is_shown_once(world: SignedInSite) -> None:
     answer = await world.ada.post("/-/account", world.sure(TOKEN))
     (secret,) = set(re.findall(r"gqt_[\w-]+", answer.body.decode()))
     assert answer.headers["cache-control"] == "no-store"
@@ -181,7 +182,7 @@ async def test_a_new_token_works_and_is_shown_once(world: World) -> None:
     assert not reader.cookie
 
 
-async def test_a_refused_form_comes_back_with_what_was_typed(world: World) -> None:
+async def test_a_refused_form_comes_back_with_what_was_typed(world: SignedInSite) -> None:
     before = await world.versions()
     for path, fields, typed, said in (
         ("/-/new", NEW, {"name": '"><b>'}, "must be 1 to 64 letters"),
@@ -203,9 +204,9 @@ async def test_a_refused_form_comes_back_with_what_was_typed(world: World) -> No
     assert await world.versions() == before
 
 
-async def test_an_old_form_does_not_claim_a_repository_that_was_deleted(world: World) -> None:
+async def test_an_old_form_does_not_claim_a_repository_that_was_deleted(world: SignedInSite) -> None:
     await world.ada.post("/-/new", NEW)
-    await world.site.service.delete(RepositoryName.parse("ada/shop"), by=OPERATOR, key=None)
+    await world.site.service.names.delete(RepositoryName.parse("ada/shop"), by=OPERATOR, key=None)
     answer = await world.ada.post("/-/new", NEW)
     assert (answer.status, "was then deleted" in words(answer), KEY.encode() in answer.body) == (409, True, False)
 
@@ -231,10 +232,10 @@ async def test_an_unknown_outcome_is_reported_and_the_form_can_be_resubmitted(tm
         async with asyncio.timeout(60):
             while (answer := await ada.post("/-/new", NEW)).status != 303:
                 assert answer.status in (202, 503), words(answer)
-        assert (await here.service.read(RepositoryName.parse("ada/shop"), Consistency.LINEARIZABLE)).position.version == 1
+        assert (await here.service.reads.read(RepositoryName.parse("ada/shop"), Consistency.LINEARIZABLE)).position.version == 1
 
 
-async def test_settings_show_permissions_and_webhook_status(world: World) -> None:
+async def test_settings_show_permissions_and_webhook_status(world: SignedInSite) -> None:
     await world.site.edit({"bob": {"kind": "user"}, "qa": {"kind": "group", "members": {"bob": "read"}}})
     await world.site.edit({"ada/web": {"grants": {"qa": "write"}}})
     world.site.cluster.receiver.status = lambda posted: 502
@@ -247,13 +248,13 @@ async def test_settings_show_permissions_and_webhook_status(world: World) -> Non
     assert b"secret-path" not in (await world.ada.get(SETTINGS)).body
 
 
-async def test_the_account_page_explains_operator_and_repository_tokens(world: World) -> None:
+async def test_the_account_page_explains_operator_and_repository_tokens(world: SignedInSite) -> None:
     def word() -> str:
         now_s = world.site.cluster[A].clock.wall_ms() // 1000
         return operators.secret("gitquorum", A, now_s, world.site.cluster.signers[A].sign, operators.PAGE)
 
     operator, ci = world.site.stranger(), world.site.stranger()
-    made = await world.site.service.create_token(OPERATOR, TokenRequest("ada/web", "ci", "write", None, False))
+    made = await world.site.service.edits.create_token(OPERATOR, TokenRequest("ada/web", "ci", "write", None, False))
     await operator.post("/-/sign-in", {"token": word()})
     await ci.post("/-/sign-in", {"token": made.secret})
     assert "An operator has no account" in await operator.reads("/-/account")
@@ -276,5 +277,5 @@ async def test_an_open_cluster_offers_only_the_settings_it_supports(tmp_path: Pa
         await here.commit("ada/web", {"a": "a"}, branch="next")
         assert (await visitor.post(SETTINGS, FORMS["branch"].fields, "http://127.0.0.1:3002")).status == 403
         assert (await visitor.post(SETTINGS, FORMS["branch"].fields)).status == 303
-        assert (await here.service.read(RepositoryName.parse("ada/web"), Consistency.LOCAL)).head == "refs/heads/next"
+        assert (await here.service.reads.read(RepositoryName.parse("ada/web"), Consistency.LOCAL)).head == "refs/heads/next"
         assert "does not have this setting" in words(await visitor.post(SETTINGS, FORMS["about"].fields))

@@ -11,9 +11,9 @@ from tests.longruns.crawl import crawl
 from tests.support.cluster.backend import _running, connects, free_ports
 from tests.support.cluster.harness import git
 from tests.support.in_process.front_end import serving
-from tests.support.in_process.runtime import until
 from tests.support.in_process.site import site
 from tests.support.values.lfs import FILTER
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.slow
 

@@ -1,7 +1,7 @@
 """The cluster page shows the list of nodes and their moves."""
 
-from node.ports.nodes import NodeUpdate
 from node.protocol.move_reports import Progress
+from node.service.cluster.nodes import NodeUpdate
 from tests.support.in_process.runtime import A
 from tests.support.in_process.site import site
 
@@ -10,7 +10,7 @@ async def test_only_admins_see_placement_and_moves(tmp_path, monkeypatch):
     async with site(tmp_path, replicas=3) as web:
         await web.service.nodes.update("operator", A, NodeUpdate(zone="east"))
         admin, user = await web.account("ada", admin=True), await web.account("bob")
-        web.cluster[A].runtime._context.transfers.progress = Progress(2, voting=12, incoming={A: 30}, under_replicated=1)
+        web.cluster[A].runtime.activity.transfers.progress = Progress(2, voting=12, incoming={A: 30}, under_replicated=1)
         report = web.service.nodes.report()
         monkeypatch.setattr(web.service.nodes, "report", lambda: report)
         page = await admin.reads("/-/cluster")

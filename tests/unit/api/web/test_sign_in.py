@@ -9,16 +9,16 @@ from node.access import operators, sessions
 from node.access.rules import Credential
 from tests.support.asgi import ask
 from tests.support.in_process.runtime import A, B, C
-from tests.support.in_process.site import HOST, Site, Visitor, site
+from tests.support.in_process.site import HOST, Visitor, WebSite, site
 
 
 @pytest.fixture
-async def here(tmp_path: Path) -> AsyncIterator[Site]:
+async def here(tmp_path: Path) -> AsyncIterator[WebSite]:
     async with site(tmp_path) as made:
         yield made
 
 
-def word(here: Site, to: str = operators.PAGE, age_s: int = 0) -> str:
+def word(here: WebSite, to: str = operators.PAGE, age_s: int = 0) -> str:
     return operators.secret("gitquorum", A, here.cluster[A].clock.wall_ms() // 1000 - age_s, here.cluster.signers[A].sign, to)
 
 
@@ -37,7 +37,7 @@ async def test_a_session_works_on_every_node_and_ends_with_its_token(tmp_path: P
         assert not await signed_in(elsewhere)
 
 
-async def test_the_cookie_is_for_pages_only_and_no_script_reads_it(here: Site) -> None:
+async def test_the_cookie_is_for_pages_only_and_no_script_reads_it(here: WebSite) -> None:
     ada = await here.account("ada", admin=True)
     await here.create("ada/secret")
     given = (await here.stranger().post("/-/sign-in", {"token": ada.token})).headers["set-cookie"]
@@ -55,7 +55,7 @@ async def test_behind_tls_the_cookie_is_secure(tmp_path: Path) -> None:
         assert "Secure" in (await here.stranger().post("/-/sign-in", fields, "https://git.example.org")).headers["set-cookie"]
 
 
-async def test_signing_out_removes_the_cookie(here: Site) -> None:
+async def test_signing_out_removes_the_cookie(here: WebSite) -> None:
     ada = await here.account("ada")
     assert (await ada.post("/-/sign-out", {})).status == 303
     assert not ada.cookie
@@ -64,13 +64,13 @@ async def test_signing_out_removes_the_cookie(here: Site) -> None:
 @pytest.mark.parametrize(
     "origin", [None, "null", "http://127.0.0.1:3002", "http://evil.example", f"http://{HOST}.evil.example"]
 )
-async def test_a_form_from_another_origin_is_refused(here: Site, origin: str | None) -> None:
+async def test_a_form_from_another_origin_is_refused(here: WebSite, origin: str | None) -> None:
     visitor = here.stranger()
     assert (await visitor.post("/-/sign-in", {"token": word(here)}, origin)).status == 403
     assert not visitor.cookie
 
 
-async def test_sign_in_redirects_only_to_this_server(here: Site) -> None:
+async def test_sign_in_redirects_only_to_this_server(here: WebSite) -> None:
     back = {"/a/b?q=1": "/a/b?q=1"} | dict.fromkeys(("//evil", "/\\evil", "/\t/evil", "https://evil", "", "/-/sign-out"), "/")
     for given, wanted in back.items():
         assert (await here.stranger().post("/-/sign-in", {"token": word(here), "next": given})).headers["location"] == wanted
@@ -78,12 +78,12 @@ async def test_sign_in_redirects_only_to_this_server(here: Site) -> None:
     assert b'value="/"' in (await here.stranger().get("/-/sign-in", Referer="http://evil.example/a/b")).body
 
 
-async def test_a_wrong_token_is_rejected_and_never_echoed(here: Site) -> None:
+async def test_a_wrong_token_is_rejected_and_never_echoed(here: WebSite) -> None:
     answer = await here.stranger().post("/-/sign-in", {"token": "gqt_wrong"})
     assert (answer.status, b"unknown or was revoked" in answer.body, b"gqt_wrong" in answer.body) == (422, True, False)
 
 
-async def test_an_operator_secret_is_valid_for_a_minute_and_only_for_the_web_ui(here: Site) -> None:
+async def test_an_operator_secret_is_valid_for_a_minute_and_only_for_the_web_ui(here: WebSite) -> None:
     for secret, status in (
         (word(here, age_s=50), 303),
         (word(here, age_s=70), 422),
@@ -94,7 +94,7 @@ async def test_an_operator_secret_is_valid_for_a_minute_and_only_for_the_web_ui(
     assert (await ask(here.apps[A], "GET", "/access", headers={"Authorization": f"Bearer {word(here)}"})).status == 401
 
 
-async def test_an_expired_or_altered_cookie_is_anonymous(here: Site) -> None:
+async def test_an_expired_or_altered_cookie_is_anonymous(here: WebSite) -> None:
     signer = here.cluster.signers[A]
     for by, lasts_s in ((Credential("a" * 64), 30 * 86400), (Credential(operator=A), 3600)):
         cookie = sessions.begin(by, "gitquorum", A, 1000, signer.sign)

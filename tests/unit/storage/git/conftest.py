@@ -2,6 +2,7 @@
 
 from collections.abc import AsyncIterator
 from pathlib import Path
+from unittest.mock import patch
 
 import pytest
 
@@ -11,8 +12,8 @@ from node.storage.git.store import DiskObjects
 
 
 @pytest.fixture
-async def objects(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[DiskObjects]:
-    monkeypatch.setattr(repacker, "NICE", 0)  # at low priority, git would take seconds next to other tests
+async def objects(tmp_path: Path) -> AsyncIterator[DiskObjects]:
     store = DiskObjects(tmp_path / "data", GitLimits(warm_max=0, free_bytes_min=0))
-    yield store
+    with patch.object(repacker, "NICE", 0):  # at low priority, git would take seconds next to other tests
+        yield store
     await store.close()

@@ -1,7 +1,6 @@
 """Startup removes the files that a crash leaves behind, and nothing else."""
 
 import asyncio
-from collections.abc import AsyncIterator
 from pathlib import Path
 
 import pytest
@@ -12,13 +11,6 @@ from node.storage.git.process import GitLimits
 from node.storage.git.store import DiskObjects
 from tests.support.in_process.insides import remembered_repositories
 from tests.support.values.git import MAIN, NAME, created, git, history, pack_of, pushed
-
-
-@pytest.fixture
-async def objects(tmp_path: Path) -> AsyncIterator[DiskObjects]:
-    store = DiskObjects(tmp_path / "data", GitLimits(warm_max=0, free_bytes_min=0))
-    yield store
-    await store.close()
 
 
 async def test_leftovers_are_removed_counted_and_the_repository_is_untouched(objects: DiskObjects, tmp_path: Path) -> None:

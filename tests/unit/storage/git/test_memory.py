@@ -16,8 +16,8 @@ from node.storage.git.memory import machine_bytes
 from node.storage.git.process import Git, GitLimits, Spawned
 from node.storage.git.store import DiskObjects
 from node.storage.threads import Threads
-from tests.support.in_process.runtime import until
 from tests.support.values.git import NAME, blob, filled, pack_of
+from tests.support.waiting import until
 
 MIB = 1024**2
 

@@ -32,13 +32,6 @@ async def git(tmp_path: Path) -> AsyncIterator[Git]:
     threads.close()
 
 
-@pytest.fixture
-async def objects(tmp_path: Path) -> AsyncIterator[DiskObjects]:
-    store = DiskObjects(tmp_path / "data", GitLimits(warm_max=0, free_bytes_min=0))
-    yield store
-    await store.close()
-
-
 def alive(pid: int) -> bool:
     try:
         return Path(f"/proc/{pid}/stat").read_text().split(") ")[1][0] != "Z"

@@ -24,7 +24,6 @@ from node.storage.git.process import GitLimits
 from node.storage.git.receive import hook, index_pack, quarantine
 from node.storage.git.store import DiskObjects
 from tests.support.in_process.insides import warm_processes
-from tests.support.in_process.runtime import until
 from tests.support.values.git import (
     BLOB,
     MAIN,
@@ -46,15 +45,9 @@ from tests.support.values.git import (
     tree,
     varint,
 )
+from tests.support.waiting import until
 
 MIB = 1024**2
-
-
-@pytest.fixture
-async def objects(tmp_path: Path) -> AsyncIterator[DiskObjects]:
-    store = DiskObjects(tmp_path / "data", GitLimits(warm_max=0, free_bytes_min=0))
-    yield store
-    await store.close()
 
 
 def oids_of(received: quarantine.ReceivedObjects) -> set[str]:

@@ -4,7 +4,7 @@ import asyncio
 import os
 import shutil
 import threading
-from collections.abc import AsyncIterator, Callable
+from collections.abc import Callable
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -19,7 +19,6 @@ from node.protocol.model.names import BadRepositoryName, RepositoryName
 from node.protocol.model.register import Register
 from node.storage.git import repositories, write_tracker
 from node.storage.git import store as store_module
-from node.storage.git.process import GitLimits
 from node.storage.git.store import DiskObjects
 from tests.support.values.git import (
     MAIN,
@@ -41,13 +40,6 @@ from tests.support.values.git import (
 )
 
 FOLDER = str(NAME)
-
-
-@pytest.fixture
-async def objects(tmp_path: Path) -> AsyncIterator[DiskObjects]:
-    store = DiskObjects(tmp_path / "data", GitLimits(warm_max=0, free_bytes_min=0))
-    yield store
-    await store.close()
 
 
 def agree(objects: DiskObjects, value: Register) -> None:

@@ -22,15 +22,8 @@ from node.storage.git.process import GitLimits
 from node.storage.git.repair.leftovers import staged
 from node.storage.git.store import DiskObjects
 from tests.support.fakes.journal import MemoryJournal
-from tests.support.in_process.runtime import until
 from tests.support.values.git import MAIN, NAME, chunked, created, history, moved, pack_of, receive
-
-
-@pytest.fixture
-async def objects(tmp_path: Path) -> AsyncIterator[DiskObjects]:
-    store = DiskObjects(tmp_path / "data", GitLimits(warm_max=0, free_bytes_min=0))
-    yield store
-    await store.close()
+from tests.support.waiting import until
 
 
 @pytest.fixture

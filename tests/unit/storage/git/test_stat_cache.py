@@ -3,7 +3,7 @@
 import asyncio
 import os
 import shutil
-from collections.abc import AsyncIterator, Callable
+from collections.abc import Callable
 from pathlib import Path
 
 import pytest
@@ -15,13 +15,6 @@ from node.storage.git.store import DiskObjects
 from tests.support.values.git import filled, git, moved
 
 NONE = Suspicion(False)
-
-
-@pytest.fixture
-async def objects(tmp_path: Path) -> AsyncIterator[DiskObjects]:
-    store = DiskObjects(tmp_path / "data", GitLimits(warm_max=0, free_bytes_min=0))
-    yield store
-    await store.close()
 
 
 async def trusted(objects: DiskObjects, name: str) -> None:

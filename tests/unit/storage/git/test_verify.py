@@ -10,20 +10,12 @@ from node.ports.errors import PackRefused
 from node.ports.object_checker import Finding
 from node.protocol.model.change import PackRef
 from node.protocol.model.register import Register
-from node.storage.git.process import GitLimits
 from node.storage.git.store import DiskObjects
 from tests.support.values.git import filled, git, refs_by_git, refs_of
 
 
 async def spend(count: int) -> None:
     return None
-
-
-@pytest.fixture
-async def objects(tmp_path: Path) -> AsyncIterator[DiskObjects]:
-    store = DiskObjects(tmp_path / "data", GitLimits(warm_max=0, free_bytes_min=0))
-    yield store
-    await store.close()
 
 
 def flipped(path: Path, offset: int) -> bytes:

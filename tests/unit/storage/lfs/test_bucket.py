@@ -20,8 +20,9 @@ from node.service.lfs import in_bucket
 from node.storage.lfs import bucket as s3
 from tests.support.asgi import ask
 from tests.support.fakes.s3 import Bucket, bucket
-from tests.support.in_process.runtime import NAME, A, B, C, Cluster, stream, until
+from tests.support.in_process.runtime import NAME, A, B, C, InProcessCluster, stream
 from tests.support.values.lfs import download, file_of, upload
+from tests.support.waiting import until
 
 LOGO = os.urandom(3_000_000)
 
@@ -33,14 +34,14 @@ def server() -> Iterator[Bucket]:
 
 
 @pytest.fixture
-async def cluster(server: Bucket, tmp_path: Path) -> AsyncIterator[Cluster]:
-    async with Cluster(disks=tmp_path, **server.settings) as made:
+async def cluster(server: Bucket, tmp_path: Path) -> AsyncIterator[InProcessCluster]:
+    async with InProcessCluster(disks=tmp_path, **server.settings) as made:
         await made.create()
-        await until(lambda: not any(box.service.state().problem for box in made.boxes.values()))
+        await until(lambda: not any(box.service.status.state().problem for box in made.boxes.values()))
         yield made
 
 
-async def test_every_node_serves_a_file_that_only_the_bucket_has(cluster: Cluster, tmp_path: Path) -> None:
+async def test_every_node_serves_a_file_that_only_the_bucket_has(cluster: InProcessCluster, tmp_path: Path) -> None:
     assert (await upload(cluster, A, LOGO)).kind is OutcomeKind.COMMITTED
     assert [await download(cluster, node, LOGO, offset=at) for node, at in ((B, 0), (C, 9))] == [LOGO, LOGO[9:]]
     assert not list(tmp_path.glob("*/.lfs"))
@@ -48,7 +49,7 @@ async def test_every_node_serves_a_file_that_only_the_bucket_has(cluster: Cluste
 
 @pytest.mark.parametrize("fault", ["killed", "slow", "full", "damages"])
 async def test_an_upload_that_the_bucket_has_not_stored_is_refused(
-    cluster: Cluster, server: Bucket, monkeypatch: pytest.MonkeyPatch, fault: str
+    cluster: InProcessCluster, server: Bucket, monkeypatch: pytest.MonkeyPatch, fault: str
 ) -> None:
     monkeypatch.setattr(s3, "SILENCE_S", 0.5)
     await (bucket := cluster[A].runtime._bucket).close()
@@ -58,7 +59,7 @@ async def test_an_upload_that_the_bucket_has_not_stored_is_refused(
     assert (server.fired[fault], len((await cluster.read(A)).files)) == (1, 0)
 
 
-async def test_corrupt_content_is_neither_stored_nor_served(cluster: Cluster, server: Bucket) -> None:
+async def test_corrupt_content_is_neither_stored_nor_served(cluster: InProcessCluster, server: Bucket) -> None:
     server.verifies = False
     with pytest.raises(FileRefused):
         await upload(cluster, A, LOGO, pieces=stream(LOGO[::-1]))
@@ -74,7 +75,7 @@ async def test_corrupt_content_is_neither_stored_nor_served(cluster: Cluster, se
 
 async def test_uploads_are_read_back_from_a_bucket_that_ignores_checksums(server, tmp_path):
     server.verifies = False
-    async with Cluster((A,), disks=tmp_path, **server.settings) as cluster:
+    async with InProcessCluster((A,), disks=tmp_path, **server.settings) as cluster:
         await cluster.create()
         for content in (LOGO, b""):
             assert (await upload(cluster, A, content)).kind is OutcomeKind.COMMITTED
@@ -130,22 +131,22 @@ async def test_without_the_right_to_list_a_lost_file_can_be_sent_again(cluster, 
 async def test_health_reports_rights_that_are_revoked_later_until_they_are_back(server, tmp_path, monkeypatch):
     for name in ("CHECK_S", "RECHECK_S"):
         monkeypatch.setattr(f"node.service.lfs.files.{name}", 0.02)
-    async with Cluster((A,), disks=tmp_path, **server.settings) as cluster:
+    async with InProcessCluster((A,), disks=tmp_path, **server.settings) as cluster:
         await cluster.create()
         for server.fault, problem in (("", ""), ("revoked", "the bucket answers 403 InvalidAccessKeyId"), ("", "")):
-            await until(lambda problem=problem: cluster[A].service.state().lfs_store_problem == problem)
+            await until(lambda problem=problem: cluster[A].service.status.state().lfs_store_problem == problem)
         server.fault = "read-only"
         with pytest.raises(BucketFailed):
             await upload(cluster, A, b"logo")
         await until(lambda: server.fired["read-only"] > 2)
-        assert "AccessDenied to s3:PutObject" in cluster[A].service.state().lfs_store_problem
+        assert "AccessDenied to s3:PutObject" in cluster[A].service.status.state().lfs_store_problem
 
 
-async def test_only_old_files_that_no_node_names_are_pruned(cluster: Cluster, server: Bucket) -> None:
+async def test_only_old_files_that_no_node_names_are_pruned(cluster: InProcessCluster, server: Bucket) -> None:
     prefix, files = file_of(b"logo").sha256[:2], cluster[B].service.files
     for _ in range(3):  # each has a key of its own
         await upload(cluster, A, b"logo")
-    await cluster[A].service.fork(NAME, fork := RepositoryName("ada", "fork"), by=Credential(), key=None)
+    await cluster[A].service.forks.fork(NAME, fork := RepositoryName("ada", "fork"), by=Credential(), key=None)
     await cluster.delete()
     await asyncio.sleep(0.5)
     server.put_at, before = "2999-01-01T00:00:00.000Z", server.put_at
@@ -159,7 +160,7 @@ async def test_only_old_files_that_no_node_names_are_pruned(cluster: Cluster, se
     assert await download(cluster, A, b"logo", fork) == b"logo"
 
 
-async def test_a_node_whose_clock_is_ahead_prunes_no_young_file(cluster: Cluster, server: Bucket) -> None:
+async def test_a_node_whose_clock_is_ahead_prunes_no_young_file(cluster: InProcessCluster, server: Bucket) -> None:
     await upload(cluster, A, b"logo")
     await cluster.delete()
     await cluster.create()

@@ -1,15 +1,11 @@
-"""Finding and recovering the repositories that have lost a majority of their voters."""
+"""What a node reports about repositories that have lost a majority of their voters, and about their recovery."""
 
 from dataclasses import dataclass
-from typing import Literal, Protocol
+from typing import Literal
 
 from node.catalog.repositories import State
 from node.ports.errors import NodeError
 from node.protocol.model.ids import NodeId, RepoId
-from node.protocol.model.names import RepositoryName
-
-EXAMINED_MAX = 512
-"""How many repositories one page of ``Recovery.stranded`` examines."""
 
 
 class RecoveryRefused(NodeError):
@@ -86,24 +82,3 @@ class RecoveryReport:
     """The answering nodes on whose disks the files of the old ID stay."""
     unusable_copies: tuple[NodeId, ...]
     """The nodes with a newer copy that is set aside."""
-
-
-class Recovery(Protocol):
-    """The interface of ``Service.recovery``."""
-
-    async def stranded(self, after: str = "", *, voter: NodeId | None = None) -> StoredPage:
-        """The repositories after this ID that have no majority now, and those that ``voter`` votes on. It needs no majority
-        for anything, and changes nothing."""
-        ...
-
-    async def stored(self, repository: RepoId) -> Stored:
-        """One repository, whether or not it has a majority. Raises ``RepositoryAbsent``."""
-        ...
-
-    async def recover(self, actor: str, name: RepositoryName, *, accept_loss: bool, by_id: bool = False) -> RecoveryReport:
-        """Takes the next steps from this node's copy; repeat it until it is done. Without ``accept_loss`` it only plans.
-
-        Raises:
-            RecoveryRefused, RepositoryAbsent, ReadUnavailable.
-        """
-        ...

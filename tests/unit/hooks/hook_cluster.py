@@ -6,21 +6,20 @@ from collections.abc import Sequence
 from typing import Any, Self
 
 from node.access.rules import Credential
-from node.ports.service import Command
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.model.ids import NodeId, RefName
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.register import preferred
-from tests.support.in_process.runtime import A, Cluster, oid, stream
+from node.service.write.command import Command
+from tests.support.in_process.runtime import OPERATOR, A, InProcessCluster, oid, stream
 from tests.support.values.access import user
 
 TARGET = "https://ci.example.org"
 URL = f"{TARGET}/events/s3cr3t"
-OPERATOR = Credential(operator=A)
 ADA, BOB, EVE = (Credential.of(f"{name}-all") for name in ("ada", "bob", "eve"))
 
 
-class World(Cluster):
+class HookCluster(InProcessCluster):
     def __init__(self) -> None:
         super().__init__(access="tokens", hook_targets=(TARGET,))
         self._tips = Counter[tuple[str, str]]()
@@ -46,7 +45,7 @@ class World(Cluster):
         self._settings |= settings
 
     async def edit(self, patch: dict[str, Any], by: Credential = OPERATOR) -> None:
-        _committed(await self.service.edit_access(by, patch))
+        _committed(await self.service.edits.edit(by, patch))
 
     async def hook(self, *repos: str, name: str = "ci", by: Credential = BOB, url: str = URL) -> str:
         """Adds a hook and returns its secret."""
@@ -57,17 +56,17 @@ class World(Cluster):
 
     async def make(self, *names: str) -> None:
         for name in names:
-            _committed(await self.service.create(RepositoryName.parse(name), by=ADA, head=None, key=None))
+            _committed(await self.service.names.create(RepositoryName.parse(name), by=ADA, head=None, key=None))
 
     async def drop(self, name: str) -> None:
-        _committed(await self.service.delete(RepositoryName.parse(name), by=ADA, key=None))
+        _committed(await self.service.names.delete(RepositoryName.parse(name), by=ADA, key=None))
         self._tips = Counter({key: tip for key, tip in self._tips.items() if key[0] != name})
 
     async def move(self, name: str, branches: Sequence[str] = ("main",), by: Credential = ADA) -> int:
         """Moves each branch to the next object number in one push. Returns the new version."""
         tips = self._tips
         commands = [Command(RefName(f"refs/heads/{b}"), oid(tips[name, b]), oid(tips[name, b] + 1)) for b in branches]
-        outcome = _committed(await self.service.push(RepositoryName.parse(name), commands, stream(b""), by=by))
+        outcome = _committed(await self.service.pushes.push(RepositoryName.parse(name), commands, stream(b""), by=by))
         tips.update((name, branch) for branch in branches)
         return outcome.position.version if outcome.position else 0
 

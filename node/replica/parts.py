@@ -1,0 +1,74 @@
+"""The basic parts of a node, in four groups. ``runtime.py`` builds them first.
+
+A class or function takes a group if it needs several of its parts, and otherwise the one part.
+"""
+
+import asyncio
+from dataclasses import dataclass
+
+from node.common.fault_points import Faults
+from node.config import Config
+from node.peers.catalog import Catalog
+from node.peers.fencing import Fence
+from node.peers.locator import Locator
+from node.peers.majority import Majority
+from node.peers.nodes import Nodes
+from node.peers.outpost_view import OutpostView
+from node.peers.peers import Peers
+from node.ports.journal import Journal
+from node.ports.objects import ObjectStore
+from node.ports.system import Clock, Entropy, Signer
+from node.replica.alarms import Alarms
+from node.replica.damage_signs import DamageSigns
+from node.replica.dirty_set import DirtySet
+from node.replica.transactions.recorder import Transactions
+from node.replica.transactions.report import Report
+from node.replica.transfer.file_copies import FileCopies
+from node.replica.transfer.moves import Transfers
+
+
+@dataclass(frozen=True, slots=True)
+class Environment:
+    """What the process is given: settings, time, randomness, keys, and the faults that a test injects."""
+
+    config: Config
+    clock: Clock
+    entropy: Entropy
+    signer: Signer
+    faults: Faults
+
+
+@dataclass(frozen=True, slots=True)
+class Storage:
+    """This node's data, whether it may be served, and what maintenance has to look at."""
+
+    journal: Journal
+    store: ObjectStore
+    fence: Fence
+    damage_signs: DamageSigns
+    dirty: DirtySet
+    skipped: asyncio.Event
+    """Set when a snapshot has skipped history, for ``maintenance/repair/backfill.py``."""
+
+
+@dataclass(frozen=True, slots=True)
+class ClusterView:
+    """The cluster as this node sees it: its nodes, how to reach them, and where repositories are."""
+
+    nodes: Nodes
+    peers: Peers
+    majority: Majority
+    catalog: Catalog
+    locator: Locator
+    outposts: OutpostView
+
+
+@dataclass(frozen=True, slots=True)
+class NodeActivity:
+    """The work under way on this node, and the counts and alarms that it produces."""
+
+    transactions: Transactions
+    transfers: Transfers
+    files: FileCopies
+    report: Report
+    alarms: Alarms

@@ -1,0 +1,92 @@
+"""Describes one repository: the state of its copies, its history and its size."""
+
+import asyncio
+from collections.abc import Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+
+from node.config import Config
+from node.ports.errors import ReadUnavailable, TransportError
+from node.protocol.messages import History, HistoryEntry, Query, Status
+from node.protocol.model.ids import NodeId, Position, RepoId
+from node.protocol.model.names import RepositoryName
+from node.replica.parts import ClusterView, Storage
+from node.replica.registry import Registry
+from node.service.read.reads import Reads
+
+
+@dataclass(frozen=True, slots=True)
+class ReplicaView:
+    """One node's copy of a repository."""
+
+    node: NodeId
+    state: str
+    """current, lagging, divergent, in doubt, offline."""
+    position: Position | None
+    applied: int | None = None
+
+
+class Inspector:
+    """Answers requests about a repository, as opposed to its content. The caller checks rights."""
+
+    def __init__(self, config: Config, storage: Storage, cluster: ClusterView, registry: Registry, reads: Reads) -> None:
+        self._config, self._storage, self._cluster = config, storage, cluster
+        self._registry = registry
+        self._reads = reads
+
+    async def replicas(self, name: RepositoryName) -> Sequence[ReplicaView]:
+        """Returns the state of every voter's copy, compared with the highest committed version that any voter reports."""
+        replica = await self._registry.get(name.key)
+        own = replica.status()
+        peers = [node for node in replica.register.voters.nodes if node != self._config.me]
+        async with self._reads.limiter.turn(name.key):
+            answers = await asyncio.gather(*(self._status_of(peer, name.key) for peer in peers))
+        statuses: dict[NodeId, Status | None] = {self._config.me: own, **dict(zip(peers, answers, strict=True))}
+        known = [status.committed for status in statuses.values() if status is not None]
+        top = max(known, key=lambda position: position.version)
+        views = []
+        for node in replica.register.voters.nodes:
+            status = statuses[node]
+            if status is None:
+                views.append(ReplicaView(node, "offline", None))
+                continue
+            doubt = status.accepted_change and status.accepted_base == status.committed
+            state = "current" if status.committed == top and status.applied == top.version else "lagging"
+            if status.committed.version == top.version and status.committed != top:
+                state = "divergent"
+            elif status.set_aside:
+                state = "set aside"
+            elif state == "current" and doubt:
+                state = "in doubt"
+            views.append(ReplicaView(node, state, status.committed, status.applied))
+        return views
+
+    async def _status_of(self, peer: NodeId, repository: RepoId) -> Status | None:
+        if peer in self._cluster.peers.silent:
+            return None
+        with suppress(TransportError):
+            return await self._cluster.peers.request(peer, Query(repository), timeout_s=1.0)
+        return None
+
+    async def history(self, name: RepositoryName, since: int, limit: int, *, earlier: bool = False) -> Sequence[HistoryEntry]:
+        """Returns committed changes. ``earlier`` adds deleted repositories of this name, which only cluster admins may see."""
+        replica = await self._registry.get(name.key)
+        if not (replica.has_copy or replica.votes):
+            return await self._history_of_voter(name.key, since, limit, earlier)
+        since = since if earlier else max(since, replica.register.deleted_at_version)
+        return await self._storage.journal.history(name.key, since, limit)
+
+    async def _history_of_voter(self, repository: RepoId, since: int, limit: int, earlier: bool) -> Sequence[HistoryEntry]:
+        """Reads history from a voter. Used for requests about several repositories, which cannot be forwarded."""
+        locator = self._cluster.locator
+        found = await locator.find(repository)
+        question = History(repository, since if earlier else max(since, found.deleted_at_version), limit, with_packs=False)
+        for voter in locator.ranked(repository, found.voters.others(self._config.me)):
+            with suppress(TransportError):
+                return (await self._cluster.peers.request(voter, question, timeout_s=2.0)).entries
+        raise ReadUnavailable("no node that stores this repository is reachable; try again")
+
+    async def size_bytes(self, name: RepositoryName) -> int:
+        replica = await self._registry.get(name.key)
+        await replica.write_out()
+        return await self._storage.store.reader.size_bytes(replica.applied_register.name or str(name))

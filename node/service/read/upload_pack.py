@@ -1,0 +1,95 @@
+"""Runs ``git upload-pack`` for a fetch, and runs it again if the repository had to be repaired."""
+
+from collections.abc import AsyncGenerator, AsyncIterator
+from contextlib import aclosing
+from dataclasses import dataclass
+
+from node.maintenance.repair.read_repair import HEAL_S, ReadRepair
+from node.ports.errors import FetchFailed, ReadUnavailable, RepositoryAbsent
+from node.ports.objects import ObjectStore, Stored
+from node.protocol.model.register import Register
+from node.replica.registry import Registry
+from node.service.read.shared_answer import Waiting
+from node.service.read.shared_fetches import Fetches
+
+RUNS_MAX = 8
+"""The most git runs for one fetch. Damage can recur: an ``rm -r`` may still be running when the first repair ends."""
+
+
+@dataclass(frozen=True, slots=True)
+class UploadPackRequest:
+    """A well-formed request for ``git upload-pack``."""
+
+    body: bytes
+    protocol: str
+    """The client's ``Git-Protocol`` header, or empty."""
+    same: bytes
+    """A key that is equal for two requests that get the same answer from the same version."""
+
+
+class FetchService:
+    """Serves fetches from this node's copy. The caller checks rights."""
+
+    def __init__(self, store: ObjectStore, registry: Registry, read_repair: ReadRepair, fetches: Fetches) -> None:
+        self._store = store
+        self._registry = registry
+        self._read_repair = read_repair
+        self.shared = fetches
+
+    def expect_fetch(self, register: Register) -> None:
+        """Starts writing the files for refs that a client has been shown, while the client works out what to fetch."""
+        if (replica := self._registry.peek(register.repository)) is not None:
+            replica.write_out_soon()
+
+    def upload_pack(
+        self, register: Register, wanted: UploadPackRequest, *, client: str = ""
+    ) -> AsyncIterator[bytes | Stored | Waiting]:
+        """git's answer, as fast as it is read; closing the iterator ends it. The first piece is ``bytes``. At most
+        ``Config.fetches_max`` run at once; a fetch that waits for its turn gets a ``Waiting`` every few seconds.
+
+        Raises, while it is read:
+            FetchFailed: git failed half-way.
+            RepositoryAbsent, Busy, StorageError: before the first byte.
+        """
+        repository = register.repository
+        key = repository, register.position, self._read_repair.repair_number(repository), wanted.protocol, wanted.same
+        return self.shared.fetch(
+            key,
+            lambda: self._pieces(register, wanted),
+            lambda sign: self._read_repair.doubt(register, sign),
+            client,
+            lambda: self._read_repair.settled(repository),
+        )
+
+    async def _pieces(self, register: Register, wanted: UploadPackRequest) -> AsyncGenerator[bytes, None]:
+        """Yields git's output. If damage is found before anything has been sent, git runs again after the repair."""
+        replica = await self._registry.get(register.repository)
+        if not await replica.write_out(register.position.version, HEAL_S, patient=True):
+            raise ReadUnavailable(f"this node cannot write the files of {register.name} now; try again, or ask another node")
+        await self._read_repair.ensure_intact(register)
+        for run in range(1, RUNS_MAX + 1):
+            if (await self._registry.get(register.repository)).register.deleted_at_version > register.position.version:
+                raise RepositoryAbsent(f"repository {register.name} was deleted while this fetch waited")
+            begun, repairs = False, self._read_repair.repair_number(register.repository)
+            try:
+                git = self._store.reader.upload_pack(register.name, protocol=wanted.protocol, request=wanted.body)
+                async with aclosing(git) as pieces:
+                    piece = await anext(pieces, b"")
+                    await self._read_repair.ensure_intact(register)  # git silently copies bytes that were corrupted meanwhile
+                    if run == RUNS_MAX or self._read_repair.repair_number(register.repository) == repairs:
+                        begun = True
+                        while piece:
+                            yield piece
+                            piece = await anext(pieces, b"")
+                        return
+            except RepositoryAbsent as absent:  # its folder was removed a moment ago; or it was deleted
+                if run == RUNS_MAX or not await self._read_repair.failed(register, f"not a git repository: {absent}", repairs):
+                    raise
+            except FetchFailed as broke:
+                if begun:
+                    self._read_repair.doubt(register, str(broke))
+                    raise
+                if run == RUNS_MAX:  # each run showed damage, so the request is not the cause
+                    raise FetchFailed(str(broke), broke.answer) from broke
+                if not await self._read_repair.failed(register, str(broke), repairs):
+                    raise

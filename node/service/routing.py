@@ -1,0 +1,289 @@
+"""Decides whether this node serves a client's request, and otherwise which nodes to forward it to."""
+
+import asyncio
+import math
+from collections.abc import AsyncGenerator
+from contextvars import ContextVar
+from dataclasses import dataclass, field
+from hashlib import sha256
+from typing import Self
+
+from node.access.records import REGISTER
+from node.access.signed import Form
+from node.common.bounded_dict import BoundedDict
+from node.common.concurrency_limiter import ConcurrencyLimiter
+from node.peers.fencing import Fence
+from node.peers.majority import VotersChanged
+from node.ports.errors import Busy, NodeError
+from node.protocol.model.ids import NodeId, RepoId, TxnId
+from node.replica.host import ReplicaHost
+from node.replica.parts import ClusterView, Environment
+from node.replica.registry import Registry
+from node.replica.transfer.moves import Transfers
+from node.service.disk import Disk
+
+TRIES = 3
+"""How many voters are offered one request, before and again after the repository is located anew."""
+WATCH_S = 0.25
+FRESH_BEATS = 1.5
+"""A peer that has answered within this many heartbeat intervals is assumed to be reachable without a query."""
+
+SIGNATURE_S = 600
+"""How long a signature is valid. It is as tolerant of clocks as an operator's secret."""
+USED_MAX = 32_768
+_FORM = Form("forwarded", 4)
+
+
+class Elsewhere(Exception):
+    """This node does not serve the repository. The front end catches this and forwards the whole request, so whatever the
+    handler has done so far must be safe to repeat. It is not a ``NodeError``, which handlers turn into refusals."""
+
+    def __init__(self, repository: RepoId, *, read: bool = False, node: NodeId | None = None) -> None:
+        """``read`` means that a read replica can serve the request. ``node``, if set, is the only node that can."""
+        super().__init__(f"this node has no copy of {repository}")
+        self.read = read
+        self.node = node
+        self.repository = repository
+
+
+class NodeRouting:
+    """The routing decisions of one node."""
+
+    def __init__(
+        self,
+        env: Environment,
+        fence: Fence,
+        cluster: ClusterView,
+        transfers: Transfers,
+        registry: Registry,
+        writes: ConcurrencyLimiter,
+        disk: Disk,
+    ) -> None:
+        self.stopping = False
+        """The node was told to stop, and leaves new requests to other voters."""
+        self._env, self._fence, self._cluster, self._transfers = env, fence, cluster, transfers
+        self._locator = cluster.locator
+        self._registry = registry
+        self._writes = writes
+        self._disk = disk
+        self._used = BoundedDict[str, None](USED_MAX)
+
+    async def pin(self, repository: RepoId, *, read: bool = False) -> bool:
+        """Whether this node serves the repository: as a voter, or for a ``read`` as a read replica. If so, it keeps its copy
+        until ``unpin``, even if it is replaced."""
+        serves = not self._cluster.catalog.enabled or await self._serves(repository, read)
+        if serves:
+            self._locator.pins[repository] += 1
+        return serves
+
+    def unpin(self, repository: RepoId) -> None:
+        pins = self._locator.pins
+        pins[repository] -= 1
+        if not pins[repository]:
+            del pins[repository]
+
+    async def _serves(self, repository: RepoId, read: bool) -> bool:
+        """Whether to serve the request here. Also true if no other node would know better; the handler then refuses it."""
+        request = current()
+        forwarded, listing = request is not None and request.via is not None, self._cluster.catalog.get(repository)
+        if (
+            (listing is None and not forwarded)
+            or repository == REGISTER.key
+            or (listing and listing.state in ("erased", "abandoned"))
+        ):
+            return True
+        if self._fence.unrestored(repository):
+            self._fence.hasten(repository)
+            return False
+        try:
+            replica = await self._registry.get(repository)
+        except NodeError:
+            return not forwarded
+        if self.stopping and not (request and request.pinned) and self._has_stand_in(replica):
+            return False
+        if read and not replica.votes and self._cluster.catalog.keeps_read_replica(repository):
+            stuck = self._disk.problem and not self._cluster.peers.silent.issuperset(replica.voters.nodes)
+            return replica.has_copy and not (replica.aside or stuck or repository in self._transfers.incoming)
+        return replica.votes and not (forwarded and (replica.aside or self._overloaded(repository)))
+
+    def _has_stand_in(self, replica: ReplicaHost) -> bool:
+        return not self._cluster.peers.silent.issuperset(replica.voters.others(self._env.config.me))
+
+    async def cut_off(self, repository: RepoId, *, write: bool) -> bool:
+        """Whether too few voters are reachable. Heartbeats take seconds to show a cut, so quiet voters are queried."""
+        if not self._cluster.catalog.source.known:
+            return True
+        try:
+            replica = await self._registry.get(repository)
+            if not replica.votes:
+                return False
+            voters, peers = replica.voters, self._cluster.peers
+            others = set(voters.others(self._env.config.me)) - (peers.suspected if write else peers.silent - peers.late)
+            if 1 + len(others) < (self._cluster.nodes.quorum(repository, voters) if write else voters.majority):
+                return True
+            if 1 + len(others & self._heard_lately()) < voters.majority:
+                await self._cluster.majority.answers(voters, replica.status())
+        except VotersChanged:
+            return False
+        except NodeError:
+            return True
+        return False
+
+    def _heard_lately(self) -> set[NodeId]:
+        fresh_s, states = FRESH_BEATS * self._env.config.heartbeat_s, self._cluster.peers.heartbeats.states()
+        return {peer.node for peer in states if peer.last_seen_s is not None and peer.last_seen_s <= fresh_s}
+
+    def _overloaded(self, repository: RepoId) -> bool:
+        try:
+            self._writes.check(repository)
+        except Busy:
+            return True
+        return bool(self._disk.failed)
+
+    def lags(self, repository: RepoId) -> bool:
+        """Whether this node is still fetching committed changes of the repository, as after a restart."""
+        return (replica := self._registry.peek(repository)) is not None and replica.lags
+
+    def defers(self, repository: RepoId) -> bool:
+        """Whether this node votes on the repository, and another live voter is ranked before it."""
+        replica = self._registry.peek(repository)
+        if not self._cluster.catalog.enabled or replica is None or not replica.votes:
+            return False
+        return self._locator.first(repository, replica.voters.nodes) != self._env.config.me
+
+    async def voters(self, repository: RepoId, *, write: bool) -> AsyncGenerator[NodeId, None]:
+        """Yields the nodes to try, best first: voters, and for a read also read replicas. Taking the next one means that the
+        last one failed. All nodes send a repository's writes to the same voter, to avoid competing claims. Raises
+        ``ReadUnavailable``."""
+        locator, tried = self._locator, set[NodeId]()
+        for node in () if write else self._nearby_read_replicas(repository)[:TRIES]:
+            tried.add(node)
+            yield node
+        if repository in locator.known and (first := self._in_order(repository, write)[:1]) and first[0] not in tried:
+            tried.update(first)
+            yield first[0]
+        for _ in range(2):  # the second round covers a handover that happened meanwhile
+            await locator.find(repository)
+            for node in [node for node in self._in_order(repository, write) if node not in tried][:TRIES]:
+                tried.add(node)
+                yield node
+
+    def _in_order(self, repository: RepoId, write: bool) -> list[NodeId]:
+        voters = self._locator.known.get(repository)
+        live = (self._cluster.peers.others - self._cluster.peers.silent).intersection(voters.nodes if voters else ())
+        ranked = self._locator.ranked(repository, live)
+        return ranked if write else sorted(ranked, key=self._distance)
+
+    def _nearby_read_replicas(self, repository: RepoId) -> list[NodeId]:
+        """Returns the live read replicas that are nearer than the repository's home, nearest first."""
+        catalog, peers = self._cluster.catalog, self._cluster.peers
+        live = peers.others - peers.silent
+        if not (replicas := live.intersection(catalog.read_replicas(repository))):
+            return []
+        home = min(map(self._distance, live.intersection(catalog.wanted(repository))), default=(math.inf, True))
+        ranked = self._locator.ranked(repository, replicas)
+        return sorted((node for node in ranked if self._distance(node) < home), key=self._distance)
+
+    def _distance(self, node: NodeId) -> tuple[float, bool]:
+        """Returns a sort key. Within a region only the zone counts, so that random latency does not defeat caching."""
+        nodes = self._cluster.nodes
+        if nodes.region_of(node) != nodes.region:
+            return self._cluster.peers.heartbeats.round_trip_s(node), True
+        return 0.0, nodes.records[node].zone != nodes.records[self._env.config.me].zone
+
+    async def silence(self, node: NodeId, seconds: float) -> None:
+        """Returns once the node has been considered down for this long."""
+        peers, clock = self._cluster.peers, self._env.clock
+        heard_at = clock.now()
+        while clock.now() - heard_at <= seconds + WATCH_S / 2:
+            await asyncio.sleep(WATCH_S)
+            if node not in peers.heartbeats.unanswering:
+                heard_at = clock.now()
+
+    def url(self, node: NodeId) -> str:
+        return self._cluster.nodes.records[node].url
+
+    def sign(self, to: NodeId, content: bytes) -> tuple[str, TxnId]:
+        """A signature that ``to`` accepts once, and the new transaction ID that it names."""
+        txn = self._env.entropy.txn_id()
+        me, cluster = self._env.config.me, self._env.config.cluster
+        words = (me, to, txn, sha256(content).hexdigest())
+        return _FORM.seal(words, cluster, me, self._now_s + SIGNATURE_S, self._env.signer.sign), txn
+
+    def verify(self, signature: str, content: bytes) -> tuple[NodeId, TxnId] | None:
+        """Returns the signer and the transaction ID, or ``None`` if it is forged, expired, used, or meant for another node."""
+        config = self._env.config
+        match _FORM.open(signature, config.cluster, self._now_s, self._env.signer.verify):
+            case [sender, config.me, txn, digest] if digest == sha256(content).hexdigest() and txn not in self._used:
+                self._used[txn] = None
+                return NodeId(sender), TxnId(txn)
+        return None
+
+    @property
+    def _now_s(self) -> int:
+        return self._cluster.peers.heartbeats.wall_ms() // 1000
+
+
+@dataclass(slots=True)
+class RoutedRequest:
+    """The routing state of one client request. Within ``with``, it is the ``current`` one."""
+
+    routing: NodeRouting
+    via: NodeId | None = None
+    """The node that forwarded it."""
+    failure: Exception | None = None
+    """Why forwarding failed. The handler is run again and gets this error, which it reports in its own format."""
+    repository: RepoId | None = None
+    """The repository for which it was forwarded. The forwarding node chooses between home and an outpost."""
+    consistency: str = ""
+    """The default consistency of the forwarding node, which is the node that the client chose."""
+    outpost: str = ""
+    """The region of the outpost that serves it."""
+    pinned: set[tuple[RepoId, bool]] = field(default_factory=set)
+    """The pinned repositories, each with whether it was pinned only for a read."""
+    ended: bool = False
+    """Whether the request is over. Tasks and connections inherit context variables, and may outlive it."""
+
+    def __enter__(self) -> Self:
+        _current.set(self)
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.ended = True
+        for repository, _read in self.pinned:
+            self.routing.unpin(repository)
+
+
+_current = ContextVar[RoutedRequest | None]("routed_request", default=None)
+
+
+def current() -> RoutedRequest | None:
+    request = _current.get()
+    return None if request is None or request.ended else request
+
+
+async def require_local(repository: RepoId, *, read: bool = False) -> None:
+    """Raises ``Elsewhere`` unless this node serves the repository. Call it only after checking the client's rights:
+    forwarding reveals that the repository exists. Does nothing outside a client request."""
+    request = current()
+    if request is None or (repository, False) in request.pinned or (repository, read) in request.pinned:
+        return
+    if request.failure is not None:
+        raise request.failure
+    if not await request.routing.pin(repository, read=read):
+        raise Elsewhere(repository, read=read)
+    request.pinned.add((repository, read))
+
+
+def require_first(repository: RepoId) -> None:
+    """Raises ``Elsewhere`` unless this is the first live voter, for work that one does for all. Follows ``require_local``."""
+    request = current()
+    if request is not None and request.via is None and request.failure is None and request.routing.defers(repository):
+        raise Elsewhere(repository)
+
+
+def require_node(repository: RepoId, node: NodeId) -> None:
+    """Raises ``Elsewhere`` to forward a request that only ``node`` can serve. Check the client's rights first."""
+    request = current()
+    if request is not None and request.via is None:
+        raise request.failure or Elsewhere(repository, read=True, node=node)

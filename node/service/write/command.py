@@ -1,0 +1,19 @@
+"""One line of a push, as the client sent it."""
+
+from dataclasses import dataclass
+
+from node.protocol.model.ids import ZERO_OID, Oid
+
+
+@dataclass(frozen=True, slots=True)
+class Command:
+    """One ref of a push, from ``old`` to ``new``."""
+
+    ref: str
+    """The ref name as the client sent it, not checked yet. Bytes that are not UTF-8 are surrogates."""
+    old: Oid
+    new: Oid
+
+    @property
+    def deletes(self) -> bool:
+        return self.new == ZERO_OID
