@@ -18,7 +18,7 @@ class Figures:
 
     @classmethod
     def of(cls, runtime: Runtime) -> "Figures":
-        config = runtime.readings.context.config
+        config = runtime.env.config
         return cls(bytes(Text(runtime.readings(), config.voters.others(config.me))))
 
     @classmethod

@@ -28,12 +28,12 @@ import msgspec
 
 from node.access.records import REGISTER, SYSTEM
 from node.command.output import CommandError, Exit
-from node.ports.snapshots import Signers
 from node.protocol.levels import HIGHEST, LOWEST
 from node.protocol.model.change import PackRef
 from node.protocol.model.ids import Position, RepoId
 from node.protocol.model.lfs import LargeFile
 from node.protocol.model.register import Register
+from node.service.repositories.snapshot_reports import Signers
 from node.storage.files import fsync
 from node.storage.journal.schema import FILE_NAME, FOLDER_NAME
 

@@ -6,12 +6,12 @@ import msgspec
 
 from node.command.backup.folder import Damaged, Folder, Saved, file_of
 from node.crypto.keys import read_public, verify_by
-from node.ports.snapshots import Signers
 from node.protocol.messages import SnapshotPage
 from node.protocol.model.ids import NodeId, RepoId
 from node.protocol.model.register import Register
 from node.protocol.recovery.catch_up import HistoryRefused
 from node.protocol.recovery.snapshot import proved
+from node.service.repositories.snapshot_reports import Signers
 
 _PAGE = msgspec.json.Decoder(SnapshotPage)
 

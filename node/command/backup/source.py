@@ -17,7 +17,6 @@ from node.command.backup.proof import value_in
 from node.command.client import LOCAL, NodeSilent, answer_of, authorization, connection_to, refuse, silence
 from node.command.output import CommandError, Exit
 from node.command.recovery.copies import copies
-from node.ports.snapshots import LISTED, Signers
 from node.protocol.levels import LOWEST
 from node.protocol.messages import SUMMARY_PAGE, SummaryPage
 from node.protocol.model.change import Change, PackRef
@@ -25,6 +24,7 @@ from node.protocol.model.ids import NodeId, RepoId
 from node.protocol.model.lfs import LargeFile
 from node.protocol.model.register import Register
 from node.protocol.recovery.catch_up import HistoryRefused
+from node.service.repositories.snapshot_reports import LISTED, Signers
 
 SILENCE_S = 30.0
 PAUSES_S = (0.0, 0.25, 1.0, 2.0)

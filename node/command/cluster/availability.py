@@ -15,8 +15,8 @@ from node.command.cluster.status import node_statuses
 from node.command.cluster.stored import stranded
 from node.command.local.home import ClusterNode, Home
 from node.command.output import CommandError
-from node.ports.recovery import Stored
 from node.protocol.model.quorum import majority
+from node.recovery.reports import Stored
 
 
 class Availability:

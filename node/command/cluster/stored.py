@@ -10,7 +10,7 @@ import msgspec
 from node.command.client import get, refuse
 from node.command.output import CommandError, Exit
 from node.command.repo.repositories import repository_name
-from node.ports.recovery import Stored, StoredPage
+from node.recovery.reports import Stored, StoredPage
 
 TIMEOUT_S = 120.0
 """A page may wait for several nodes that have just stopped answering."""

@@ -25,9 +25,9 @@ from node.command.local.home import ClusterNode
 from node.command.output import CommandError
 from node.command.recovery.copies import copies
 from node.command.repo.repositories import counted, list_repos
-from node.ports.recovery import Stored
-from node.ports.snapshots import Copy
 from node.protocol.model.quorum import blocking
+from node.recovery.reports import Stored
+from node.service.repositories.snapshot_reports import Copy
 
 AGAIN = "then run doctor again"
 

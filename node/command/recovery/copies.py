@@ -5,7 +5,7 @@ from urllib.parse import urlencode
 import msgspec
 
 from node.command.client import get, refuse
-from node.ports.snapshots import Copy, CopyPage
+from node.service.repositories.snapshot_reports import Copy, CopyPage
 
 TIMEOUT_S = 30.0
 

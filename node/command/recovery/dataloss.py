@@ -31,11 +31,11 @@ from node.command.recovery.copies import copies
 from node.command.recovery.journals import copied
 from node.command.repo.repositories import list_repos
 from node.ports.errors import StorageError
-from node.ports.snapshots import Copy
 from node.protocol.model.change import LFS, MAINTENANCE, Change, ChangeKind
 from node.protocol.model.ids import NodeId, RepoId
 from node.protocol.model.quorum import VoterSet, majority
 from node.protocol.recovery.epochs import MemberState
+from node.service.repositories.snapshot_reports import Copy
 from node.storage.journal.integrity.verify import keys
 from node.storage.journal.reads import load
 from node.storage.journal.tables import unrestored

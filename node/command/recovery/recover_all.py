@@ -23,10 +23,10 @@ from node.command.cluster.stored import stranded
 from node.command.output import CommandError, Exit, Output, table
 from node.command.recovery.copies import copies
 from node.command.recovery.recover import consequences, recovered
-from node.ports.recovery import Stored
-from node.ports.snapshots import Copy
 from node.protocol.model.ids import RepoId
 from node.protocol.model.quorum import majority
+from node.recovery.reports import Stored
+from node.service.repositories.snapshot_reports import Copy
 
 ANSWER_S = 3.0
 WITHOUT_LIST = "every node stores every repository: start the lost nodes empty, and use gitquorum rejoin"

@@ -2,7 +2,7 @@
 
 from node.protocol.model.register import Register
 from node.protocol.recovery import snapshot
-from tests.support.in_process.runtime import NAME, A, C, Cluster, simulated
+from tests.support.in_process.runtime import NAME, A, C, InProcessCluster, simulated
 
 
 async def write_old_changes(cluster, monkeypatch, count):
@@ -16,18 +16,18 @@ async def write_old_changes(cluster, monkeypatch, count):
 @simulated
 async def test_a_node_that_is_far_behind_catches_up_from_history(monkeypatch):
     monkeypatch.setattr(snapshot, "FAR", 4)
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await cluster[C].crash()
         await write_old_changes(cluster, monkeypatch, 10)
         await cluster[C].start()
         await cluster.settle()
         assert await cluster.main(C) == 10
-        assert not cluster[C].service.state().problem
+        assert not cluster[C].service.status.state().problem
 
 
 @simulated
 async def test_only_the_first_backup_adds_an_empty_update(monkeypatch):
-    async with Cluster() as cluster:
+    async with InProcessCluster() as cluster:
         await write_old_changes(cluster, monkeypatch, 2)
         before = await cluster.read(A)
         for node in (A, C):

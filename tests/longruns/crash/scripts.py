@@ -14,17 +14,17 @@ from node.access.rules import Credential
 from node.maintenance.housekeeping.pack_replacement import NotReplaced
 from node.ports.errors import NodeError
 from node.ports.objects import EMPTY_PACK
-from node.ports.service import Command
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.messages import Abort, Claim, Commit, Prepare, Promise, Vote, VoteKind
 from node.protocol.model.change import Change
 from node.protocol.model.ids import ZERO_OID, Ballot, NodeId, RefName
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.register import Register
+from node.service.write.command import Command
 from node.service.write.push import as_stream
 from tests.longruns.crash.subject import Subject
 from tests.longruns.crash.values import NAME, A, B, C, Chain, Packed, packed
-from tests.support.in_process.insides import context, packing_parts, sweeping
+from tests.support.in_process.insides import packing_parts, sweeping
 from tests.support.in_process.repacked import files_of, pack_files
 from tests.support.values.git import git
 
@@ -186,7 +186,7 @@ async def _with_a_deleted_branch(script: Script, node: Subject) -> bool:
         return False
     register = (await node.replica()).register
     ref = next(ref for ref in register.refs if ref != register.head)
-    outcome = await node.runtime.service.push(
+    outcome = await node.runtime.service.pushes.push(
         NAME, [Command(ref, register.refs[ref].oid, ZERO_OID)], as_stream(EMPTY_PACK), by=Credential()
     )
     await node.settle()
@@ -198,12 +198,12 @@ async def _sweep(script: Script, node: Subject) -> bool:
     replica = await node.replica()
     try:
         if not replica.register.marked:
-            await node.runtime.service.mark(NAME, by=Credential(), now=True)
+            await node.runtime.service.writes.mark(NAME, by=Credential(), now=True)
         if replica.register.marked_packs:
             with suppress(NotReplaced):
                 await sweeping(node.runtime).sweep(replica.register)
         await _remove_obsolete(node)
-        erased = await context(node.runtime).journal.integrity.erase_deleted()
+        erased = await node.runtime.storage.journal.integrity.erase_deleted()
     except NodeError as error:
         node.tell("no", reason=str(error))
         return False

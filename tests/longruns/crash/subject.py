@@ -15,7 +15,6 @@ from node.maintenance.housekeeping import obsolete_packs, pack_scheduler
 from node.peers.epochs import SeenEpochs
 from node.ports.errors import NodeError, PeerUnreachable
 from node.ports.hooks import HookEdges
-from node.ports.service import Command
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.messages import (
     INLINE_PACK_BYTES_MAX,
@@ -37,6 +36,7 @@ from node.protocol.recovery.snapshot import Snapshot
 from node.replica import applier
 from node.replica.host import ReplicaHost
 from node.runtime import Runtime
+from node.service.write.command import Command
 from node.storage.git.packs import repacker
 from node.storage.git.process import GitLimits
 from node.storage.git.store import DiskObjects
@@ -186,11 +186,11 @@ class Subject:
     # ------------------------------------------------------------ what clients and peers ask
 
     async def create(self, name: RepositoryName = NAME, tell: Tell | None = None) -> bool:
-        outcome = await self.runtime.service.create(name, by=Credential(), head=None, key=None)
+        outcome = await self.runtime.service.names.create(name, by=Credential(), head=None, key=None)
         return _told(outcome, tell or self.tell)
 
     async def delete(self, name: RepositoryName = NAME, tell: Tell | None = None) -> bool:
-        return _told(await self.runtime.service.delete(name, by=Credential(), key=None), tell or self.tell)
+        return _told(await self.runtime.service.names.delete(name, by=Credential(), key=None), tell or self.tell)
 
     async def push(self, ref: RefName, pack: Packed, name: RepositoryName = NAME, tell: Tell | None = None) -> bool:
         tell = tell or self.tell
@@ -200,7 +200,7 @@ class Subject:
             register = (await self.replica(name.key)).register
             old = register.refs[ref].oid if ref in register.refs else ZERO_OID
             command = Command(ref, old, pack.tip)
-            outcome = await self.runtime.service.push(name, [command], _chunks(pack.content), by=Credential())
+            outcome = await self.runtime.service.pushes.push(name, [command], _chunks(pack.content), by=Credential())
         except NodeError as error:
             tell("no", txn=txn, reason=str(error))
             return False
@@ -220,7 +220,7 @@ class Subject:
 
     async def fork(self, name: RepositoryName) -> bool:
         try:
-            return _told((await self.runtime.service.fork(NAME, name, by=Credential(), key=None)).outcome, self.tell)
+            return _told((await self.runtime.service.forks.fork(NAME, name, by=Credential(), key=None)).outcome, self.tell)
         except NodeError as error:
             self.tell("no", reason=str(error))
             return False
@@ -232,7 +232,7 @@ class Subject:
         self.runtime.serving.on_request(B, "by-hand", commit)
 
     def tell_state(self) -> None:
-        state = self.runtime.service.state()
+        state = self.runtime.service.status.state()
         self.tell("state", ready=state.ready, write_ready=state.write_ready, problem=state.problem, failed=self.journal.failed)
 
 

@@ -8,10 +8,10 @@ from typing import Any
 
 import pytest
 
-from node.ports.service import Consistency
 from node.protocol.messages import Prepare, Vote, VoteKind
 from node.protocol.model.ids import Ballot, RefName
 from node.replica import applier
+from node.service.read.reads import Consistency
 from tests.longruns.crash import checks, ext4
 from tests.longruns.crash.scripts import Script, _learned_creation
 from tests.longruns.crash.subject import HURRY, Subject
@@ -89,7 +89,7 @@ async def test_below_its_watermark_a_node_says_so_votes_no_and_recovers_without_
     try:
         assert await node.create()
         assert await node.push(MAIN, packs[0])
-        state = node.runtime.service.state
+        state = node.runtime.service.status.state
         assert state().write_ready
         filler.leave(4 * MIB)
         await until(lambda: not state().write_ready, 20, 0.05)
@@ -98,7 +98,7 @@ async def test_below_its_watermark_a_node_says_so_votes_no_and_recovers_without_
         assert "8 MiB are needed (free_bytes_min)" in state().problem
         assert not await node.push(RefName("refs/heads/b1"), packs[1])
         assert "disk full" in told.reasons()
-        assert (await node.runtime.service.read(NAME, Consistency.LINEARIZABLE)).refs[MAIN].oid == packs[0].tip
+        assert (await node.runtime.service.reads.read(NAME, Consistency.LINEARIZABLE)).refs[MAIN].oid == packs[0].tip
         filler.go()
         await until(lambda: state().write_ready, 20, 0.05)
         assert state().problem == ""
@@ -124,12 +124,12 @@ async def test_a_voter_below_its_watermark_votes_no_with_the_reason(disk: Path, 
         prepare = Prepare(NAME.key, script.history.voters.digest, Ballot(2, B, 1), change, 2, 5.0, packs, (B,))
         filler = Filler(disk)
         filler.leave(4 * MIB)
-        await until(lambda: node.runtime.service.state().problem.startswith("disk full"), 20, 0.05)
+        await until(lambda: node.runtime.service.status.state().problem.startswith("disk full"), 20, 0.05)
         vote = await node.request(prepare)
         assert isinstance(vote, Vote)
         assert (vote.kind, vote.reason) == (VoteKind.NO, "disk full")
         filler.go()
-        await until(lambda: not node.runtime.service.state().problem.startswith("disk"), 20, 0.05)
+        await until(lambda: not node.runtime.service.status.state().problem.startswith("disk"), 20, 0.05)
         vote = await node.request(prepare)
         assert isinstance(vote, Vote)
         assert vote.kind is VoteKind.YES
@@ -155,8 +155,8 @@ async def test_a_full_disk_refuses_writes_serves_reads_and_goes_on_when_there_is
                 break
         assert refused >= 3, "a full disk was never met"
         assert not node.journal.failed, "full is not failed"
-        assert node.runtime.service.state().ready
-        assert (await node.runtime.service.read(NAME, Consistency.LOCAL)).refs[MAIN].oid == packs[0].tip
+        assert node.runtime.service.status.state().ready
+        assert (await node.runtime.service.reads.read(NAME, Consistency.LOCAL)).refs[MAIN].oid == packs[0].tip
         filler.go()
         async with asyncio.timeout(30):
             while not await node.push(RefName("refs/heads/after"), packs[-1]):  # noqa: ASYNC110

@@ -8,7 +8,7 @@ from node.protocol.consensus.outcome import Outcome
 from node.protocol.model.ids import Digest, NodeId
 from node.protocol.model.lfs import LargeFile
 from node.protocol.model.names import RepositoryName
-from tests.support.in_process.runtime import NAME, Cluster, chunks_of, stream
+from tests.support.in_process.runtime import NAME, InProcessCluster, chunks_of, stream
 
 FILTER = {
     "GIT_CONFIG_COUNT": "2",
@@ -28,7 +28,9 @@ def pointer(content: bytes) -> bytes:
     return f"version https://git-lfs.github.com/spec/v1\noid sha256:{file_of(content).sha256}\nsize {len(content)}\n".encode()
 
 
-async def upload(cluster: Cluster, node: NodeId, content: bytes, name: RepositoryName = NAME, pieces: Any = None) -> Outcome:
+async def upload(
+    cluster: InProcessCluster, node: NodeId, content: bytes, name: RepositoryName = NAME, pieces: Any = None
+) -> Outcome:
     register = await cluster.read(node, name)
     outcome: Outcome = await cluster[node].service.files.upload(
         register, file_of(content), pieces or stream(content), by=Credential()
@@ -36,6 +38,8 @@ async def upload(cluster: Cluster, node: NodeId, content: bytes, name: Repositor
     return outcome
 
 
-async def download(cluster: Cluster, node: NodeId, content: bytes, name: RepositoryName = NAME, offset: int = 0) -> bytes:
+async def download(
+    cluster: InProcessCluster, node: NodeId, content: bytes, name: RepositoryName = NAME, offset: int = 0
+) -> bytes:
     listed = (await cluster.read(node, name)).files[file_of(content).sha256]
     return await chunks_of(cluster[node].service.files.download(listed.file, offset))

@@ -19,14 +19,12 @@ from node.command.repo.importing import ref_batches
 from node.command.repo.importing.importing import import_
 from tests.support.fakes.command_cluster import Recorder
 from tests.support.in_process.operated import operated
-from tests.support.in_process.runtime import A
 from tests.support.interruptions import killed_at_each_step
 
 
 @pytest.fixture(scope="module")
 def node(tmp_path_factory):
     with operated(tmp_path_factory.mktemp("node"), replicas=3, trash_days=7) as made:
-        made.server.service.names = made.server.service.cluster[A].service.names
         made.source = made.server.work("source")
         import_(made.url, str(made.source), "acme/web", Recorder())
         yield made

@@ -22,13 +22,13 @@ from node.command.audit.proof import Proofs
 from node.command.audit.writers import Csv, Json, Text, Writer
 from node.command.recovery.journals import copied
 from node.config import Config
-from node.ports.service import Command
 from node.protocol.consensus.acceptor import CommitOp
 from node.protocol.messages import HistoryEntry
 from node.protocol.model.ids import ZERO_OID, Oid
+from node.service.write.command import Command
 from node.storage.journal.journal import SqliteJournal
 from tests.support.in_process.git_node import git, git_node
-from tests.support.in_process.runtime import MAIN, NAME, A, B, Cluster, oid, simulated, stream
+from tests.support.in_process.runtime import MAIN, NAME, A, B, InProcessCluster, oid, simulated, stream
 from tests.support.values.access import user
 from tests.support.values.old_history import compress, small_blocks
 
@@ -47,14 +47,14 @@ class Recorded:
 
 @simulated
 async def live(recorded: Recorded) -> None:
-    async with Cluster(access="tokens") as cluster:
+    async with InProcessCluster(access="tokens") as cluster:
         service = cluster[A].service
-        await service.edit_access(OPERATOR, {"carol": user("carol")})
-        await service.edit_access(OPERATOR, {"bob": {"kind": "user"}})
-        await service.create(NAME, by=OPERATOR, head=None, key=None)
-        await service.edit_access(OPERATOR, {NAME.key: {"grants": {"carol": "write", "bob": "read"}}})
+        await service.edits.edit(OPERATOR, {"carol": user("carol")})
+        await service.edits.edit(OPERATOR, {"bob": {"kind": "user"}})
+        await service.names.create(NAME, by=OPERATOR, head=None, key=None)
+        await service.edits.edit(OPERATOR, {NAME.key: {"grants": {"carol": "write", "bob": "read"}}})
         command = Command(MAIN, ZERO_OID, oid(1))
-        await cluster[B].service.push(NAME, [command], stream(b""), by=Credential.of("carol-write"))
+        await cluster[B].service.pushes.push(NAME, [command], stream(b""), by=Credential.of("carol-write"))
         await asyncio.sleep(1)
         for name in (REGISTER, NAME):
             recorded.entries += await cluster[A].journal.history(name.key, 0, 100)
@@ -258,7 +258,7 @@ def test_the_command_reads_the_disk_of_the_node_in_the_given_folder(
 async def test_old_records_are_still_in_a_nodes_packs(tmp_path: Path) -> None:
     async with git_node(tmp_path, access="tokens") as node:
         for patch in ({"bob": {"kind": "user"}}, {"bob": {"admin": True}}):
-            await node.edit_access(OPERATOR, patch)
+            await node.edits.edit(OPERATOR, patch)
         history = await node.cluster[A].journal.history(REGISTER.key, 0, 10)
         wanted = set().union(*(blobs_of(entry.change) for entry in history))
         with records_of(tmp_path / "nodes" / A) as read:

@@ -14,7 +14,6 @@ from node.command.backup.proof import saved_value
 from node.command.backup.prune import prune
 from node.command.output import CommandError
 from node.crypto.keys import public_text
-from node.ports.snapshots import Signers
 from node.protocol.messages import HistoryEntry
 from node.protocol.model.certificate import Certificate, SignedVote, StatementKind
 from node.protocol.model.change import Change, ChangeKind, Request
@@ -22,6 +21,7 @@ from node.protocol.model.ids import ORIGIN, Ballot, NodeId, RepoId, TxnId
 from node.protocol.model.quorum import VoterSet
 from node.protocol.model.register import Register
 from node.protocol.recovery.snapshot import Snapshot
+from node.service.repositories.snapshot_reports import Signers
 
 NODE, NAME, KEY = NodeId("node-1"), RepoId("acme/web"), Ed25519PrivateKey.generate()
 SIGNERS = Signers("test", {NODE: (public_text(KEY),)})

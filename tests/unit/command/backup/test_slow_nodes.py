@@ -29,23 +29,25 @@ def test_refs_wait_for_the_objects_of_an_earlier_push(monkeypatch: pytest.Monkey
 async def test_a_node_without_the_last_certificate_fetches_it_from_a_peer() -> None:
     made = snapshot()
     register = replace(made.register, voters=VoterSet.of([NODE, NodeId("node-2"), NodeId("node-3")]))
-    context: Any = Mock()
-    context.config.me = NODE
-    context.journal.history = AsyncMock(return_value=(replace(made.entry, certificate=None),))
+    parts: Any = Mock()
+    parts.config.me = NODE
+    parts.journal.history = AsyncMock(return_value=(replace(made.entry, certificate=None),))
     away, other = PeerUnreachable("away"), Mock(entries=(snapshot(at_ms=1).entry,))
-    context.peers.request = AsyncMock(side_effect=[away, Mock(entries=(made.entry,)), away, other])
-    snapshots = NodeSnapshots(context, Mock(), Mock(), Mock())
+    parts.peers.request = AsyncMock(side_effect=[away, Mock(entries=(made.entry,)), away, other])
+    snapshots = NodeSnapshots(parts, parts, parts, Mock(), Mock(), Mock(), Mock())
     assert (await snapshots.proof(register)).entry == made.entry
     with pytest.raises(ReadUnavailable, match="certificate of version 1"):
         await snapshots.proof(register)
 
 
 async def test_a_pack_that_cannot_be_read_ends_early_so_that_other_repositories_are_saved() -> None:
-    context: Any = Mock()
-    context.store.inline.return_value = ()
-    context.journal.inline_pack = AsyncMock(return_value=None)
-    context.store.reader.open_pack = AsyncMock(side_effect=StorageError("EIO"))
-    stream = await NodeSnapshots(context, Mock(get=AsyncMock(return_value=Mock())), Mock(), Mock()).pack(Mock(), "pack-1")
+    parts: Any = Mock()
+    parts.store.inline.return_value = ()
+    parts.journal.inline_pack = AsyncMock(return_value=None)
+    parts.store.reader.open_pack = AsyncMock(side_effect=StorageError("EIO"))
+    stream = await NodeSnapshots(parts, parts, parts, Mock(), Mock(get=AsyncMock(return_value=Mock())), Mock(), Mock()).pack(
+        Mock(), "pack-1"
+    )
     assert stream is not None
     assert [chunk async for chunk in stream] == []
-    context.damage_signs.add.assert_called_once()
+    parts.damage_signs.add.assert_called_once()
