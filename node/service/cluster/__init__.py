@@ -1,1 +1,1 @@
-"""Manages nodes, reports their status, routes requests, and answers peers."""
+"""Manages nodes, reports their status, and answers peers."""
